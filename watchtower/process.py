@@ -11,11 +11,14 @@ import os
 import runpy
 import signal
 import sys
+import threading
+import time
 from contextlib import suppress
 from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
 from typing import Final
 
+PARENT_POLL_S: Final = 0.25
 _PR_SET_PDEATHSIG: Final = 1
 
 
@@ -27,13 +30,19 @@ def module_command(module: str) -> tuple[str, ...]:
 def end_with(parent_pid: int, number: signal.Signals = signal.SIGTERM) -> None:
     """Get signal `number` when the parent dies; get it at once when it is dead already.
 
-    Linux only (PR_SET_PDEATHSIG, prctl(2)); elsewhere it does nothing.
+    Linux sends it even to a process that is stopped or hangs (PR_SET_PDEATHSIG). Elsewhere a thread polls.
     """
-    if not sys.platform.startswith("linux"):
-        return
-    ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, number)
-    if os.getppid() != parent_pid:
+    prctl = getattr(ctypes.CDLL(None), "prctl", None)
+    if prctl is None or prctl(_PR_SET_PDEATHSIG, number) != 0:
+        threading.Thread(target=_watch_parent, args=(parent_pid, number), name="parent", daemon=True).start()
+    elif os.getppid() != parent_pid:
         os.kill(os.getpid(), number)
+
+
+def _watch_parent(parent_pid: int, number: signal.Signals) -> None:
+    while os.getppid() == parent_pid:
+        time.sleep(PARENT_POLL_S)
+    os.kill(os.getpid(), number)
 
 
 def trim_heap() -> None:

@@ -66,6 +66,10 @@ class Prober:
         """The local shortages that probes have run into."""
         return self._tools.resources
 
+    def report_programs(self, on_change: Callable[[tuple[int, ...]], None]) -> None:
+        """Pass on the process groups of the running programs whenever one has started or exited."""
+        self._tools.children.on_change = on_change
+
     async def find(self, host: str, port: int) -> str:
         """The first address of `host`, or "" if it does not resolve within FIND_S."""
         try:

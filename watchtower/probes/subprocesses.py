@@ -2,6 +2,9 @@
 
 Each program has its own session and process group. The group gets SIGTERM at the deadline and SIGKILL shortly
 after, or as soon as the program exits. A pipe that a grandchild holds open is not waited for.
+
+Exits are polled, because every way to be notified of one is missing somewhere or takes a thread. A program's
+pipes close when it exits, and that is when the polling is fast.
 """
 
 from __future__ import annotations
@@ -11,7 +14,9 @@ import contextlib
 import os
 import resource
 import signal
-from collections.abc import Callable, Mapping
+import subprocess
+import threading
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -28,6 +33,8 @@ PASSED_ON: Final = ("PATH", "LANG", "LC_ALL", "TZ", "HOME")
 MARK: Final = "WATCHTOWER_LOOK_OF"
 """Holds the pid of the parent, so that the supervisor can find the orphans of a dead worker."""
 _PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_POLL_S_MIN: Final = 0.001
+_POLL_S_MAX: Final = 0.05
 _READ_BYTES: Final = 65_536
 _PROCESSES_MORE: Final = 256
 _SIZES: Final = (
@@ -36,7 +43,8 @@ _SIZES: Final = (
     (resource.RLIMIT_FSIZE, 268_435_456),
     (resource.RLIMIT_NOFILE, 1_024),
 )
-_BACK_TO_DEFAULT: Final = (signal.SIGPIPE, signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD)
+_BACK_TO_DEFAULT: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+"""Popen resets SIGPIPE by itself."""
 
 
 class Completed(Struct, frozen=True, kw_only=True):
@@ -54,10 +62,14 @@ class Completed(Struct, frozen=True, kw_only=True):
 
 
 class Children:
-    """The programs of one event loop: at most `at_once`, by default two for each core."""
+    """The programs of one event loop: at most `at_once`, by default two for each core.
+
+    `on_change` gets the process groups of all running programs whenever one has started or exited.
+    """
 
     def __init__(self, at_once: int = 0) -> None:
-        self.at_once = at_once or 2 * len(os.sched_getaffinity(0))
+        self.at_once = at_once or 2 * _cores()
+        self.on_change: Callable[[tuple[int, ...]], None] = lambda _groups: None
         self._slots = asyncio.Semaphore(self.at_once)
         self._running: set[_Child] = set()
 
@@ -73,6 +85,7 @@ class Children:
             self._slots.release()
             raise
         self._running.add(child)
+        self.on_change(tuple(one.pid for one in self._running))
         child.exited.add_done_callback(lambda _exited: self._release(child))
         try:
             return await asyncio.shield(child.exited)
@@ -89,6 +102,7 @@ class Children:
 
     def _release(self, child: _Child) -> None:
         self._running.discard(child)
+        self.on_change(tuple(one.pid for one in self._running))
         self._slots.release()
 
 
@@ -104,20 +118,15 @@ class _Child:
             stdout, child_stdout = _pipe(opened)
             stderr, child_stderr = _pipe(opened)
             limits = _limits(cpu_s)
-            self._pid = _spawn(argv, env, child_stdout, child_stderr)
-            try:
-                _limit(self._pid, limits)
-                self._pidfd = os.pidfd_open(self._pid)
-            except BaseException:  # never leave an unwatched child running
-                self.kill()
-                os.waitpid(self._pid, 0)
-                raise
+            self._process = _spawn(argv, env, child_stdout, child_stderr)
             opened.pop_all()
+        self.pid = self._process.pid
+        _limit(self.pid, limits)
         os.close(child_stdout)
         os.close(child_stderr)
-        self._stdout = _Output(self._loop, stdout, self._flood)
-        self._stderr = _Output(self._loop, stderr, self._flood)
-        self._loop.add_reader(self._pidfd, self._on_exit)
+        self._stdout = _Output(self._loop, stdout, self._flood, self._expect_exit)
+        self._stderr = _Output(self._loop, stderr, self._flood, self._expect_exit)
+        self._next_poll = self._loop.call_later(_POLL_S_MAX, self._poll, _POLL_S_MAX)
 
     def terminate(self) -> None:
         """Send SIGTERM now and SIGKILL after the grace period."""
@@ -129,28 +138,33 @@ class _Child:
         self._send(signal.SIGKILL)
 
     def _send(self, number: signal.Signals) -> None:
-        # The group id cannot have been reused: its leader has not been reaped yet.
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.killpg(self._pid, number)
+        if not self.exited.done():  # once its leader is reaped, the id of the group can be reused
+            _signal_group(self.pid, number)
 
     def _flood(self) -> None:
         self._flooded = True
         self.kill()
 
-    def _on_exit(self) -> None:
-        """Collect the output, kill the rest of the group and reap the program."""
-        self._loop.remove_reader(self._pidfd)
+    def _expect_exit(self) -> None:
+        if self._stdout.is_closed and self._stderr.is_closed:
+            self._next_poll.cancel()
+            self._poll(_POLL_S_MIN)
+
+    def _poll(self, again_in_s: float) -> None:
+        """If the program has exited, collect its output, kill the rest of its group and reap it."""
+        if not _has_exited(self._process):
+            self._next_poll = self._loop.call_later(again_in_s, self._poll, min(2 * again_in_s, _POLL_S_MAX))
+            return
         if self._timer is not None:
             self._timer.cancel()
         self._stdout.finish()
         self._stderr.finish()
         self.kill()
-        code, by_signal = _reap(self._pidfd)
-        os.close(self._pidfd)
+        code = self._process.wait()
         self.exited.set_result(
             Completed(
-                code=code,
-                signal=by_signal,
+                code=max(code, 0),
+                signal=max(-code, 0),
                 stdout=bytes(self._stdout.kept),
                 stderr=bytes(self._stderr.kept),
                 cut_bytes=self._stdout.cut_bytes + self._stderr.cut_bytes,
@@ -162,19 +176,31 @@ class _Child:
 class _Output:
     """Reads one pipe: keeps the beginning, counts the rest, and calls `flood` beyond FLOOD_MAX."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, fd: int, flood: Callable[[], None]) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, fd: int, flood: Callable[[], None], on_end: Callable[[], None]
+    ) -> None:
         self.kept = bytearray()
         self.cut_bytes = 0
         self._loop = loop
         self._fd = fd
         self._flood = flood
-        loop.add_reader(fd, self._read)
+        self._on_end = on_end
+        loop.add_reader(fd, self._on_readable)
+
+    @property
+    def is_closed(self) -> bool:
+        return self._fd < 0
 
     def finish(self) -> None:
         """Read what is available and close the pipe."""
-        if self._fd >= 0:
+        if not self.is_closed:
             self._read()
         self._close()
+
+    def _on_readable(self) -> None:
+        self._read()
+        if self.is_closed:
+            self._on_end()
 
     def _read(self) -> None:
         try:
@@ -191,7 +217,7 @@ class _Output:
             self._flood()
 
     def _close(self) -> None:
-        if self._fd >= 0:
+        if not self.is_closed:
             self._loop.remove_reader(self._fd)
             os.close(self._fd)
         self._fd = -1
@@ -206,13 +232,30 @@ def environment(extra: Mapping[str, str]) -> dict[str, str]:
     return {"PATH": _PATH, **inherited, **language, "LC_NUMERIC": "C", **extra, MARK: str(os.getpid())}
 
 
-def end_orphans(of: int) -> None:
-    """Kill the programs that the dead process `of` left behind."""
+def can_find_orphans() -> bool:
+    """Whether `end_orphans` finds the programs without being given their groups."""
+    return Path("/proc/self/environ").exists()
+
+
+def end_orphans(of: int, groups: Iterable[int] = ()) -> None:
+    """Kill the programs that the dead process `of` left behind: `groups`, and all that carry its MARK."""
+    for group in groups:
+        _signal_group(group, signal.SIGKILL)
     mark = f"{MARK}={of}".encode()
     for folder in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
             if mark in (folder / "environ").read_bytes().split(b"\0"):
                 os.kill(int(folder.name), signal.SIGKILL)
+
+
+def _signal_group(group: int, number: signal.Signals) -> None:
+    # macOS answers EPERM for a group of which only zombies are left.
+    with contextlib.suppress(ProcessLookupError, PermissionError):
+        os.killpg(group, number)
+
+
+def _cores() -> int:
+    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 
 
 def _pipe(opened: contextlib.ExitStack) -> tuple[int, int]:
@@ -224,37 +267,60 @@ def _pipe(opened: contextlib.ExitStack) -> tuple[int, int]:
     return ours, theirs
 
 
-def _spawn(argv: list[str], env: Mapping[str, str], stdout: int, stderr: int) -> int:
-    return os.posix_spawn(
-        argv[0],
-        argv,
-        env,
-        file_actions=(
-            (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
-            (os.POSIX_SPAWN_DUP2, stdout, 1),
-            (os.POSIX_SPAWN_DUP2, stderr, 2),
-        ),
-        setsid=True,
-        setsigmask=(),
-        setsigdef=_BACK_TO_DEFAULT,
-    )
+def _spawn(argv: list[str], env: Mapping[str, str], stdout: int, stderr: int) -> subprocess.Popen[bytes]:
+    with _ignored_signals_caught():
+        return subprocess.Popen(  # noqa: S603 - running the configured program is the purpose
+            argv, env=env, stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr, start_new_session=True
+        )
+
+
+@contextlib.contextmanager
+def _ignored_signals_caught() -> Iterator[None]:
+    """A program inherits that a signal is ignored, but gets the default action for one that is caught."""
+    may_set = threading.current_thread() is threading.main_thread()
+    ignored = [one for one in _BACK_TO_DEFAULT if may_set and signal.getsignal(one) is signal.SIG_IGN]
+    for number in ignored:
+        signal.signal(number, lambda *_: None)
+    try:
+        yield
+    finally:
+        for number in ignored:
+            signal.signal(number, signal.SIG_IGN)
+
+
+def _has_exited(process: subprocess.Popen[bytes]) -> bool:
+    """Leaves the program unreaped, so that the id of its group stays taken.
+
+    Python on macOS can do that only from 3.13 on. Before, the id is taken while the group has members.
+    """
+    if hasattr(os, "waitid"):
+        try:
+            return os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
+        except ChildProcessError:
+            process.returncode = 255  # reaped elsewhere: Popen would take that for a success
+    return process.poll() is not None
 
 
 def _limits(cpu_s: int) -> list[tuple[int, int]]:
     """The rlimits of a program, capped by our own hard limits."""
     wanted = ((resource.RLIMIT_NPROC, _processes_max()), (resource.RLIMIT_CPU, cpu_s), *_SIZES)
     ours = {what: resource.getrlimit(what)[1] for what, _ in wanted}
-    return [(what, min((n for n in (limit, ours[what]) if n >= 0), default=-1)) for what, limit in wanted]
+    unlimited = resource.RLIM_INFINITY
+    return [
+        (what, min((n for n in (limit, ours[what]) if n != unlimited), default=unlimited))
+        for what, limit in wanted
+    ]
 
 
 def _limit(pid: int, limits: list[tuple[int, int]]) -> None:
     """Apply rlimits to a program that has just started; on a busy machine it runs briefly without them.
 
-    This fails for setuid programs, which are limited by the deadline only.
+    Only Linux can do this, and not for setuid programs. The deadline is then the only limit.
     """
-    with contextlib.suppress(PermissionError, ProcessLookupError):
-        for what, bound in limits:
-            resource.prlimit(pid, what, (bound, bound))
+    if hasattr(resource, "prlimit"):
+        with contextlib.suppress(OSError):
+            for what, bound in limits:
+                resource.prlimit(pid, what, (bound, bound))
 
 
 def _processes_max() -> int:
@@ -268,14 +334,3 @@ def _processes_max() -> int:
         return int(tasks) + _PROCESSES_MORE
     except (OSError, IndexError, ValueError):
         return resource.RLIM_INFINITY
-
-
-def _reap(pidfd: int) -> tuple[int, int]:
-    """Exit code and signal. The code is -1 if the child was reaped elsewhere."""
-    try:
-        status = os.waitid(os.P_PIDFD, pidfd, os.WEXITED)
-    except ChildProcessError:
-        return -1, 0
-    if status is None:
-        return -1, 0
-    return (status.si_status, 0) if status.si_code == os.CLD_EXITED else (0, status.si_status)

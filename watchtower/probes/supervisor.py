@@ -7,13 +7,14 @@ divided among the workers. A failing worker makes this peer unhealthy; it never 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import logging
 import math
 import os
-import select
 import signal
 import socket
+import subprocess
 from collections.abc import Callable
 from typing import Final
 
@@ -30,10 +31,11 @@ from watchtower.probes.worker import (
     LogEntry,
     Pipe,
     ProbeNow,
+    Programs,
     Reload,
     Request,
     Start,
-    decode_batch,
+    decode_report,
     frame,
     share_of,
 )
@@ -56,6 +58,7 @@ BACKOFF_S_MIN: Final = 0.1
 BACKOFF_S_MAX: Final = 30.0
 STABLE_AFTER_S: Final = 60.0
 END_S: Final = 1.0
+EXIT_POLL_S: Final = 0.01
 STACK_DUMP_S: Final = 0.1
 RSS_BYTES_MAX: Final = 512 * 1024 * 1024
 RSS_BYTES_PER_PROBE: Final = 256 * 1024
@@ -286,7 +289,7 @@ class Supervisor:
 
 
 class _Process:
-    """One worker process with its pidfd, pipe and latest batch."""
+    """One worker process with its pipe and latest batch. The end of the pipe announces its exit."""
 
     def __init__(self, on_batch: Callable[[Batch], None]) -> None:
         self._on_batch = on_batch
@@ -299,15 +302,15 @@ class _Process:
         self._checked_s = self._loop.time()
         mine, theirs = socket.socketpair()
         try:
-            self.pid = _spawn(theirs)
-            self._pidfd = _watch(self.pid)
+            self._process = _spawn(theirs)
         except OSError:
             mine.close()
             raise
         finally:
             theirs.close()
-        self._is_reaped = False
-        self._loop.add_reader(self._pidfd, self._on_exit)
+        self.pid = self._process.pid
+        self._groups: tuple[int, ...] = ()
+        self._next_poll: asyncio.TimerHandle | None = None
         self.pipe = Pipe(mine, self._on_body, self._on_pipe_end)
 
     async def wait(self, within_s: float) -> bool:
@@ -321,7 +324,7 @@ class _Process:
     def abort(self, reason: str, *, dump_stack: bool = False) -> None:
         """Mark the process to be killed; the first reason is kept. `dump_stack` makes it print its stack."""
         self.reason = self.reason or reason
-        self.dump_stack = dump_stack and not self._is_reaped
+        self.dump_stack = dump_stack and self._process.returncode is None
         if self.dump_stack:
             os.kill(self.pid, signal.SIGUSR2)
         self._aborted.set()
@@ -329,71 +332,55 @@ class _Process:
     async def stop(self) -> None:
         """Close the pipe and wait up to END_S for the process to exit."""
         self.pipe.close()
+        self._poll_exit()
         await wait_event(self._aborted, END_S)
 
     def close(self) -> None:
         """Kill and reap the process and its orphans, and close its descriptors. Call once."""
         self.pipe.close()
-        self._loop.remove_reader(self._pidfd)
-        if not self._is_reaped:
-            os.kill(self.pid, signal.SIGKILL)
-            poll = select.poll()
-            poll.register(self._pidfd, select.POLLIN)
-            poll.poll(1000)  # a killed process is gone in a moment
-            self._reap()
-        end_orphans(self.pid)
-        os.close(self._pidfd)
+        if self._next_poll is not None:
+            self._next_poll.cancel()
+        self._process.kill()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self._process.wait(END_S)  # a killed process is gone in a moment
+        # After an orderly exit the groups are out of date: the worker has killed them.
+        end_orphans(self.pid, self._groups if self._process.returncode != 0 else ())
 
-    def _reap(self) -> str:
-        """Describe the exit status; "" if the process is still running."""
-        try:
-            pid, status = os.waitpid(self.pid, os.WNOHANG)
-        except ChildProcessError:
-            self._is_reaped = True
-            return "has ended"
-        if pid == 0:
-            return ""
-        self._is_reaped = True
-        code = os.waitstatus_to_exitcode(status)
-        return f"was ended by signal {-code}" if code < 0 else f"ended with exit code {code}"
-
-    def _on_exit(self) -> None:
-        self._loop.remove_reader(self._pidfd)
-        self.abort(self._reap())
+    def _poll_exit(self) -> None:
+        """Poll until the process has exited, and abort with its exit status."""
+        if self._next_poll is not None:
+            self._next_poll.cancel()
+        if (code := self._process.poll()) is None:
+            self._next_poll = self._loop.call_later(EXIT_POLL_S, self._poll_exit)
+        else:
+            self.abort(f"was ended by signal {-code}" if code < 0 else f"ended with exit code {code}")
 
     def _on_pipe_end(self, reason: str) -> None:
         # The exit status usually follows at once and is the better reason.
         self._loop.call_later(TICK_S, self.abort, f"does not speak any more: its line {reason}")
+        self._poll_exit()
 
     def _on_body(self, body: bytes) -> None:
         try:
-            batch = decode_batch(body)
+            report = decode_report(body)
         except msgspec.MsgspecError as error:
             self.abort(f"speaks nonsense: {error}")
             return
-        self.latest, self.unresponsive_s = batch, 0.0
-        self._on_batch(batch)
+        if isinstance(report, Programs):
+            self._groups = report.groups
+            return
+        self.latest, self.unresponsive_s = report, 0.0
+        self._on_batch(report)
 
 
-def _watch(pid: int) -> int:
-    """Open a pidfd for the child, or kill it if that fails."""
-    try:
-        return os.pidfd_open(pid)
-    except OSError:
-        os.kill(pid, signal.SIGKILL)
-        os.waitpid(pid, 0)
-        raise
-
-
-def _spawn(theirs: socket.socket) -> int:
+def _spawn(theirs: socket.socket) -> subprocess.Popen[bytes]:
     """Start a worker in a session of its own, with `theirs` as its standard input."""
-    return os.posix_spawn(
-        COMMAND[0],
+    return subprocess.Popen(  # noqa: S603 - our own module
         COMMAND,
+        stdin=theirs.fileno(),
         # A malloc arena per resolver thread would waste memory.
-        {"MALLOC_ARENA_MAX": "2", **os.environ},
-        file_actions=[(os.POSIX_SPAWN_DUP2, theirs.fileno(), 0)],
-        setsid=True,
+        env={"MALLOC_ARENA_MAX": "2", **os.environ},
+        start_new_session=True,
     )
 
 

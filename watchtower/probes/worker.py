@@ -14,8 +14,10 @@ import errno
 import faulthandler
 import logging
 import os
+import resource
 import signal
 import socket
+import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -31,6 +33,7 @@ from watchtower.core.status import ProbeStats
 from watchtower.core.targets import Target
 from watchtower.probes import kinds
 from watchtower.probes.scheduler import Scheduler
+from watchtower.probes.subprocesses import can_find_orphans
 from watchtower.process import end_with
 
 if TYPE_CHECKING:
@@ -53,6 +56,8 @@ LINE_MAX: Final = 2_000
 TRACE_MAX: Final = 8_000
 _NO_FILE: Final = "this peer has no free file descriptor"
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
+_INHERITED_PEAK: Final = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+"""On Linux the peak memory of a process starts at that of its parent."""
 
 
 def main() -> None:
@@ -138,6 +143,8 @@ class Worker:
         self._links = frozenset(links)
         self._reset(settings)
         prober = self._new_prober(self._clock, settings.me, lambda peer: peer in self._links)
+        if not can_find_orphans():
+            prober.report_programs(lambda groups: self._pipe.send(frame(Programs(groups))))
         scheduler = Scheduler(
             settings,
             prober.probe,
@@ -217,11 +224,19 @@ class Worker:
         """Measure memory and open files, and check that a descriptor is still available."""
         try:
             os.close(os.dup(self._socket.fileno()))
-            self._open_files = sum(1 for _ in Path("/proc/self/fd").iterdir())
-            self._rss_bytes = int(Path("/proc/self/statm").read_text().split()[1]) * _PAGE_BYTES
+            self._rss_bytes = _rss_bytes()
+            self._open_files = sum(1 for _ in Path("/dev/fd").iterdir())
         except OSError as error:
             if error.errno in (errno.EMFILE, errno.ENFILE) and self._prober is not None:
                 self._prober.resources.note_shortage(_NO_FILE, now_boot)
+
+
+def _rss_bytes() -> int:
+    """Resident memory. Without /proc it is the peak so far, which serves as well to find a leak."""
+    with contextlib.suppress(FileNotFoundError, PermissionError):
+        return int(Path("/proc/self/statm").read_text().split()[1]) * _PAGE_BYTES
+    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    return peak * (1 if sys.platform == "darwin" else 1024) if peak > _INHERITED_PEAK else 0
 
 
 class _LogForwarder(logging.Handler):
@@ -281,7 +296,13 @@ class LogEntry(Struct, frozen=True):
     trace: str = ""
 
 
-class Batch(Struct, frozen=True, kw_only=True):
+class Programs(Struct, frozen=True, tag="programs"):
+    """The process groups of the running programs, for a supervisor that cannot find them in /proc."""
+
+    groups: tuple[int, ...]
+
+
+class Batch(Struct, frozen=True, kw_only=True, tag="batch"):
     """The results since the previous batch, and the worker's statistics."""
 
     sent_boot: float
@@ -324,10 +345,10 @@ _ENCODER: Final = msgspec.msgpack.Encoder(enc_hook=_encode_secret)
 decode_request: Final[Callable[[bytes], Request]] = msgspec.msgpack.Decoder(
     Request, dec_hook=_decode_secret
 ).decode
-decode_batch: Final = msgspec.msgpack.Decoder(Batch).decode
+decode_report: Final[Callable[[bytes], Batch | Programs]] = msgspec.msgpack.Decoder(Batch | Programs).decode
 
 
-def frame(message: Request | Batch) -> bytes:
+def frame(message: Request | Batch | Programs) -> bytes:
     """Encode a message with its length prefix."""
     body = _ENCODER.encode(message)
     return len(body).to_bytes(_LENGTH_BYTES) + body

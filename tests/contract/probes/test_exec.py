@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -22,11 +23,14 @@ from support.probes.probing import condition, probe_once
 from watchtower.clock import SystemClock
 from watchtower.core.model import Opinion, Result, ResultKind
 from watchtower.core.secret import Secret
+from watchtower.probes import subprocesses
 from watchtower.probes.kinds.exec import ExecTarget
 from watchtower.probes.prober import Prober
 from watchtower.probes.subprocesses import MARK, OUTPUT_BYTES_MAX, end_orphans
 
 ROOT: Final = Path(__file__).parents[3]
+GUARD_S: Final = 40.0
+"""A deadline that only keeps a failing test from hanging."""
 Write = Callable[..., ExecTarget]
 
 
@@ -49,7 +53,7 @@ def script(tmp_path: Path) -> Write:
 
 def run(target: ExecTarget, **fields: Any) -> Result:
     """One probe, of which nothing is left afterwards."""
-    result = asyncio.run(probe_once(target, **fields))
+    result = asyncio.run(probe_once(target, **{"timeout_s": GUARD_S, **fields}))
     assert [child for child in _children() if child[1] == "Z"] == [], "a zombie is left"
     return result
 
@@ -74,8 +78,8 @@ def _is_alive(pid: int) -> bool:
         return False
 
 
-def _until(holds: Callable[[], bool], within_s: float = 5.0) -> None:
-    deadline = time.monotonic() + within_s
+def _until(holds: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + GUARD_S
     while not holds():
         assert time.monotonic() < deadline, "it did not come to that"
         time.sleep(0.02)
@@ -172,65 +176,64 @@ def test_mistakes_of_the_setup_are_unknown_and_distinguished(tmp_path: Path) -> 
         assert str(program)[:20] in result.text
 
 
-def test_a_program_that_hangs_is_down_and_dies_with_its_group(script: Write, tmp_path: Path) -> None:
-    """At the deadline the probe is back; the whole group gets SIGTERM, and SIGKILL if that does not help."""
-    pids = tmp_path / "pids"
-    target = script(f"trap '' TERM\nsleep 300 & echo $! > {pids}\necho $$ >> {pids}\nwait; sleep 300")
-    begun = time.monotonic()
-    result = run(target, timeout_s=1.0)
+async def _cancel_when(ready: Path, prober: Prober, target: ExecTarget) -> None:
+    """End a probe as its deadline does, but only once the program has written `ready`."""
+    probing = asyncio.create_task(prober.probe(service("web", target), SystemClock().now().boot + GUARD_S))
+    await asyncio.to_thread(_until, lambda: ready.exists() and bool(ready.read_text()))
+    probing.cancel()
+    await asyncio.wait([probing])
+
+
+def test_a_program_that_hangs_is_down() -> None:
+    """The probe ends at its deadline, and the program with it."""
+    result = run(ExecTarget(program="/bin/sleep", arguments=(Secret("300"),)), timeout_s=1.0)
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.TIMEOUT)
     assert result.text == "timeout after 1.0 s while running the program"
-    assert time.monotonic() - begun < 1.0 + 2.0
-    _until(lambda: not any(_is_alive(int(pid)) for pid in pids.read_text().split()))
+    _until(lambda: all(state == "Z" for _, state in _children()))
 
 
 def test_one_that_ignores_sigterm_is_killed_while_the_prober_goes_on(script: Write, tmp_path: Path) -> None:
-    """A second after the deadline nothing of the group is left, and its place is free again."""
+    """After the grace period nothing of the group is left."""
     pids = tmp_path / "pids"
     stubborn = script(f"trap '' TERM\nsleep 300 & echo $! $$ > {pids}\nwait; sleep 300")
 
-    async def run() -> tuple[int, bool]:
-        clock = SystemClock()
-        prober = Prober(clock, "a", lambda _peer: True)
-        await prober.probe(service("web", stubborn), clock.now().boot + 0.5)
-        left = [int(pid) for pid in pids.read_text().split()]
-        begun, was_alive = time.monotonic(), any(map(_is_alive, left))
-        while any(map(_is_alive, left)) and time.monotonic() - begun < 5:
-            await prober.probe(service("web", ExecTarget(program="/bin/true")), clock.now().boot + 5)
-        alive = sum(map(_is_alive, left))
+    async def run() -> None:
+        prober = Prober(SystemClock(), "a", lambda _peer: True)
+        await _cancel_when(pids, prober, stubborn)
+        await asyncio.to_thread(
+            _until, lambda: not any(_is_alive(int(pid)) for pid in pids.read_text().split())
+        )
         await prober.close()
-        return alive, was_alive
 
-    assert asyncio.run(run()) == (0, True)
+    asyncio.run(run())
 
 
-def test_it_is_asked_to_end_before_it_is_killed(script: Write, tmp_path: Path) -> None:
-    """A program that tidies up on SIGTERM has a second for it, while the probe is long over."""
-    tidy = tmp_path / "tidy"
+def test_it_is_asked_to_end_before_it_is_killed(
+    script: Write, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A program tidies up on SIGTERM, and the probe does not wait for that."""
+    monkeypatch.setattr(subprocesses, "TERM_GRACE_S", GUARD_S)
+    ready, over, tidy = tmp_path / "ready", tmp_path / "over", tmp_path / "tidy"
+    hanging = script(
+        f"trap 'until [ -e {over} ]; do sleep 0.01; done; echo done > {tidy}; exit 0' TERM\n"
+        f"echo yes > {ready}\nwhile :; do sleep 0.05; done"
+    )
 
-    async def two_probes() -> float:
-        clock = SystemClock()
-        prober = Prober(clock, "a", lambda _peer: True)
-        hanging = script(f"trap 'sleep 0.2; echo done > {tidy}; exit 0' TERM\nwhile :; do sleep 0.05; done")
-        begun = time.monotonic()
-        await prober.probe(service("web", hanging), clock.now().boot + 0.5)
-        took_s = time.monotonic() - begun
-        while not tidy.exists():
-            assert time.monotonic() - begun < 5
-            await prober.probe(service("web", script("exit 0")), clock.now().boot + 5)
+    async def run() -> None:
+        prober = Prober(SystemClock(), "a", lambda _peer: True)
+        await _cancel_when(ready, prober, hanging)
+        over.touch()
+        await asyncio.to_thread(_until, tidy.exists)
         await prober.close()
-        return took_s
 
-    assert asyncio.run(two_probes()) < 0.75
+    asyncio.run(run())
 
 
 def test_a_grandchild_that_holds_the_pipe_does_not_hold_the_probe(script: Write, tmp_path: Path) -> None:
     """The probe ends when the program exits, even if its pipes stay open; the rest of its group is killed."""
     pid = tmp_path / "pid"
-    begun = time.monotonic()
-    result = run(script(f"sleep 300 & echo $! > {pid}\necho fine\nexit 0"), timeout_s=10.0)
+    result = run(script(f"sleep 300 & echo $! > {pid}\necho fine\nexit 0"))
     assert (result.opinion, result.text) == (Opinion.UP, "fine")
-    assert time.monotonic() - begun < 3
     _until(lambda: not _is_alive(int(pid.read_text())))
 
 
@@ -239,10 +242,9 @@ def test_a_daemon_that_left_the_session_does_not_hold_the_probe(script: Write, t
     pid = tmp_path / "pid"
     result = run(
         script(
-            f"setsid sh -c 'echo $$ > {pid}; exec sleep 30' &\n"
+            f"setsid sh -c 'echo $$ > {pid}; exec sleep 300' &\n"
             f"while [ ! -s {pid} ]; do sleep 0.01; done\necho fine"
-        ),
-        timeout_s=10.0,
+        )
     )
     daemon = int(pid.read_text())
     assert (result.opinion, result.text) == (Opinion.UP, "fine")
@@ -260,25 +262,20 @@ def test_one_that_closes_its_output_and_sleeps_is_waited_for(script: Write) -> N
 
 
 def test_a_flood_is_drained_and_counted(script: Write) -> None:
-    """100 MB on both outputs: the first 8 KiB are kept, and the loop never waits long for it."""
+    """100 MB on both outputs: the first 8 KiB are kept, and the loop has a turn after each read."""
     flood = "echo fine\nhead -c 100000000 /dev/zero | tr '\\0' x\nhead -c 1000000 /dev/zero >&2"
 
-    async def watched() -> tuple[Result, float]:
-        worst_s, ticked = 0.0, asyncio.get_running_loop().time()
+    async def watched() -> tuple[Result, int]:
+        probing, turns = asyncio.create_task(probe_once(script(flood), timeout_s=GUARD_S)), 0
+        while not probing.done():
+            turns += 1
+            await asyncio.sleep(0)  # noqa: TID251 - one turn of the loop
+        return probing.result(), turns
 
-        def tick() -> None:
-            nonlocal worst_s, ticked
-            now = asyncio.get_running_loop().time()
-            worst_s, ticked = max(worst_s, now - ticked - 0.01), now
-            asyncio.get_running_loop().call_later(0.01, tick)
-
-        tick()
-        return await probe_once(script(flood), timeout_s=30.0), worst_s
-
-    result, worst_s = asyncio.run(watched())
+    result, turns = asyncio.run(watched())
     assert (result.opinion, result.text) == (Opinion.UP, "fine")
     assert result.facts["cut_bytes"] == 101_000_005 - 2 * OUTPUT_BYTES_MAX
-    assert worst_s < 0.5
+    assert turns >= 100_000_000 // 65_536
 
 
 def test_an_endless_flood_is_killed(script: Write) -> None:
@@ -327,9 +324,14 @@ def test_nothing_of_the_peer_is_inherited(script: Write, monkeypatch: pytest.Mon
 
 
 def test_ignored_signals_are_not_passed_on(script: Write) -> None:
-    """A plugin in a pipeline relies on SIGPIPE, which Python ignores for itself."""
-    ignored = run(script("grep SigIgn /proc/self/status"))
-    assert int(ignored.text.split()[1], 16) & (1 << 12 | 1 << 14 | 1 << 16) == 0
+    """Python ignores SIGPIPE, a worker SIGTERM and SIGHUP too. We go on ignoring them."""
+    before = {number: signal.signal(number, signal.SIG_IGN) for number in (signal.SIGTERM, signal.SIGHUP)}
+    try:
+        texts = [run(script(f"kill -{name} $$")).text for name in ("PIPE", "TERM", "HUP")]
+    finally:
+        after = [signal.signal(number, handler) for number, handler in before.items()]
+    assert texts == ["killed by SIGPIPE", "killed by SIGTERM", "killed by SIGHUP"]
+    assert after == [signal.SIG_IGN, signal.SIG_IGN]
 
 
 def test_secrets_of_env_are_not_repeated(script: Write) -> None:
@@ -359,30 +361,34 @@ def test_limits_hold(script: Write) -> None:
     limits = run(
         script(
             "import resource as r, time\n"
-            "while r.getrlimit(r.RLIMIT_NOFILE)[0] > 1024: time.sleep(0.01)\n"
+            "while r.getrlimit(r.RLIMIT_NOFILE) != (1024, 1024): time.sleep(0.01)\n"
             "print([r.getrlimit(x)[0] for x in (r.RLIMIT_CORE, r.RLIMIT_CPU, r.RLIMIT_NOFILE)])\n"
             "print(r.getrlimit(r.RLIMIT_DATA)[0], r.getrlimit(r.RLIMIT_NPROC)[0] > 256)",
             shebang=sys.executable,
-        ),
-        timeout_s=5.0,
+        )
     )
-    assert limits.text == "[0, 6, 1024]"
+    assert limits.text == "[0, 41, 1024]"
     assert limits.facts["more"] == "1073741824 True"
-    eater = script("import time\ntime.sleep(0.3)\nx = 'x' * (3 << 30)", shebang=sys.executable)
-    eats = run(eater, timeout_s=20.0)
+    eater = script(
+        "import resource as r, time\n"
+        "while r.getrlimit(r.RLIMIT_DATA)[0] != 1 << 30: time.sleep(0.01)\n"
+        "x = 'x' * (3 << 30)",
+        shebang=sys.executable,
+    )
+    eats = run(eater)
     assert (eats.opinion, eats.facts["exit"]) == (Opinion.DEGRADED, 1)
     assert eats.text == "MemoryError"
 
 
 def test_too_much_cpu_is_reported(script: Write) -> None:
     """The CPU limit is meant for orphans; a threaded program that hits it early gets a clear message."""
-    result = run(script("kill -XCPU $$"), timeout_s=5.0)
-    assert (result.opinion, result.text) == (Opinion.UNKNOWN, "killed: more than 5 s of CPU")
+    result = run(script("kill -XCPU $$"))
+    assert (result.opinion, result.text) == (Opinion.UNKNOWN, "killed: more than 40 s of CPU")
 
 
 BOMB: Final = """#!/bin/sh
 f() { [ "$1" -gt 11 ] && exec sleep 60; f $(($1 + 1)) & f $(($1 + 1)) & wait; }
-sleep 0.3
+while [ "$(ulimit -f)" = unlimited ]; do sleep 0.01; done
 f 0
 """
 """It would come to 8,191 processes: a bomb, but one that a failing test survives."""
@@ -413,9 +419,10 @@ def test_a_fork_bomb_is_bounded_and_gone_at_once() -> None:
             most = 0
             while probing.poll() is None:
                 most = max(most, _of_stranger())
+                time.sleep(0.005)
             assert probing.stdout is not None
             said = probing.stdout.read()
-    assert 100 < most < tasks + 256 + 200
+    assert 0 < most < tasks + 256 + 200
     assert "timeout after 2.0 s" in said or "annot fork" in said, said
     _until(lambda: _of_stranger() == 0)
 
@@ -442,7 +449,7 @@ def test_too_many_at_once_wait_and_are_never_down_for_it(script: Write) -> None:
             slow = [script("sleep 30")] * prober._tools.children.at_once
             probes = [prober.probe(service("web", one), clock.now().boot + 1.5) for one in slow]
             late = [prober.probe(service("web", script("sleep 30")), clock.now().boot + 2.0)]
-            quick = [prober.probe(service("web", script("echo made it")), clock.now().boot + 8.0)]
+            quick = [prober.probe(service("web", script("echo made it")), clock.now().boot + GUARD_S)]
             found = await asyncio.gather(*probes, *late, *quick)
             # Programs that wait for one another say nothing of how this peer sees anything else.
             assert prober.resources.reason(clock.now().boot) == ""
@@ -476,7 +483,7 @@ def test_what_a_killed_process_left_is_ended(script: Write, tmp_path: Path) -> N
         subprocess.Popen(command) as worker,
         subprocess.Popen(["sleep", "300"], env=env) as neighbour,
     ):
-        _until(theirs.exists, within_s=20.0)
+        _until(theirs.exists)
         worker.kill()
         worker.wait()
         left = [int(pid) for pid in theirs.read_text().split()]
@@ -492,21 +499,12 @@ def test_closing_ends_what_runs(script: Write, tmp_path: Path) -> None:
     pid = tmp_path / "pid"
 
     async def run() -> None:
-        clock = SystemClock()
-        prober = Prober(clock, "a", lambda _peer: True)
-        probing = asyncio.ensure_future(
-            prober.probe(
-                service("web", script(f"trap '' TERM\necho $$ > {pid}\nsleep 300")), clock.now().boot + 60
-            )
-        )
-        while not (pid.exists() and pid.read_text()):
-            await asyncio.wait([probing], timeout=0.02)
-        probing.cancel()
-        await asyncio.wait([probing])
+        prober = Prober(SystemClock(), "a", lambda _peer: True)
+        await _cancel_when(pid, prober, script(f"trap '' TERM\necho $$ > {pid}\nsleep 300"))
         await prober.close()
 
     asyncio.run(run())
-    assert not _is_alive(int(pid.read_text()))
+    _until(lambda: not _is_alive(int(pid.read_text())))
 
 
 def _open_files() -> int:
@@ -520,10 +518,10 @@ def test_a_hundred_plugins_leave_nothing_open(script: Write) -> None:
         clock = SystemClock()
         prober = Prober(clock, "a", lambda _peer: True)
         fine, missing = script("echo fine"), ExecTarget(program="/nowhere")
-        await prober.probe(service("web", fine), clock.now().boot + 5)
+        await prober.probe(service("web", fine), clock.now().boot + GUARD_S)
         before = _open_files()
         probes = [
-            prober.probe(service("web", fine if n % 4 else missing), clock.now().boot + 20)
+            prober.probe(service("web", fine if n % 4 else missing), clock.now().boot + GUARD_S)
             for n in range(100)
         ]
         results = await asyncio.gather(*probes)

@@ -40,7 +40,7 @@ def probes(*targets: HttpTarget | TcpTarget) -> tuple[list[Result], str]:
         prober = Prober(clock, "a", lambda _peer: False)
         try:
             found = [
-                await prober.probe(service(f"s{number}", target, timeout_s=1.0), clock.now().boot + 1.0)
+                await prober.probe(service(f"s{number}", target, timeout_s=30.0), clock.now().boot + 30.0)
                 for number, target in enumerate(targets)
             ]
             return found, prober.resources.reason(clock.now().boot)
@@ -63,10 +63,10 @@ def test_a_probe_without_a_descriptor_is_noted(kind: str) -> None:
             target = HttpTarget(url=f"http://127.0.0.1:{port}/")
         try:
             # The first probe opens what all probes share.
-            await prober.probe(service("web", target), clock.now().boot + 1.0)
+            await prober.probe(service("web", target), clock.now().boot + 30.0)
             assert prober.resources.reason(clock.now().boot) == ""
             with few_descriptors():
-                found = await prober.probe(service("web", target), clock.now().boot + 1.0)
+                found = await prober.probe(service("web", target), clock.now().boot + 30.0)
             return found, prober.resources.reason(clock.now().boot)
         finally:
             await prober.close()

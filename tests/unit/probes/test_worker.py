@@ -29,7 +29,7 @@ from watchtower.probes.worker import (
     ProbeNow,
     Reload,
     Start,
-    decode_batch,
+    decode_report,
     decode_request,
     frame,
     share_of,
@@ -120,7 +120,7 @@ def test_a_batch_crosses_whole() -> None:
         logs=(LogEntry(30, "watchtower", "text"),),
     )
     (body,) = Frames().feed(frame(sent))
-    assert decode_batch(body) == sent
+    assert decode_report(body) == sent
 
 
 @given(st.lists(st.lists(st.text(max_size=5), max_size=5), max_size=8), st.lists(st.integers(1, 40)))
