@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import importlib
 import keyword
+import signal
+import sys
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -86,6 +88,16 @@ class LazyGroup(click.Group):
 
 class Root(LazyGroup):
     """The `watchtower` command."""
+
+    def main(self, *args: Any, **kwargs: Any) -> Any:
+        """Refuse Windows before a command imports what it lacks, and undo inherited signal settings."""
+        if sys.platform == "win32":
+            sys.exit("watchtower does not run on Windows: use WSL 2 or a Linux container.")
+        # While SIGCHLD is ignored, the exit codes of children are lost, and Python reports them all as 0.
+        if signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN:
+            signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_SETMASK, ())
+        return super().main(*args, **kwargs)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command. A WatchtowerError is printed without a traceback, and the exit code is 1."""

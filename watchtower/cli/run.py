@@ -11,6 +11,7 @@ import logging
 import os
 import resource
 import sys
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -25,6 +26,8 @@ MESSAGE_MAX: Final = 2_000
 TRACE_MAX: Final = 8_000
 OPEN_FILES_MAX: Final = 65_536
 """The programs of `exec:` services inherit the limit, and some close every descriptor up to it at start."""
+MACOS_OPEN_MAX: Final = 10_240
+"""macOS reports no hard limit, but may refuse more than this."""
 
 
 @click.command
@@ -46,6 +49,7 @@ OPEN_FILES_MAX: Final = 65_536
 )
 @click.option("--no-history", is_flag=True, help="Do not store probe results, whatever storage.history says.")
 @click.option("--end-with-parent", is_flag=True, hidden=True, help="Stop when the starting process dies.")
+@click.option("--parent-pid", type=int, hidden=True, help="That process, which may have died already.")
 def run(
     *,
     config_path: Path,
@@ -54,6 +58,7 @@ def run(
     log_format: str,
     no_history: bool,
     end_with_parent: bool,
+    parent_pid: int | None,
 ) -> None:
     """Run one peer in the foreground. Logs go to stderr.
 
@@ -63,7 +68,7 @@ def run(
 
     log_to_stderr(log_level, log_format)
     if end_with_parent:
-        end_with(os.getppid())
+        end_with(parent_pid or os.getppid())
     raise_open_files_limit()
     running = run_peer(config_path, peer, os.environ, keep_history=not no_history)
     raise click.exceptions.Exit(asyncio.run(running))
@@ -78,8 +83,12 @@ def open_files_limit() -> int:
 
 def raise_open_files_limit() -> None:
     """Raise the soft limit, often 1024, for this process and its children."""
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (open_files_limit(), hard))
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = open_files_limit()
+    for limit in (wanted, max(soft, min(wanted, MACOS_OPEN_MAX))):
+        with suppress(ValueError, OSError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+            return
 
 
 def log_to_stderr(level: str, style: str) -> None:

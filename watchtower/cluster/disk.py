@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import fcntl
 import logging
 import os
 import threading
@@ -99,7 +100,7 @@ class FolderDisk:
     def sync(self, name: str) -> None:
         """Make a file's content and length durable."""
         # Use the descriptor that wrote: the kernel reports writeback errors to that one.
-        os.fdatasync(self._descriptor(name))
+        _sync(self._descriptor(name), getattr(os, "fdatasync", os.fsync))
 
     def rename(self, old: str, new: str) -> None:
         """Rename a file atomically."""
@@ -116,7 +117,7 @@ class FolderDisk:
         """Make the file names durable."""
         descriptor = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            os.fsync(descriptor)
+            _sync(descriptor, os.fsync)
         finally:
             os.close(descriptor)
 
@@ -145,6 +146,19 @@ class FolderDisk:
         if descriptor >= 0:
             with suppress(OSError):  # nothing relies on unsynced data
                 os.close(descriptor)
+
+
+def _sync(descriptor: int, usual: Callable[[int], None]) -> None:
+    """On macOS fsync leaves the data in the drive's cache, and only F_FULLFSYNC makes it durable."""
+    if hasattr(fcntl, "F_FULLFSYNC"):
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL):  # not on this file system
+                raise
+        else:
+            return
+    usual(descriptor)
 
 
 def _write(descriptor: int, data: bytes) -> None:

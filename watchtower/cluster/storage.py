@@ -52,7 +52,7 @@ FORMAT: Final = 2
 LOCK: Final = "lock"
 _COPY: Final = "copy.new"
 _OURS: Final = (IDENTITY, JOURNAL, JOURNAL_PREVIOUS, SNAPSHOT, SNAPSHOT_PREVIOUS)
-_UNREADABLE: Final = (errno.EIO, errno.EBADMSG, errno.EUCLEAN, errno.EFBIG)
+_UNREADABLE: Final = (errno.EIO, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.EIO), errno.EFBIG)
 """Errors that indicate damage, such as a bad sector, rather than missing permissions."""
 _MISSING: Final = "is missing"
 _NO_MARK: Final = Mark()

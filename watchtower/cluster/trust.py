@@ -13,7 +13,7 @@ import os
 import ssl
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -151,8 +151,11 @@ def _as_file(content: bytes) -> Iterator[str]:
 
     The ssl module takes certificates from paths only.
     """
+    descriptor = None
     if hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir():
-        descriptor = os.memfd_create(_SUFFIX, os.MFD_CLOEXEC)
+        with suppress(OSError):  # a sandbox may refuse the call
+            descriptor = os.memfd_create(_SUFFIX)
+    if descriptor is not None:
         try:
             os.write(descriptor, content)
             yield f"/proc/self/fd/{descriptor}"

@@ -11,7 +11,7 @@ import logging
 import resource
 import socket
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, Final, cast
 
@@ -520,6 +520,8 @@ class _Connection(web.RequestHandler):
 def _listening(family: int, address: Any) -> socket.socket:
     listening = socket.create_server(address, family=family, backlog=_BACKLOG)
     listening.setblocking(False)
-    # Accepted sockets inherit it.
-    listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(SEND_TIMEOUT_S * 1000))
+    # Accepted sockets inherit it. Only Linux has it, and not every sandbox that emulates Linux.
+    if hasattr(socket, "TCP_USER_TIMEOUT"):
+        with suppress(OSError):
+            listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(SEND_TIMEOUT_S * 1000))
     return listening

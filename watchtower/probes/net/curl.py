@@ -1,7 +1,7 @@
 """libcurl on the asyncio event loop, and bounded buffering and decoding of its responses.
 
-Handles are pooled and reset between uses. Their sockets are in a private epoll that the event loop watches as
-one descriptor, so one wake-up serves all ready sockets. Requests are built in http.py.
+Handles are pooled and reset between uses. Their sockets are in a private selector (epoll or kqueue) that the
+event loop watches as one descriptor, so one wake-up serves all ready sockets. Requests are built in http.py.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import contextlib
 import errno
 import os
 import re
-import select
+import selectors
 import socket
 import zlib
 from collections.abc import Iterable
@@ -51,7 +51,11 @@ POOLED_MAX: Final = 256
 """Idle handles kept. The scheduler limits how many are in use."""
 CONNECTIONS_MAX: Final = 256
 """Idle connections of services with `connection: reuse`, per CA file."""
-_READABLE: Final = select.EPOLLIN | select.EPOLLHUP | select.EPOLLERR
+_EVENTS: Final = {
+    pycurl.POLL_IN: selectors.EVENT_READ,
+    pycurl.POLL_OUT: selectors.EVENT_WRITE,
+    pycurl.POLL_INOUT: selectors.EVENT_READ | selectors.EVENT_WRITE,
+}
 ENOUGH: Final = -1
 """The result code of a transfer stopped by `Engine.end`; not a code of libcurl."""
 Option = tuple[int, Any]
@@ -88,12 +92,12 @@ class Engine:
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._epoll = select.epoll()
+        self._selector = selectors.DefaultSelector()
         self._multis: dict[str, _Multi] = {}
         self._by_fd: dict[int, _Multi] = {}
         self._idle: list[Easy] = []
         self._certificates: dict[tuple[int, str, int], Certificate] = {}
-        self._loop.add_reader(self._epoll.fileno(), self._on_ready)
+        self._loop.add_reader(self._selector.fileno(), self._on_ready)
 
     def take(self, options: Iterable[Option]) -> Easy:
         """Get a handle with these options. Return it with `release`."""
@@ -128,7 +132,7 @@ class Engine:
         owner = self._multis.get(ca_file)
         if owner is None:
             try:
-                owner = self._multis[ca_file] = _Multi(self._loop, self._epoll, self._by_fd)
+                owner = self._multis[ca_file] = _Multi(self._loop, self._selector, self._by_fd)
             except pycurl.error as error:  # how libcurl reports a lack of descriptors
                 raise OSError(errno.EMFILE, os.strerror(errno.EMFILE)) from error
         done: asyncio.Future[tuple[int, str]] = self._loop.create_future()
@@ -164,35 +168,35 @@ class Engine:
 
     def close(self) -> None:
         """Drop every connection."""
-        self._loop.remove_reader(self._epoll.fileno())
+        self._loop.remove_reader(self._selector.fileno())
         for owner in self._multis.values():
             owner.close()
         for easy in self._idle:
             easy.close()
-        self._epoll.close()
+        self._selector.close()
 
     def _on_ready(self) -> None:
         served: dict[_Multi, None] = {}
-        for fd, events in self._epoll.poll(0):
-            owner = self._by_fd.get(fd)
+        for key, events in self._selector.select(0):
+            owner = self._by_fd.get(key.fd)
             if owner is not None:
-                mask = (pycurl.CSELECT_IN if events & _READABLE else 0) | (
-                    pycurl.CSELECT_OUT if events & select.EPOLLOUT else 0
+                mask = (pycurl.CSELECT_IN if events & selectors.EVENT_READ else 0) | (
+                    pycurl.CSELECT_OUT if events & selectors.EVENT_WRITE else 0
                 )
-                owner.multi.socket_action(fd, mask)
+                owner.multi.socket_action(key.fd, mask)
                 served[owner] = None
         for owner in served:
             owner.collect()
 
 
 class _Multi:
-    """One multi handle: its sockets in the shared epoll, and its one timer."""
+    """One multi handle: its sockets in the shared selector, and its one timer."""
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, epoll: select.epoll, by_fd: dict[int, _Multi]
+        self, loop: asyncio.AbstractEventLoop, selector: selectors.BaseSelector, by_fd: dict[int, _Multi]
     ) -> None:
         self._loop = loop
-        self._epoll = epoll
+        self._selector = selector
         self._by_fd = by_fd
         self._timer: asyncio.TimerHandle | None = None
         self._soon: asyncio.Handle | None = None
@@ -225,18 +229,15 @@ class _Multi:
             done.set_result((code, message))
 
     def _on_socket(self, what: int, fd: int, _multi: object, _data: object) -> None:
-        if what == pycurl.POLL_REMOVE:
+        events = _EVENTS.get(what)
+        if events is None:
             if self._by_fd.pop(fd, None) is not None:
-                with contextlib.suppress(OSError):  # it may be closed by now
-                    self._epoll.unregister(fd)
-            return
-        events = (select.EPOLLIN if what & pycurl.POLL_IN else 0) | (
-            select.EPOLLOUT if what & pycurl.POLL_OUT else 0
-        )
-        if fd in self._by_fd:
-            self._epoll.modify(fd, events)
+                with contextlib.suppress(KeyError):  # the selector drops a socket that it failed to modify
+                    self._selector.unregister(fd)
+        elif fd in self._by_fd:
+            self._selector.modify(fd, events)
         else:
-            self._epoll.register(fd, events)
+            self._selector.register(fd, events)
             self._by_fd[fd] = self
 
     def _on_timer(self, in_ms: int) -> None:

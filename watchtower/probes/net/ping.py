@@ -12,6 +12,7 @@ import errno
 import secrets
 import socket
 import struct
+import sys
 from typing import Any, Final, Self
 
 from msgspec import Struct
@@ -41,7 +42,9 @@ _ICMP6_FILTER: Final = (
         *(~sum(1 << kind % 32 for kind in _ICMP6_TYPES if kind // 32 == n) & 0xFFFFFFFF for n in range(8)),
     ),
 )
-_IP_RECVERR, _IPV6_RECVERR = 11, 25
+_IP_RECVERR, _IPV6_RECVERR, _MSG_ERRQUEUE = 11, 25, 0x2000
+_IS_LINUX: Final = sys.platform == "linux"
+"""On macOS there are none of these options, and an unprivileged socket receives what a raw one does."""
 
 
 class Answer(Struct, frozen=True, kw_only=True):
@@ -95,13 +98,14 @@ def open_socket(family: int) -> socket.socket:
     icmp = _FAMILIES[family]
     for kind in (socket.SOCK_DGRAM, socket.SOCK_RAW):
         try:
-            sock = socket.socket(family, kind | socket.SOCK_NONBLOCK, icmp.protocol)
+            sock = socket.socket(family, kind, icmp.protocol)
         except OSError as error:
             if error.errno in _NO_PERMISSION:
                 continue
             raise
-        option = icmp.error_option if kind == socket.SOCK_DGRAM else None
-        sock.setsockopt(*(icmp.filter if option is None else (*option, 1)))
+        sock.setblocking(False)
+        if _IS_LINUX:
+            sock.setsockopt(*((*icmp.error_option, 1) if kind == socket.SOCK_DGRAM else icmp.filter))
         return sock
     raise NotPermittedError
 
@@ -206,7 +210,7 @@ class _IcmpSocket:
         self._icmp = _FAMILIES[family]
         self.clock = clock
         self._socket = open_socket(family)
-        self._is_raw = self._socket.type == socket.SOCK_RAW
+        self._is_raw = self._socket.type == socket.SOCK_RAW or not _IS_LINUX
         self._has_ip_header = self._is_raw and family == socket.AF_INET
         self._ident = secrets.randbits(16)
         self._sequence = secrets.randbits(16)
@@ -292,7 +296,7 @@ class _IcmpSocket:
             return
         for _ in range(_AT_ONCE):
             with contextlib.suppress(OSError):
-                echo, extra, _, _ = self._socket.recvmsg(_DATAGRAM_BYTES, 512, socket.MSG_ERRQUEUE)
+                echo, extra, _, _ = self._socket.recvmsg(_DATAGRAM_BYTES, 512, _MSG_ERRQUEUE)
                 for _, kind, data in extra:
                     if kind == self._icmp.error_option[1] and len(data) >= 4:
                         self._on_error(echo, struct.unpack_from("=I", data)[0])
