@@ -22,6 +22,8 @@ from watchtower.errors import WatchtowerError
 
 FOLDER_PREFIX: Final = "watchtower-demo-"
 SOCKET_NAME: Final = "control"
+_ADDRESS_BYTES_MAX: Final = 103
+"""The longest path of a socket on macOS; Linux takes 107 bytes."""
 ANSWER_S: Final = 100.0
 """Long enough for a demo that is still starting, and for the slowest change."""
 
@@ -102,9 +104,11 @@ def _connect(named: Path | None) -> socket.socket | None:
 
 @contextmanager
 def socket_path(folder: Path) -> Iterator[str]:
-    """A short path to the socket: the kernel takes 107 bytes, and TMPDIR may be longer."""
-    handle = os.open(folder, os.O_PATH)
-    try:
-        yield f"/proc/self/fd/{handle}/{SOCKET_NAME}"
-    finally:
-        os.close(handle)
+    """A path to the socket that is short enough to bind or connect, however long TMPDIR is."""
+    if len(os.fsencode(folder / SOCKET_NAME)) <= _ADDRESS_BYTES_MAX:
+        yield str(folder / SOCKET_NAME)
+        return
+    with tempfile.TemporaryDirectory(dir="/tmp") as short:
+        link = Path(short, "demo")
+        link.symlink_to(folder.absolute())
+        yield str(link / SOCKET_NAME)

@@ -8,36 +8,27 @@ from __future__ import annotations
 
 import http.client
 import http.server
-import threading
 from collections.abc import Mapping
 from contextlib import closing, suppress
 from ipaddress import IPv4Address
 from typing import Final
 
-from watchtower.cli.demo.services import BODY_BYTES_MAX, LOOPBACK
+from watchtower.cli.demo.services import BODY_BYTES_MAX, LOOPBACK, ThreadingServer
 
 SILENCE_S: Final = 60.0
 """Longer than the pause between two keep-alives of an event stream."""
 _HOP_BY_HOP: Final = frozenset({"connection", "keep-alive", "transfer-encoding", "upgrade", "expect"})
 
 
-class Proxy(http.server.ThreadingHTTPServer):
+class Proxy(ThreadingServer):
     """Forwards to `ports`, by peer. `serving` is the peer that is tried first."""
 
-    request_queue_size = 128
-
     def __init__(self, address: tuple[str, int], ports: Mapping[str, int]) -> None:
-        super().__init__(address, _Handler)
-        host = LOOPBACK if IPv4Address(address[0]).is_unspecified else address[0]
-        self.url = f"http://{host}:{self.server_port}"
         self.ports = ports
         self.serving = next(iter(ports))
-        threading.Thread(target=self.serve_forever, args=(0.1,), daemon=True).start()
-
-    def close(self) -> None:
-        """Stop serving."""
-        self.shutdown()
-        self.server_close()
+        super().__init__(address, _Handler)
+        host = LOOPBACK if IPv4Address(address[0]).is_unspecified else address[0]
+        self.url = f"http://{host}:{self.port}"
 
 
 class _Handler(http.server.BaseHTTPRequestHandler):

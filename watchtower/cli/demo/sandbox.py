@@ -6,9 +6,9 @@ import os
 import secrets
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, Self
 
@@ -20,7 +20,6 @@ from watchtower.cli.demo.services import (
     DNS_NAME,
     FAILOVER_NAME,
     LOOPBACK,
-    SIDES,
     BackupJob,
     Breakable,
     Database,
@@ -28,8 +27,8 @@ from watchtower.cli.demo.services import (
     FailoverPair,
     Redis,
     RedisUser,
+    ReservedPort,
     Sink,
-    free_ports,
 )
 from watchtower.cli.output import write_private
 from watchtower.errors import ClusterError
@@ -61,21 +60,24 @@ class Sandbox:
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         # A peer ends with the thread that started it (PR_SET_PDEATHSIG), so that one has to stay.
         self._starter = ThreadPoolExecutor(1)
+        # First, so that no other socket of the demo is given one of the ports that the user chose.
+        with ExitStack() as taken:
+            ports = []
+            for port in range(port_base, port_base + 6) if port_base else [0] * 6:
+                with _explained(port, "--port-base"):
+                    ports.append(taken.enter_context(closing(ReservedPort(port))).port)
+            address = listen or (LOOPBACK, port_base + 6 if port_base else 0)
+            with _explained(address[1], "--listen" if listen else "--port-base"):
+                self.proxy = Proxy(address, dict(zip(PEERS, ports[:3], strict=True)))
+            self._reserved = taken.pop_all()
+        self._raft = dict(zip(PEERS, ports[3:], strict=True))
         self.sink, self.redis, self.database, self.pair = Sink(), Redis(), Database(), FailoverPair()
         self.shop = RedisUser(self.redis, without="degraded", latency_s=0.08)
         self._redis_users = {
             "shop": self.shop,
             "login": RedisUser(self.redis, without="down", latency_s=0.04),
         }
-        self.dns = DnsServer(DNS_NAME, lambda: "192.0.2.10")
-        ports = list(range(port_base, port_base + 7)) if port_base else free_ports(7)
-        self._raft = dict(zip(PEERS, ports[3:6], strict=True))
-        address = listen or (LOOPBACK, ports[6])
-        try:
-            self.proxy = Proxy(address, dict(zip(PEERS, ports[:3], strict=True)))
-        except OSError as error:
-            option = "--listen" if listen else "--port-base"
-            raise ClusterError(f"port {address[1]}: {error.strerror}; choose another {option}") from None
+        self.dns = DnsServer(lambda: {DNS_NAME: "192.0.2.10"})
         self.http = {peer: f"http://{LOOPBACK}:{port}" for peer, port in self.proxy.ports.items()}
         self.token, self._ping_key = secrets.token_hex(16), secrets.token_hex(16)
         self.backup = BackupJob(self._ping_urls)
@@ -112,6 +114,7 @@ class Sandbox:
             user.close()
         for server in (self.proxy, self.sink, self.redis, self.database, self.dns, self.pair):
             server.close()
+        self._reserved.close()
 
     @property
     def running(self) -> list[str]:
@@ -123,7 +126,8 @@ class Sandbox:
         self._starter.submit(self._spawn, peer).result()
 
     def _spawn(self, peer: str) -> None:
-        arguments = ["run", "--config", str(self.config), "--peer", peer, "--end-with-parent"]
+        arguments = ["run", "--config", str(self.config), "--peer", peer]
+        arguments += ["--end-with-parent", "--parent-pid", str(os.getpid())]
         with self._log(peer).open("ab") as log:
             self.processes[peer] = subprocess.Popen(  # noqa: S603 - our own program with our own arguments
                 [*module_command("watchtower"), *arguments],
@@ -203,6 +207,8 @@ class Sandbox:
             f"    {name}: {{raft: '{LOOPBACK}:{self._raft[name]}', http: '{self.http[name]}'}}"
             for name in PEERS
         )
+        # Otherwise a side without an address would be looked up with the machine's resolver.
+        dns = f"dns: {{roots: ['{LOOPBACK}:{self.pair.nameserver.port}']}}\n"
         return f"""\
 cluster:
   name: demo
@@ -225,7 +231,7 @@ status_pages:
     services: {{shop: Checkout, login: Login}}
     groups: {{api: API}}
     notify: [customers-list]
-defaults: {{interval: 2s, timeout: 1s}}
+{dns if self.pair.has_host_names else ""}defaults: {{interval: 2s, timeout: 1s}}
 components:
   nat: {{kind: nat_gateway, zone: eu-west-1a, owner: network}}
   payments: {{kind: third_party, needs: [nat], mitigation: orders are queued and paid later}}
@@ -257,14 +263,22 @@ services:
     route53: {FAILOVER_NAME}
     check: http://{FAILOVER_NAME}:{self.pair.port}/healthz
     failover_within: 30s
-    primary: {SIDES["primary"]}
-    secondary: {SIDES["secondary"]}
+    primary: {self.pair.values["primary"]}
+    secondary: {self.pair.values["secondary"]}
     servers: ['{LOOPBACK}:{self.pair.nameserver.port}']
   nightly-backup: {{heartbeat: 10s, grace: 5s, group: data}}
 """
 
     def _log(self, peer: str) -> Path:
         return self.folder / f"{peer}.log"
+
+
+@contextmanager
+def _explained(port: int, option: str) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise ClusterError(f"port {port}: {error.strerror}; choose another {option}") from None
 
 
 def wait_for(condition: Callable[[], object], timeout_s: float) -> None:

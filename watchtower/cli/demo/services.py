@@ -8,11 +8,12 @@ import json
 import random
 import re
 import socket
+import socketserver
 import threading
 import time
 import urllib.request
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, closing, suppress
 from typing import Any, Final, Literal
 
 import dns.exception
@@ -29,7 +30,7 @@ from watchtower.core.formatting import clean
 LOOPBACK: Final = "127.0.0.1"
 DNS_NAME: Final = "www.example.test"
 FAILOVER_NAME: Final = "api.example.test"
-SIDES: Final = {"primary": "127.0.0.2", "secondary": "127.0.0.3"}
+SIDE_ADDRESSES: Final = {"primary": "127.0.0.2", "secondary": "127.0.0.3"}
 HEALTH_CHECK_EVERY_S: Final = 2.0
 FAILURE_THRESHOLD: Final = 3
 TTL_S: Final = 2
@@ -41,16 +42,47 @@ _SENDER: Final = re.compile(r"sent by peer (\w+)")
 _VOTER: Final = re.compile(r"^• (\w+) ", re.MULTILINE)
 
 
-def free_ports(count: int) -> list[int]:
-    """Distinct TCP ports that are unused at the moment."""
-    held = [socket.socket() for _ in range(count)]
-    try:
-        for sock in held:
-            sock.bind((LOOPBACK, 0))
-        return [int(sock.getsockname()[1]) for sock in held]
-    finally:
-        for sock in held:
-            sock.close()
+class ReservedPort:
+    """A TCP port that stays ours while nothing listens on it; 0 lets the system choose. Raises OSError.
+
+    An open connection holds it. The system then gives it to no outgoing connection and to no bind to port 0,
+    callers are refused, and a server can listen on it as after a restart (SO_REUSEADDR). A socket that is
+    only bound would not do on macOS, where it blocks the server and makes callers wait.
+    """
+
+    def __init__(self, port: int = 0) -> None:
+        with socket.socket() as listener, ExitStack() as ends:
+            # With the option, macOS may choose a port that is reserved in this way.
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, port != 0)
+            listener.bind((LOOPBACK, port))
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            listener.listen()
+            self.port = int(listener.getsockname()[1])
+            ends.enter_context(socket.socket()).connect((LOOPBACK, self.port))
+            ends.enter_context(listener.accept()[0])
+            self._ends = ends.pop_all()
+
+    def close(self) -> None:
+        """Give the port up."""
+        self._ends.close()
+
+
+class ThreadingServer(socketserver.ThreadingTCPServer):
+    """Serves in threads from its creation on. Unlike http.server's, it does not look up its own name."""
+
+    allow_reuse_address = True
+    daemon_threads = True
+    request_queue_size = 128
+
+    def __init__(self, address: tuple[str, int], handler: type[http.server.BaseHTTPRequestHandler]) -> None:
+        super().__init__(address, handler)
+        self.port = int(self.server_address[1])
+        threading.Thread(target=self.serve_forever, args=(0.1,), daemon=True).start()
+
+    def close(self) -> None:
+        """Stop serving."""
+        self.shutdown()
+        self.server_close()
 
 
 class Breakable:
@@ -92,15 +124,13 @@ class HttpServer:
             def log_message(self, *_: object) -> None:
                 """Keep requests off the terminal."""
 
-        self._server = http.server.ThreadingHTTPServer(address, Handler)
-        self.port = self._server.server_port
+        self._server = ThreadingServer(address, Handler)
+        self.port = self._server.port
         self.url = f"http://{address[0]}:{self.port}"
-        threading.Thread(target=self._server.serve_forever, args=(0.1,), daemon=True).start()
 
     def close(self) -> None:
         """Stop serving."""
-        self._server.shutdown()
-        self._server.server_close()
+        self._server.close()
 
 
 class WebService(HttpServer, Breakable):
@@ -141,13 +171,14 @@ class Database(Breakable):
     symptom = "refuses connections"
 
     def __init__(self) -> None:
-        self.port = free_ports(1)[0]
+        self._reserved = ReservedPort()
+        self.port = self._reserved.port
         self._listener: socket.socket | None = None
         self._listen()
 
     def set_broken(self, *, is_broken: bool) -> None:
         """Close or open the port."""
-        self.close()
+        self._refuse()
         if not is_broken:
             self._listen()
         self.is_broken = is_broken
@@ -157,7 +188,11 @@ class Database(Breakable):
         threading.Thread(target=self._serve, args=(self._listener,), daemon=True).start()
 
     def close(self) -> None:
-        """Refuse connections."""
+        """Stop serving, and give the port up."""
+        self._refuse()
+        self._reserved.close()
+
+    def _refuse(self) -> None:
         listener, self._listener = self._listener, None
         if listener is not None:
             # shutdown wakes the accept; a mere close would leave the port open until the next client.
@@ -166,9 +201,11 @@ class Database(Breakable):
             listener.close()
 
     def _serve(self, listener: socket.socket) -> None:
-        while True:
+        while listener is self._listener:
             try:
                 connection, _ = listener.accept()
+            except ConnectionAbortedError:  # on macOS, a client that has left already
+                continue
             except OSError:
                 return
             threading.Thread(target=self._talk, args=(connection,), daemon=True).start()
@@ -189,12 +226,12 @@ class Redis(Database):
 
 
 class DnsServer(Breakable):
-    """A nameserver that knows one name. `address` returns its A record."""
+    """A nameserver. `records` returns the names that it knows, each with an address, an alias or ""."""
 
     symptom = "answers SERVFAIL"
 
-    def __init__(self, name: str, address: Callable[[], str]) -> None:
-        self._name, self._address = dns.name.from_text(name), address
+    def __init__(self, records: Callable[[], Mapping[str, str]]) -> None:
+        self._records = records
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._socket.bind((LOOPBACK, 0))
         self.port = int(self._socket.getsockname()[1])
@@ -215,28 +252,50 @@ class DnsServer(Breakable):
 
     def _answer(self, query: dns.message.Message) -> dns.message.Message:
         answer = dns.message.make_response(query)
+        records = {dns.name.from_text(name): value for name, value in self._records().items()}
         if self.is_broken:
             answer.set_rcode(dns.rcode.SERVFAIL)
-        elif [question.name for question in query.question] != [self._name]:
+        elif len(query.question) != 1 or query.question[0].name not in records:
             answer.set_rcode(dns.rcode.REFUSED)
         else:
             answer.flags |= dns.flags.AA
-            if query.question[0].rdtype == dns.rdatatype.A:
-                answer.answer.append(dns.rrset.from_text(self._name, TTL_S, "IN", "A", self._address()))
+            name = query.question[0].name
+            if (value := records[name]) and query.question[0].rdtype == dns.rdatatype.A:
+                record = ("CNAME", f"{value}.") if value.endswith(".test") else ("A", value)
+                answer.answer.append(dns.rrset.from_text(name, TTL_S, "IN", *record))
         return answer
 
 
+class _HostName(Breakable):
+    """A side that is a host name, as a load balancer is."""
+
+    symptom = "has no address"
+
+
 class FailoverPair:
-    """Two web servers behind one name, and a nameserver that chooses between them as Route 53 does."""
+    """Two sides behind one name, and a nameserver that chooses between them as Route 53 does.
+
+    `values` are the sides as DNS answers them. They are probed on the same port, so two servers need two
+    addresses. Where 127.0.0.1 is the only one, as on macOS, they are two host names of one server.
+    """
 
     def __init__(self) -> None:
-        primary = WebService((SIDES["primary"], 0))
-        self.port = primary.port
-        self.sides = {"primary": primary, "secondary": WebService((SIDES["secondary"], self.port))}
-        self._is_healthy = dict.fromkeys(SIDES, True)
-        self.nameserver = DnsServer(FAILOVER_NAME, lambda: SIDES[self.serving])
+        self.sides: dict[str, Breakable]
+        try:
+            self._servers = _server_for_each_side()
+        except OSError:
+            self._servers = [WebService()]
+            self.values = {side: f"{side}.{FAILOVER_NAME}" for side in SIDE_ADDRESSES}
+            self.sides = {side: _HostName() for side in SIDE_ADDRESSES}
+        else:
+            self.values = SIDE_ADDRESSES
+            self.sides = dict(zip(SIDE_ADDRESSES, self._servers, strict=True))
+        self.port = self._servers[0].port
+        self.has_host_names = self.values != SIDE_ADDRESSES
+        self._is_healthy = dict.fromkeys(self.sides, True)
+        self.nameserver = DnsServer(self._records)
         self._stopped = threading.Event()
-        for side in SIDES:
+        for side in self.sides:
             threading.Thread(target=self._check_health, args=(side,), daemon=True).start()
 
     @property
@@ -253,16 +312,32 @@ class FailoverPair:
         """Stop checking and serving."""
         self._stopped.set()
         self.nameserver.close()
-        for server in self.sides.values():
+        for server in self._servers:
             server.close()
+
+    def _records(self) -> dict[str, str]:
+        hosts = {
+            self.values[name]: "" if side.is_broken else LOOPBACK
+            for name, side in self.sides.items()
+            if isinstance(side, _HostName)
+        }
+        return {FAILOVER_NAME: self.values[self.serving], **hosts}
 
     def _check_health(self, side: str) -> None:
         contrary = 0
         while not self._stopped.wait(HEALTH_CHECK_EVERY_S):
-            works = _answers(self.sides[side].url)
+            works = not self.sides[side].is_broken
             contrary = 0 if works == self._is_healthy[side] else contrary + 1
             if contrary == FAILURE_THRESHOLD:
                 self._is_healthy[side], contrary = works, 0
+
+
+def _server_for_each_side() -> list[WebService]:
+    with ExitStack() as started:
+        primary = started.enter_context(closing(WebService((SIDE_ADDRESSES["primary"], 0))))
+        secondary = WebService((SIDE_ADDRESSES["secondary"], primary.port))
+        started.pop_all()
+    return [primary, secondary]
 
 
 def _answers(url: str) -> bool:
