@@ -40,7 +40,7 @@ def test_the_feature_is_really_gone(feature: str) -> None:
     """Otherwise the tests without it would prove nothing."""
     done = python(f"import ctypes, os, socket, sys; {TAKEN_AWAY[feature]}", **without(feature))
     error = done.stderr.splitlines()[-1].partition(":")[0]
-    assert error in {"AttributeError", "NotImplementedError", "FileNotFoundError", "OSError"}
+    assert error in {"AttributeError", "RuntimeError", "FileNotFoundError", "OSError"}
 
 
 PEER = """

@@ -45,7 +45,7 @@ def stat_without_proc(path, *, stat=os.stat, **options):
 def spawn_without_setsid(*arguments, spawn=os.posix_spawn, setsid=False, **options):
     """As in a Python that was built for an old C library."""
     if setsid:
-        raise NotImplementedError("posix_spawn: setsid unavailable on this platform")
+        raise RuntimeError("posix_spawn: setsid unavailable on this platform")
     return spawn(*arguments, **options)
 
 

@@ -11,6 +11,7 @@ import socket
 import socketserver
 import threading
 import time
+import urllib.error
 import urllib.request
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
@@ -344,6 +345,9 @@ def _answers(url: str) -> bool:
     """True if a GET succeeds. A proxy from the environment could not reach this machine's loopback."""
     try:
         _WITHOUT_PROXY.open(url, timeout=2.0).close()
+    except urllib.error.HTTPError as refusal:
+        refusal.close()
+        return False
     except (OSError, http.client.HTTPException):
         return False
     return True
