@@ -22,6 +22,7 @@ from watchtower.core.formatting import clean
 from watchtower.core.settings import BreakerSettings
 from watchtower.core.status import Clock
 from watchtower.errors import WatchtowerError
+from watchtower.proxies import is_local
 
 ROUTE53_ACTIONS: Final = (
     "cloudwatch:DescribeAlarms",
@@ -235,11 +236,11 @@ class AwsClient:
                 retries={"mode": "standard", "total_max_attempts": 1},
             )
             # Unlike the AWS CLI, boto3 reads only AWS_DEFAULT_REGION.
-            self._clients[service, region] = self._session.client(
-                _BOTO_NAMES.get(service, service),
-                region or os.environ.get("AWS_REGION") or None,
-                config=config,
-            )
+            where = _BOTO_NAMES.get(service, service), region or os.environ.get("AWS_REGION") or None
+            client = self._session.client(*where, config=config)
+            if is_local(client.meta.endpoint_url):
+                client = self._session.client(*where, config=config.merge(botocore.config.Config(proxies={})))
+            self._clients[service, region] = client
         return dict(getattr(self._clients[service, region], botocore.xform_name(operation))(**parameters))
 
 

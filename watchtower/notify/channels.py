@@ -31,8 +31,9 @@ from watchtower.notify.claims import BUDGET_S, CONNECT_TIMEOUT_S, answer_s
 from watchtower.notify.email import OWN_HEADERS, Mail, as_utf8
 from watchtower.notify.pagers import Opsgenie, ServiceManagement
 from watchtower.notify.recorder import Proof
-from watchtower.notify.slack import SERVER_OPTION, Slack, is_loopback
+from watchtower.notify.slack import SERVER_OPTION, Slack
 from watchtower.notify.webhook import Webhook
+from watchtower.proxies import is_loopback
 
 log = logging.getLogger(__name__)
 

@@ -2,8 +2,8 @@
 
 apprise returns only True or False, so "rejected" and "accepted, but the response was lost" look alike. Hooks
 in requests' HTTPAdapter.send and urllib3's HTTPConnection.request distinguish them for calls made under a
-Recorder; other calls are untouched. The second hook runs after connect and TLS, the last moment at which the
-fence can refuse.
+Recorder. The second hook runs after connect and TLS, the last moment at which the fence can refuse. The first
+also chooses the proxy of every request.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ from msgspec import Struct
 from watchtower.core.formatting import clean
 from watchtower.core.model import Outcome
 from watchtower.errors import DeliveryError
+from watchtower.proxies import proxy_for, proxy_name
 
 BODY_MAX: Final = 65_536
 BODY_SHOWN: Final = 120
@@ -43,6 +44,9 @@ _TEMPORARY_STATUS: Final = (408, 425, 429)
 _AMBIGUOUS_STATUS: Final = (502, 504, 520, 524)
 """Gateway errors: the upstream server may have accepted the message."""
 _WAIT: Final = 429
+_PROXY_LOGIN: Final = 407
+_TUNNEL_STATUS: Final = re.compile(r"Tunnel connection failed: ([0-9]{3})")
+"""http.client reports the proxy's answer to CONNECT only in this text."""
 SLOW: Final = "the mail server was too slow to be sent the message; raise the channel's `timeout`"
 
 _installed = threading.Lock()
@@ -63,6 +67,10 @@ _EARLY: Final = frozenset(("connect", "starttls", "login", "register", "join"))
 
 class Fenced(OSError):  # noqa: N818 - it is a decision, not a fault
     """The claim has expired or was taken over. Nothing was sent."""
+
+
+class ProxyFailedError(requests.ConnectionError):
+    """The request did not get past the proxy. The text names the proxy, and holds no secret."""
 
 
 class Ending(Struct, frozen=True, kw_only=True):
@@ -113,9 +121,11 @@ class Exchange(Struct):
     """One recorded request. `status` is 0 if there was no response.
 
     `is_refusal`: the body reports a rejection, whatever the status. `is_unseen`: a placeholder for the
-    traffic of a plugin that does not use HTTP; `refused` is the rejection that it received.
+    traffic of a plugin that does not use HTTP; `refused` is the rejection that it received. `proxy` names
+    the proxy in between, if there is one.
     """
 
+    proxy: str = ""
     has_left: bool = False
     is_fenced: bool = False
     status: int = 0
@@ -230,7 +240,8 @@ class Recorder:
             return Ending(outcome=Outcome.NOT_SENT, detail=SLOW)
         if not self.exchanges:
             return Ending(outcome=Outcome.NOT_SENT, detail="watchtower did not begin to send in time")
-        return Ending(outcome=Outcome.NOT_SENT, detail="no connection within the time budget")
+        through = f" through {self.last.proxy}" if self.last.proxy else ""
+        return Ending(outcome=Outcome.NOT_SENT, detail=f"no connection{through} within the time budget")
 
     def ending(self, *, is_accepted: bool, receipt: str = "", proof: Proof = Proof.ANSWER) -> Ending:
         """The result of the attempt. `is_accepted` is the plugin's return value, which needs `proof`.
@@ -258,6 +269,8 @@ def _negative(last: Exchange) -> Ending:
         return Ending(outcome=Outcome.NOT_SENT, detail="its time to send had run out", is_fenced=True)
     if not last.status:
         return Ending(outcome=Outcome.NOT_SENT, detail=last.error or "the plugin sent nothing")
+    if last.status == _PROXY_LOGIN and last.proxy:
+        return Ending(outcome=Outcome.NOT_SENT, detail=f"{last.proxy} answers HTTP {last.status}")
     return Ending(
         outcome=Outcome.REJECTED,
         detail=f"HTTP {last.status}: {last.body}".rstrip(": "),
@@ -342,6 +355,11 @@ def _hook_adapter() -> None:
     def send(
         self: requests.adapters.HTTPAdapter, request: requests.PreparedRequest, *args: Any, **kwargs: Any
     ) -> requests.Response:
+        url = request.url or ""
+        proxy = proxy_for(url)
+        kwargs["proxies"] = {"all": proxy} if proxy else {}
+        # requests adds it after a redirect, also one to loopback. The adapter gives a proxy its login itself.
+        request.headers.pop("Proxy-Authorization", None)
         recorder = _recorder.get()
         if recorder is None:
             return original(self, request, *args, **kwargs)
@@ -349,6 +367,7 @@ def _hook_adapter() -> None:
             # Some plugins retry by themselves before the requested delay has passed.
             raise requests.ConnectionError("the channel asked to wait")
         exchange = recorder.begin()
+        exchange.proxy = proxy_name(proxy) if proxy else ""
         try:
             response = original(self, request, *args, **kwargs)
             exchange.status = response.status_code
@@ -356,13 +375,16 @@ def _hook_adapter() -> None:
             exchange.retry_after_s = retry_after_s(wait, time.time())
             body = _read(response, recorder.body_max)
             # Emby or Jellyfin without sessions: the plugin sends nothing and reports success.
-            is_nobody_there = urlsplit(request.url or "").path.endswith("/Sessions") and body.strip() == b"[]"
+            is_nobody_there = urlsplit(url).path.endswith("/Sessions") and body.strip() == b"[]"
             exchange.body = NOBODY if is_nobody_there else recorder.shown(body)
             document = read(body)
             exchange.is_refusal = is_nobody_there or is_refusal(document)
             if exchange.status == _WAIT and not exchange.retry_after_s:
                 exchange.retry_after_s = asked_s(document, wait)
         except (OSError, urllib3.exceptions.HTTPError) as error:
+            if exchange.proxy and not exchange.has_left and not exchange.is_fenced:
+                exchange.error = _proxy_phrase(exchange.proxy, error)
+                raise ProxyFailedError(exchange.error) from None
             exchange.error = phrase(error)
             raise
         return response
@@ -509,7 +531,6 @@ _PHRASES: Final[tuple[tuple[type[BaseException], str], ...]] = (
     (BrokenPipeError, "the connection was closed"),
     (ConnectionError, "the connection was closed"),
     (urllib3.exceptions.ProtocolError, "the connection broke off"),
-    (urllib3.exceptions.ProxyError, "the proxy refused"),
     (TimeoutError, "no answer in time"),
     (smtplib.SMTPServerDisconnected, "the server hung up"),
 )
@@ -517,11 +538,29 @@ _PHRASES: Final[tuple[tuple[type[BaseException], str], ...]] = (
 
 def phrase(error: BaseException) -> str:
     """The cause of `error` as a fixed phrase. Exception texts contain URLs, and therefore secrets."""
+    if isinstance(error, ProxyFailedError):
+        return str(error)
     chain = list(_causes(error))
     for kind, text in _PHRASES:
         if any(isinstance(cause, kind) for cause in chain):
             return text
     return type(chain[-1]).__name__
+
+
+def _proxy_phrase(proxy: str, error: BaseException) -> str:
+    """Why no connection through `proxy` came about."""
+    if isinstance(error, requests.exceptions.InvalidSchema):
+        return f"{proxy} needs SOCKS, which is not installed: pip install PySocks"
+    if isinstance(error, requests.exceptions.InvalidURL | urllib3.exceptions.LocationValueError):
+        return f"the URL of {proxy} is not valid"
+    for cause in _causes(error):
+        if isinstance(cause, ConnectionRefusedError):
+            return f"{proxy} refuses the connection"
+        if isinstance(cause, socket.gaierror):
+            return f"the name of {proxy} does not resolve"
+        if answer := _TUNNEL_STATUS.match(str(cause)):
+            return f"{proxy} answers HTTP {answer[1]}"
+    return f"{phrase(error)}, through {proxy}"
 
 
 def own_fault(error: BaseException) -> str:

@@ -21,6 +21,7 @@ from watchtower.core.model import Outcome
 from watchtower.errors import DeliveryError
 from watchtower.notify.message import UNLIMITED, Group, Message, Tone, around_links, evidence_lines, plain
 from watchtower.notify.recorder import Ending, Exchange, Found, Recorder, Trace, current, phrase
+from watchtower.proxies import is_loopback
 
 SLACK_EVENT: Final = "watchtower_delivery"
 """Type of the metadata by which a message of ours is found in a channel's history."""
@@ -327,11 +328,6 @@ class Slack(NotifySlack):  # type: ignore[no-untyped-call] # apprise is untyped
         if isinstance(self.answer, dict) and self.answer.get("ts"):
             return f"{self.answer.get('channel', '')}/{self.answer['ts']}"
         return ""
-
-
-def is_loopback(host: str) -> bool:
-    """True for names and addresses that never leave this machine."""
-    return host in ("localhost", "::1") or host.startswith("127.")
 
 
 def refined(ending: Ending, recorder: Recorder) -> Ending:

@@ -19,6 +19,7 @@ from watchtower.core import selfcheck
 from watchtower.core.secret import Secret
 from watchtower.core.selfcheck import nobody_reached
 from watchtower.core.status import Clock, Snapshot, WatchdogStats
+from watchtower.proxies import proxy_for, proxy_name
 
 log = logging.getLogger(__name__)
 
@@ -45,7 +46,7 @@ class Watchdog:
     async def run(self) -> None:
         """Ping until cancelled. Failed pings never raise."""
         timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
-        async with aiohttp.ClientSession(timeout=timeout, headers=_HEADERS, trust_env=True) as session:
+        async with aiohttp.ClientSession(timeout=timeout, headers=_HEADERS) as session:
             while True:
                 snap = self._snapshot()
                 self._log_reachability(snap)
@@ -99,10 +100,18 @@ class Watchdog:
 
 async def _request(session: aiohttp.ClientSession, url: Secret) -> str:
     """Send a ping. Returns "" on success, else a reason that contains no part of the URL."""
+    proxy = proxy_for(url.reveal())
+    if proxy and proxy.startswith("socks"):  # aiohttp has no SOCKS
+        proxy = None
     try:
-        async with session.get(url.reveal(), allow_redirects=False) as response:
-            return "" if response.status < 300 else f"HTTP {response.status}"
+        async with session.get(url.reveal(), allow_redirects=False, proxy=proxy) as response:
+            if response.status < 300:
+                return ""
+            why = f"HTTP {response.status}"
     except TimeoutError:
-        return "no answer in time"
+        why = "no answer in time"
+    except aiohttp.ClientHttpProxyError as error:
+        why = f"HTTP {error.status}"
     except (aiohttp.ClientError, ValueError, OSError) as error:
-        return type(error).__name__
+        why = type(error).__name__
+    return f"{why}, through {proxy_name(proxy)}" if proxy else why

@@ -155,8 +155,10 @@ def test_somebody_else_in_the_place_of_slack_gets_nothing(
             monkeypatch.setenv("HTTPS_PROXY", f"http://127.0.0.1:{proxy.port}")
             endings.append(send(WEBHOOK_URL))
         assert misnamed.received == []
-    expected = (Outcome.NOT_SENT, "the certificate is not trusted")
-    assert [(ending.outcome, ending.detail) for ending in endings] == [expected] * 2
+    assert [(ending.outcome, ending.detail) for ending in endings] == [
+        (Outcome.NOT_SENT, f"the certificate is not trusted, through the proxy 127.0.0.1:{port}")
+        for port in (slack.proxy.port, proxy.port)
+    ]
     assert slack.sink.received == []
 
 
@@ -166,7 +168,7 @@ def test_a_proxy_that_refuses_is_no_refusal_of_slack(monkeypatch: pytest.MonkeyP
         monkeypatch.setenv("HTTPS_PROXY", f"http://127.0.0.1:{proxy.port}")
         ending = send(WEBHOOK_URL)
     assert (ending.outcome, ending.is_permanent) == (Outcome.NOT_SENT, False)
-    assert ending.detail == "the proxy refused"
+    assert ending.detail == f"the proxy 127.0.0.1:{proxy.port} answers HTTP 403"
 
 
 # ---- mail

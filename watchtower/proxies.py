@@ -1,0 +1,44 @@
+"""The proxy that the environment names for our own requests: channels, watchdog pings and AWS.
+
+Loopback never goes through it, as in Go's programs: at the proxy it would mean another machine. Probes and
+the traffic between peers ignore these variables.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from ipaddress import IPv6Address
+from typing import Final
+from urllib.parse import urlsplit
+
+_LOOPBACK: Final = re.compile(r"localhost\.?|127(\.[0-9]+){1,3}", re.IGNORECASE)
+_HOST_AND_PORT: Final = re.compile(r"([\w.-]+|\[[0-9a-fA-F:.]+\])(:[0-9]{1,5})?")
+
+
+def is_loopback(host: str) -> bool:
+    """Whether `host` is `localhost` or a loopback address. It resolves no name."""
+    with suppress(ValueError):
+        address = IPv6Address(host)
+        return (address.ipv4_mapped or address).is_loopback
+    return _LOOPBACK.fullmatch(host) is not None
+
+
+def is_local(url: str) -> bool:
+    """Whether the host of `url` is this machine's loopback."""
+    return is_loopback(urlsplit(url).hostname or "")
+
+
+def proxy_for(url: str) -> str | None:
+    """The URL of the proxy for `url`, by the rules of requests. The scheme may be left out."""
+    from requests.utils import get_environ_proxies, select_proxy  # noqa: PLC0415 - probe workers do without it
+
+    proxy = None if is_local(url) else select_proxy(url, get_environ_proxies(url))
+    return f"http://{proxy}" if proxy and "://" not in proxy else proxy
+
+
+def proxy_name(proxy: str) -> str:
+    """A proxy as messages name it: "the proxy proxy.example.com:3128", without its login."""
+    # Not urlsplit: it takes the start of a password with an unescaped "/" or "#" for the host.
+    address = proxy.rpartition("@")[2].rpartition("://")[2].rstrip("/")
+    return f"the proxy {address}" if _HOST_AND_PORT.fullmatch(address) else "the proxy"
