@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-import tarfile
 import threading
 import time
 import urllib.error
@@ -18,15 +17,14 @@ from pathlib import Path
 from typing import Any
 
 from click.testing import CliRunner
-from compat import release
+from compat import stored
 from compat.facts import Facts, merged
+from compat.release import Release
 from compat.shop import PING, Shop
 from support.cluster.processes import ADMIN_TOKEN, wait_for
 
-import watchtower
 from watchtower.cli.main import main
 
-CODE = Path(watchtower.__file__).resolve().parents[1]
 READ = """
 /livez /readyz /leader /alerter /quorum /quorum?alerts /metrics
 /api/v1/status /api/v1/services /api/v1/services/checkout /api/v1/services/export /api/v1/map
@@ -37,6 +35,16 @@ READ = """
 / /login /incidents /incidents/N /notifications /silences /services/search /fragment/overview
 """
 """N is the number of an open incident."""
+READ_SINCE_4 = """
+/openapi.json /metrics?view=cluster /route53/checkout/failed /api/v1/risk /api/v1/risk/cache
+/api/v1/uptime /api/v1/uptime/checkout /api/v1/latency/search /api/v1/oncall /api/v1/status-pages
+/api/v1/config /api/v1/config/revisions /api/v1/config/revisions/1 /api/v2/alerts /api/v2/silences
+/api/v1/chaos/runs /api/v1/chaos/snapshot /api/v1/chaos/builtin/kill-peer
+/status/public /status/public/status.json /status/public/feed.atom /status/public/badge.svg
+/status/public/badge/checkout/status.svg /badge/search/status.svg /badge/search/uptime.json
+/map /oncall /config /experiments /status-pages
+"""
+"""What only a release with command version 4 has, as do the other names that end so."""
 ACTS: tuple[tuple[str, str, object], ...] = (
     ("POST", "/api/v1/incidents/N/ack", {"by": "Jane", "note": "on it"}),
     ("DELETE", "/api/v1/incidents/N/ack", None),
@@ -60,8 +68,16 @@ cluster leader --json, incidents --json, incidents N --json, incidents 999 --jso
 ack N --withdraw --json, notifications --json, channels --json, silence list --json
 silence preview team=data --json, maintenance list --json
 """
-MAPS = ("labels", "facts", "links", "paths", "reported")
-"""Objects by names that users have given, or by words for users."""
+CALLS_SINCE_4 = """
+check --json, uptime --json, uptime checkout --json, note N restarted --json, config history --json
+config show --json, config rollback 999 --yes --json, oncall show --json, oncall swap web bob --json
+oncall end nothing --json, statuspage post public Upgraded --status notice --json, statuspage list --json
+statuspage delete public nothing --json, chaos list --json, chaos plan cache-off --json
+chaos show cache-off --json
+chaos run nothing --json, audit --json, route test --service checkout --json, heartbeat list --json
+"""
+MAPS = ("labels", "annotations", "facts", "links", "paths", "reported", "levels", "openapi.json")
+"""Objects by names that users have given, or by words for users. routes.py has what OpenAPI describes."""
 VALUES = ("kind", "state", "tone", "version")
 """Fields of a webhook by whose values receivers choose what to do."""
 TYPES = {str: "string", bool: "boolean", int: "number", float: "number", list: "list", dict: "object"}
@@ -75,12 +91,13 @@ class Answers:
         self._shop = shop
         self._host = f"127.0.0.1:{shop.http['a']}"
         self._number = str(shop.get("a", "/api/v1/services/payments")["incident"])
+        self._is_since_4 = shop.release.has_revisions
         self._noting = threading.Lock()
         threading.Thread(target=self._listen, daemon=True).start()
 
     def look(self) -> Facts:
         """Everything that was ever seen."""
-        for path in READ.split():
+        for path in (READ + READ_SINCE_4 * self._is_since_4).split():
             self._ask("GET", path)
         for item in tuple(self._shop.hook.received):
             headers = {f"header:{name.lower()}" for name in item.headers if name.lower().startswith("x-")}
@@ -99,8 +116,12 @@ class Answers:
             self._ask("DELETE", f"{path}/N", number=name)
         sent = self._ask("GET", "/api/v1/notifications")["notifications"]
         self._ask("GET", "/api/v1/notifications/N", number=sent[0]["id"])
-        for call in re.split(r",|\n", CALLS.strip()):
+        calls = CALLS + CALLS_SINCE_4 * self._is_since_4
+        for call in re.findall(r"[^,\n]+", calls):
             self._call(call.split())
+        if self._is_since_4:
+            stored.add_service(self._shop, "a", "monthly")
+            wait_for(lambda: "customers: post NOTICE" in self._shop.notified(), 60, "the post is sent")
 
     def _note(self, facts: Facts) -> None:
         with self._noting:
@@ -120,7 +141,7 @@ class Answers:
             text = answer.read().decode(errors="replace")
         place = f"{method} {path.replace(PING, '/ping/KEY')}"
         self._note({place: {str(answer.status)}})
-        if path == "/metrics":
+        if path.startswith("/metrics"):
             self._note(metrics(text))
         if not answer.headers.get_content_type().endswith("json"):
             return None
@@ -133,6 +154,7 @@ class Answers:
             **self._shop.environ["a"],
             "WATCHTOWER_CONFIG": str(self._shop.file("a")),
             "WATCHTOWER_TOKEN": ADMIN_TOKEN,
+            "XDG_STATE_HOME": str(self._shop.folder),
         }
         done = CliRunner().invoke(main, [self._number if one == "N" else one for one in words], env=environ)
         place = " ".join(("call watchtower", *words))
@@ -176,15 +198,11 @@ def metrics(text: str) -> Facts:
 
 
 @contextlib.contextmanager
-def lived(folder: Path) -> Iterator[Answers]:
+def lived(folder: Path, release: Release) -> Iterator[Answers]:
     """A peer of the running version. What was due is notified, a service fails, all acts are done."""
-    with tarfile.open(release.RECORDED / "data.tar.xz") as archive:
-        archive.extractall(folder, filter="data")
-    left_wall = json.loads((folder / "known.json").read_text())["at_wall"]
-    with Shop(folder / "shop", ahead_s=left_wall + 3_600 - time.time()) as shop:
-        shop.environ["a"]["PYTHONPATH"] += f":{CODE}"
-        restored = shop.verb("cluster", "restore", str(folder / "shop.backup"), "--yes", "--peer", "a")
-        assert restored.returncode == 0, restored.stderr
+    left_wall = release.unpack_data(folder)["at_wall"]
+    with Shop(folder / "shop", release, ahead_s=left_wall + 3_600 - time.time()) as shop:
+        shop.restore(folder / "shop.backup")
         shop.fails("checkout", "payments", "reports")
         shop.start("a")
         shop.wait_ready(timeout_s=90)

@@ -33,6 +33,11 @@ KINDS = {
     "postgres": {"url": "postgres://192.0.2.1/shop", "tls": "true"},
     "mysql": {"url": "mysql://192.0.2.1", "tls": "true"},
     "dns": {"dns": "example.com"},
+    "dns_zone": {"dns_zone": "example.com"},
+    "route53": {"route53": "api.example.com"},
+    "rds": {"rds": "shop-orders"},
+    "elasticache": {"elasticache": "shop-sessions"},
+    "nat": {"nat": "vpc-0a1b2c3d"},
     "exec": {"exec": "/bin/true"},
     "heartbeat": {"heartbeat": "1d"},
 }
@@ -42,6 +47,18 @@ BESIDE: dict[str, dict[str, Any]] = {
     "services.<service>.tz": {"heartbeat": "15 3 * * *"},
     "services.<service>.auth.basic.user": {"auth": {"basic": {"password": "open"}}},
     "services.<service>.auth.basic.password": {"auth": {"basic": {"user": "jane"}}},
+    "services.<service>.auth.digest.user": {"auth": {"digest": {"password": "open"}}},
+    "services.<service>.auth.digest.password": {"auth": {"digest": {"user": "jane"}}},
+    "services.<service>.primary": {"secondary": "192.0.2.2"},
+    "services.<service>.secondary": {"primary": "192.0.2.3"},
+    **{f"services.<service>.{key}": {"master": "shop"} for key in ("sentinels", "sentinel_password")},
+    "services.<service>.sentinel_user": {"master": "shop", "sentinel_password": "open"},
+    "chaos.<experiment>.tz": {"chaos": {"trial": {"every": "month"}}},
+    "status_pages.<page>.groups": {"services": {"db": {"group": "db"}}},
+    "chaos.<experiment>.on": {"chaos": {"trial": {"action": "/bin/false", "restore": "/bin/true"}}},
+    "chaos.<experiment>.at_most": {"chaos": {"trial": {"breaks": "db"}}},
+    "audit.every": {"audit": {"notify": "chat"}},
+    "audit.tz": {"audit": {"notify": "chat"}},
     "maintenance.start": {"maintenance": {"cron": None, "for": None, "end": "2030-12-01 23:00"}},
     "maintenance.end": {"maintenance": {"cron": None, "for": None, "start": "2026-12-01 21:00"}},
 }
@@ -72,11 +89,23 @@ SECTIONS: dict[str, dict[str, Any]] = {
     "routes": {"notify": "chat"},
     "maintenance": {"match": {"team": "web"}, "cron": "sunday 02:00", "for": "1h"},
     "watchdog": {"drill": {"every": "monday 10:00", "channel": "chat"}},
+    "components": {"cache": {"needed_by": "db"}},
+    "rotations": {"duty": {"every": "monday 09:00", "people": "chat"}},
+    "status_pages": {"public": {"title": "Shop", "services": {"db": "Database"}}},
+    "audit": {"accepted": {"part": "db", "owner": "Jane", "until": "2099-01-01"}},
+    "chaos": {
+        "trial": {
+            "action": "POST http://192.0.2.1/off",
+            "restore": "POST http://192.0.2.1/on",
+            "expect": "db is up",
+        }
+    },
 }
 """What only the keys of the same section need."""
-LISTS = ("routes", "maintenance", "escalation.oncall")
+LISTS = ("routes", "maintenance", "escalation.oncall", "audit.accepted")
 """Where a list of one stands in place of the mapping."""
 NAMED = {"<peer>": "b", "<channel>": "chat", "<escalation>": "oncall", "<token>": "ops", "<service>": "web"}
+NAMED |= {"<component>": "cache", "<rotation>": "duty", "<page>": "public", "<experiment>": "trial"}
 
 
 def configuration(record: Facts) -> Facts:
@@ -110,7 +139,7 @@ def _services(services: dict[str, Any]) -> tuple[dict[str, Any], dict[str, str]]
         some = dict(list(left.items())[:AT_ONCE])
         try:
             made = _load({**FILE, "services": {**FILE["services"], **some}}).services
-            done = {name: made[name] for name in some}
+            done = {name: made.get(name) for name in some}  # a paused one is not there
             known |= done
         except ConfigError as error:
             done = dict(WRONG.findall(str(error)))
@@ -207,6 +236,11 @@ def _lines(tree: dict[str, Any], place: str) -> Iterator[str]:
 # ---- for a new record
 
 ROW = re.compile(r"\| `(?P<key>[^`]+)` \| (?P<type>[^|]+) \| (?P<default>[^|]*) \|")
+FIELD = re.compile(r"^\| `(?P<field>[\w.<>]+)` \| (?P<kinds>[a-z\d_ ]+) \|", re.MULTILINE)
+COMPARISONS = ("> 1", "> 1s", "contains a", "exists")
+FILLER = re.compile(r"or list of up to \d+|one of url, .*|\b(?:duration|percentage|to|or|and|the|of)\b")
+"""Words of the tables that are no values."""
+NOT_OF_KIND = re.compile("unknown key|belongs to|exclude each other")
 ANY = "any words"
 TYPICAL = (
     "chat", "db", "a", "1", "30s", "5m", "1h", "[]", "{team: web}", "/etc/shop.pem", "/watchtower", ":8080",
@@ -214,33 +248,69 @@ TYPICAL = (
     "example.com", "Europe/Berlin", "mon-fri 08:00-18:00", "monday 10:00", "15 3 * * *", "2026-12-01 22:00",
     "select 1", "ping-me-0123456789", "one-secret-of-more-than-128-bits-4XkP", "{a: https://example.com/a}",
     "[/bin/true, -w, 5]", "status == 200", "time < 1s", "exit == 0",
+    "mail", "192.0.2.1", "shop-orders", "vpc-0a1b2c3d", "eu-west-1", "2024-01-01", "99.9% over 30d",
+    "'#0b6bcb'", "{db: Orders}", "POST http://192.0.2.1/a", "ssh://deploy@192.0.2.1", "db is up", "1 down",
 )  # fmt: skip
 
 
-def recorded(manual: str) -> Facts:
-    """Every key of the manual's tables, with values that it takes and the kinds of service it is for."""
+def recorded(manual: str, earlier: Facts) -> Facts:
+    """Every key of the manual's tables, with values that it takes and the kinds of service it is for.
+
+    What the `earlier` records have is not tried again.
+    """
     keys = {
-        row["key"]: re.findall(r"[\w.%][\w.%:/-]*(?<!:)", f"{row['type']} {row['default']}")
-        for row in ROW.finditer(manual)
+        row["key"]: re.findall(r"[\w.%][\w.%:/-]*(?<!:)", FILLER.sub("", f"{row['type']} {row['default']}"))
+        for row in ROW.finditer(manual.partition("\n## Kinds\n")[0])
     }
-    left = [(key, kind) for key in keys for kind in (KINDS if key.startswith(SERVICE) else [""])]
+    pairs = [(key, kind) for key in keys for kind in (KINDS if key.startswith(SERVICE) else [""])]
+    new = _without(pairs, earlier)
     _, wrong = _services(
-        {f"s{number}": _content(f"{key}: {ANY}", kind) for number, (key, kind) in enumerate(left) if kind}
+        {f"s{number}": _content(f"{key}: {ANY}", kind) for number, (key, kind) in enumerate(new) if kind}
     )
-    left = [
-        one
-        for number, one in enumerate(left)
-        if not re.search("unknown key|belongs to", wrong.get(f"s{number}", ""))
+    refused = {one for number, one in enumerate(new) if NOT_OF_KIND.search(wrong.get(f"s{number}", ""))}
+    left = [one for number, one in enumerate(new) if f"s{number}" not in wrong]
+    facts = true_of([(f"{key}: {ANY}", kind) for key, kind in left])
+    free = {_key(subject) for subject in (*facts, *earlier) if subject.endswith(ANY)}
+    listed = [
+        (f"{key}: {value}", kind)
+        for key, kind in pairs
+        for value in dict.fromkeys(keys[key])
+        if key not in free and (key, kind) not in refused
+        if (key, kind) in new or f"{key}: {value}" not in earlier
     ]
+    facts |= true_of(listed)
+    left = _without([one for one in new if one not in refused], facts)
+    # Loading is slow, so a value is tried with one kind before it is with all.
+    pilots = list(dict(reversed(left)).items())
+    for value in TYPICAL:
+        found = true_of([(f"{key}: {value}", kind) for key, kind in pilots])
+        pilots = _without(pilots, found)
+        facts |= true_of([(f"{key}: {value}", kind) for key, kind in left if f"{key}: {value}" in found])
+    shown = {f"{_key(subject)}." for subject in (*facts, *earlier)}
+    if unknown := [key for key in keys if not any(one.startswith(f"{key}.") for one in shown)]:
+        sys.stderr.write(f"no example in TYPICAL for: {', '.join(unknown)}\n")
+    # A default of an earlier release may have been changed on purpose, to a value that it took already.
+    values = {subject: kinds for subject, kinds in earlier.items() if not kinds and _key(subject) in keys}
+    values = {subject: kinds for subject, kinds in values.items() if not subject.endswith(DEFAULT)} | facts
+    defaults = [(f"{subject}{DEFAULT}", kind) for subject, kinds in values.items() for kind in kinds or {""}]
+    return facts | true_of(defaults) | _conditions(manual)
+
+
+def _conditions(manual: str) -> Facts:
+    """For each field in the manual's table of conditions, one condition with the kinds that take it."""
     facts: Facts = {}
-    for guesses in ({key: [ANY] for key in keys}, keys, dict.fromkeys(keys, TYPICAL)):
-        found = true_of(
-            [(f"{key}: {value}", kind) for key, kind in left for value in dict.fromkeys(guesses[key])]
-        )
-        facts |= found
-        done = {(_key(subject), kind) for subject, kinds in found.items() for kind in kinds or {""}}
-        left = [one for one in left if one not in done]
-    unknown = sorted({key for key, _ in left} - {_key(subject) for subject in facts})
-    sys.stderr.write(f"no example in TYPICAL for: {', '.join(unknown)}\n")
-    defaults = [(f"{subject}{DEFAULT}", kind) for subject, kinds in facts.items() for kind in kinds or {""}]
-    return facts | true_of(defaults)
+    for row in FIELD.finditer(manual.partition("\n## Conditions\n")[2].partition("\n## ")[0]):
+        field = re.sub(r"<\w+>", "a", row["field"])
+        values = (f"== {value}" for value in re.findall(r"`(\w+)`", manual[row.end() :].partition("|")[0]))
+        kinds = [kind for kind in KINDS if {kind, kind.removesuffix("s")} & set(row["kinds"].split())]
+        for comparison in (*values, *COMPARISONS):
+            if found := true_of([(f"{SERVICE}expect: {field} {comparison}", kind) for kind in kinds]):
+                facts |= found
+                break
+    return facts
+
+
+def _without(pairs: list[tuple[str, str]], facts: Facts) -> list[tuple[str, str]]:
+    """The pairs of key and kind for which `facts` have no value."""
+    done = {(_key(subject), kind) for subject, kinds in facts.items() for kind in kinds or {""}}
+    return [one for one in pairs if one not in done]

@@ -6,9 +6,6 @@ they mean stands in the modules that collect them.
 
 from __future__ import annotations
 
-from compat import release
-
-FILE = release.RECORDED / "interfaces.txt"
 Facts = dict[str, set[str]]
 """Subject -> what holds of it; a subject without any word is there, and that is all."""
 

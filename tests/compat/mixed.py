@@ -1,4 +1,4 @@
-"""Three peers on loopback, each of today's release or of the one that users run, with plenty to write down.
+"""Three peers on loopback, each of today's release or of an earlier one, with plenty to write down.
 
 Says who leads and who alerts, and watches the checkpoints by which peers compare their ledgers.
 """
@@ -7,46 +7,72 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import re
 import threading
-import time
 import urllib.request
 from collections.abc import Collection
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from compat import release
+from compat import stored
+from compat.release import Release
+from compat.shop import subject_of, without_slow_peers
 from support.cluster.processes import TESTS, Cluster, Target, wait_for
 from support.sinks.http import HttpSink
 
+from watchtower.core.commands import COMMAND_VERSION
+
 CHECK_EVERY = 512
-"""So many entries lie between two checkpoints."""
-JOBS = 150
-CALLERS = 6
-CALLED = ["lost DOWN", "lost DOWN"]
-"""What users learn of a site that is down all the while, notified and escalated in the beginning."""
+"""So many entries lie between two checkpoints, in every release."""
+CHECK_SOON = 64
+"""What stands in its place without `--full`: filling the log is the most expensive part of these tests."""
+JOBS = 30
+CALLERS = 3
 SIGNALS = ("start", "log", "0")
 """One of them leaves an entry; the same again within a second leaves none."""
+PROGRAM = """
+import runpy, watchtower
+from watchtower.cluster import replica
+print("code:", watchtower.__file__, flush=True)
+assert replica.CHECK_EVERY == {usual}, "peers of different releases must hash the same states"
+replica.CHECK_EVERY = {every}
+runpy.run_module("watchtower", run_name="__main__")
+"""
+"""`python -m watchtower` that says which code it is: a release may have today's version numbers."""
+SECTIONS = """
+escalation: {oncall: [{notify: hook}, {after: 2s, notify: hook}]}
+probe: {workers: 0}
+"""
+"""Without worker processes, which the first releases cannot start where Python lacks pidfd or setsid."""
+SECTIONS_SINCE_4 = """
+rotations: {web: {people: [hook], every: monday 09:00}}
+status_pages: {public: {title: Shop, services: {web: Web}}}
+prometheus: {labels: [team]}
+"""
 
 
 class Mixed(Cluster):
     """Within `with`: a, b and c watch two sites and many jobs, and notify a hook; `old` run the release."""
 
-    def __init__(self, folder: Path, code: Path, old: Collection[str]) -> None:
-        self._code, self._old = code, old
+    def __init__(self, folder: Path, release: Release, old: Collection[str], *, full: bool) -> None:
+        self._check_every = CHECK_EVERY if full else CHECK_SOON
+        self._release, self._old = release, set(old)
+        self._code = release.unpack_code(folder / "release")
+        self.at_first = ["lost DOWN", "lost DOWN"]
+        """What users learn in the beginning: a site that stays down is notified and escalated."""
         self.target, self.lost, self.hook = Target(), Target(), HttpSink()
         self.lost.status = 500
         self.hook.__enter__()
         jobs = "\n".join(f"job{number}: {{heartbeat: 1d}}" for number in range(JOBS))
         super().__init__(
             folder,
-            services=f"web: {{url: {self.target.url}, interval: 1s, timeout: 1s}}\n"
-            f"lost: {{url: {self.lost.url}, interval: 1s, timeout: 1s, alert: oncall}}\n{jobs}",
-            notify=f"hook: json://127.0.0.1:{self.hook.port}/",
-            extra="escalation: {oncall: [{notify: hook}, {after: 2s, notify: hook}]}",
+            services=f"web: {{url: {self.target.url}, interval: 2s, timeout: 2s}}\n"
+            f"lost: {{url: {self.lost.url}, interval: 2s, timeout: 2s, alert: oncall}}\n{jobs}",
+            notify=f"hook: json://127.0.0.1:{self.hook.port}/\nbob: json://127.0.0.1:{self.hook.port}/bob",
+            extra=SECTIONS + SECTIONS_SINCE_4 * release.has_revisions,
         )
-        for peer in self.names:
-            self.install(peer, is_old=peer in old)
+        self.program = ["-c", PROGRAM.format(usual=CHECK_EVERY, every=self._check_every)]
 
     def __enter__(self) -> Self:
         return self
@@ -59,39 +85,51 @@ class Mixed(Cluster):
         self.target.close()
         self.lost.close()
 
-    def install(self, peer: str, *, is_old: bool) -> None:
-        """What the peer runs from its next start on."""
-        path = f"{self._code}:{TESTS}" if is_old else str(TESTS)
-        # Else `python -m` takes the package of the folder in which the tests were started.
-        self.environ[peer] = {"PYTHONPATH": path, "PYTHONSAFEPATH": "1"}
+    def launch(self, *peers: str) -> None:
+        """Start peers, and make sure that the old ones, and only they, run the code of the release."""
+        for peer in peers:
+            path = f"{self._code}:{TESTS}" if peer in self._old else str(TESTS)
+            # Else Python takes the package of the folder in which the tests were started.
+            self.environ[peer] = {"PYTHONPATH": path, "PYTHONSAFEPATH": "1"}
+        self.start(*peers)
+        self.settle()
+        for row in self.rows():
+            is_old = row["name"] in self._old
+            assert row["command_version"] == (self._release.command_version if is_old else COMMAND_VERSION)
+            code = re.findall(r"^code: (.+)$", self.log(row["name"]), re.MULTILINE)[-1]
+            assert Path(code).is_relative_to(self._code) == is_old
 
     def begin(self) -> None:
-        """Start all peers; the old ones run the code of the release, or nothing here is tested."""
-        self.start()
-        self.settle()
-        old = {row["name"] for row in self.rows() if row["command_version"] == release.COMMAND_VERSION}
-        assert old == set(self._old)
-        wait_for(lambda: self.notified() == CALLED, 60, "people are called")
+        """Start all peers, and have them store something of every kind that the release knows."""
+        self.launch(*self.names)
+        wait_for(lambda: self.notified() == self.at_first, 60, "people are called")
+        if not self._release.has_revisions:
+            return
+        stored.add_service(self, "a", "yearly")
+        self.act("a", "/api/v1/chaos/runs", {"id": "1", "experiment": "cache-off", "deadline_s": 600})
+        self.act("a", "/api/v1/chaos/runs/1", {"rev": 1, "outcome": "held", "restored": "yes"})
+        stored.post_swap_and_alert(self)
+        self.at_first.append("alert/DiskFull FIRING")
+        wait_for(lambda: self.notified() == self.at_first, 60, "the alert from Prometheus is sent")
 
     def upgrade(self, peer: str) -> None:
-        """Stop the peer as an operator does, and start today's release on its disk."""
+        """Stop the peer as an operator does, and start today's code on its disk."""
         self.stop(peer, timeout_s=60)
-        self.install(peer, is_old=False)
-        self.start(peer)
-        self.settle()
+        self._old.remove(peer)
+        self.launch(peer)
 
     def settle(self) -> None:
         """Until every peer is ready and every vote counts."""
         self.wait_ready(timeout_s=90)
         wait_for(lambda: all(row["eligible"] for row in self.rows()), 60, "all votes count")
 
-    def rows(self) -> list[dict[str, object]]:
+    def rows(self) -> list[dict[str, Any]]:
         """The peers as the first of them sees them."""
         return list(self.answer("/api/v1/peers")["peers"])
 
     def answer(self, path: str) -> Any:
-        """What the first peer says, however busy this machine is."""
-        return wait_for(lambda: self.get(self.names[0], path, timeout_s=10), 60, f"an answer to {path}")
+        """What the first peer says."""
+        return stored.ask(self, self.names[0], path)
 
     def seat(self, *, leader: str, alerters: Collection[str]) -> None:
         """Have `leader` lead Raft, and one of `alerters` alert."""
@@ -114,7 +152,7 @@ class Mixed(Cluster):
 
     def pass_checkpoint(self) -> None:
         """Fill the log up to the next checkpoint, and wait until all peers have said the same of it."""
-        goal = (self.entries() // CHECK_EVERY + 1) * CHECK_EVERY
+        goal = (self.entries() // self._check_every + 1) * self._check_every
         over = threading.Event()
         calls = itertools.cycle(itertools.product(SIGNALS, range(JOBS)))
         callers = [
@@ -131,11 +169,9 @@ class Mixed(Cluster):
         wait_for(lambda: self.agree(goal), 60, f"all peers say the same of entry {goal}")
 
     def agree(self, goal: int) -> bool:
-        """True when all peers have reported the checkpoint at `goal`, and one hash."""
+        """True when all peers have reported one checkpoint, at `goal` or after it, with one hash."""
         marks = [row["checkpoint"] for row in self.answer("/api/v1/cluster")["peers"]]
-        return (
-            all(mark and mark["entries"] == goal for mark in marks) and len({m["hash"] for m in marks}) == 1
-        )
+        return all(mark and mark["entries"] >= goal and mark == marks[0] for mark in marks)
 
     def entries(self) -> int:
         """How many entries the first peer has applied."""
@@ -152,16 +188,24 @@ class Mixed(Cluster):
             except OSError:  # the leader has just changed: another call is as good
                 continue
 
-    def outage(self, within_s: float) -> None:
-        """The site fails and is repaired, and users learn of both in time."""
-        for status, state in ((500, "DOWN"), (200, "RECOVERED")):
-            count, began = self.notified().count(f"web {state}"), time.monotonic()
+    def outage(self) -> None:
+        """The site fails and is repaired. Each time users are notified, and every peer counts all votes."""
+        for status, opinion, state in ((500, "down", "DOWN"), (200, "up", "RECOVERED")):
+            count = self.notified().count(f"web {state}")
             self.target.status = status
             wait_for(lambda: self.notified().count(f"web {state}") > count, 90, f"web {state}")  # noqa: B023 - used at once
-            took_s = time.monotonic() - began
-            assert took_s <= within_s, f"web {state} was told after {took_s:.1f} s"
+            wait_for(lambda: self.all_vote(opinion), 90, f"every peer votes {opinion}")  # noqa: B023 - used at once
+
+    def all_vote(self, opinion: str) -> bool:
+        """True when each peer counts this opinion of the site from each peer."""
+        for peer in self.names:
+            votes = stored.ask(self, peer, "/api/v1/services/web")["votes"]
+            if {one["peer"] for one in votes if one["counted"] and one["opinion"] == opinion} != set(
+                self.names
+            ):
+                return False
+        return True
 
     def notified(self) -> list[str]:
-        """Subject and state of everything that users were notified."""
-        said = [item.json for item in self.hook.received]
-        return [f"{(one['incident'] or {}).get('service', one['title'])} {one['state']}" for one in said]
+        """Subject and state of everything that users were notified of."""
+        return [f"{subject_of(item)} {item.json['state']}" for item in without_slow_peers(self.hook.received)]

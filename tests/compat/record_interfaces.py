@@ -1,48 +1,53 @@
-"""Runs with the code of one watchtower: adds what it offers to the record, and takes nothing away.
-
-    record_interfaces.py RECORD MANUAL
-
-MANUAL is the page of that release that lists the keys of the configuration.
-"""
+"""Runs with the code of a release, in its source folder: writes what it offers beyond earlier releases."""
 
 from __future__ import annotations
 
 import sys
 import tempfile
+from collections.abc import Iterable
+from concurrent.futures import ProcessPoolExecutor
 from functools import reduce
 from pathlib import Path
 
 from compat.answers import lived
 from compat.command_line import command_line
 from compat.configuration import recorded
-from compat.facts import Facts, common, merged, read, written
+from compat.facts import Facts, common, merged, missing, written
+from compat.promised import offered
+from compat.python_names import shown
+from compat.release import Release
+from compat.routes import declared_metrics, routes
 
+KEYS = Path("docs/reference/config.md")
 RUNS = 3
-LOOKS = 10
+POLLS = 10
 
 
-def main(record: Path, manual: Path) -> None:
+def main(release: Release) -> None:
     """Collect and write."""
-    before = read(record.read_text()) if record.exists() else {}
-    facts = merged(before, command_line(), recorded(manual.read_text()), answers())
-    record.write_text(written(facts))
+    earlier = offered()
+    with ProcessPoolExecutor(RUNS) as pool:
+        runs = pool.map(_run, [release] * RUNS)
+        keys = recorded(KEYS.read_text(), earlier)
+        declared = merged(command_line(), keys, routes(), declared_metrics(), shown(Path.cwd()))
+        release.interfaces.write_text(written(missing(merged(declared, answers(runs)), earlier)))
 
 
-def answers() -> Facts:
+def answers(runs: Iterable[Facts]) -> Facts:
     """What a peer says each time that one is run: the rest is chance. A name with its type says enough."""
-    facts = reduce(common, (_run() for _ in range(RUNS)))
+    facts = reduce(common, runs)
     return {
         subject: {word for word in words if not any(other.startswith(f"{word}:") for other in words)}
         for subject, words in facts.items()
     }
 
 
-def _run() -> Facts:
-    with tempfile.TemporaryDirectory() as folder, lived(Path(folder)) as peer:
-        for _ in range(LOOKS):
+def _run(release: Release) -> Facts:
+    with tempfile.TemporaryDirectory() as folder, lived(Path(folder), release) as peer:
+        for _ in range(POLLS):
             peer.look()
         return peer.facts
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), Path(sys.argv[2]))
+    main(Release(Path(sys.argv[1])))

@@ -1,83 +1,119 @@
-"""Runs with the code and the tests of the release: writes logs, and the hash of the state after each entry.
+"""Runs with the code and the tests of a release: writes logs, and the hash of the state after each entry.
 
-The logs are those of the release's own scenarios, and walks of commands drawn at random. A log ends before
-the command version rises, for only until then must later releases hold the same bytes. See README.md.
+The logs are those that the release's own tests apply, its samples of commands, and walks of commands drawn at
+random. A log that does not begin with an empty ledger has its first state in a line that starts with `=`.
 """
 
 from __future__ import annotations
 
 import lzma
+import re
 import sys
-from collections.abc import Callable, Iterator
-from functools import partial
+from collections.abc import Iterator
 from pathlib import Path
 from random import Random
 from typing import get_args
 
 import hypothesis
+import msgspec
+import pytest
+from compat.release import Release
 from hypothesis import strategies as st
-from scenarios.script import read
-from scenarios.world import World
-from support.core_strategies import deed_of, entry_of, wild_entries
-from support.core_support import Book
+from support.core.builders import WALL, Book
+from support.core.strategies import deed_of, entry_of, wild_entries
+from unit.core.test_commands import SAMPLES
 
 from watchtower.cluster.replica import hash_of
 from watchtower.core import commands as c
-from watchtower.core import ledger
-from watchtower.core import requests as r
-from watchtower.core.commands import Entry
-from watchtower.core.model import State
+from watchtower.core.commands import COMMAND_VERSION, Answer, Entry
+from watchtower.core.ledger import state_machine
+from watchtower.core.model import Note, State
+from watchtower.core.rotations import Swap
 
-ENTRIES_MAX = 200
-"""Longer scenarios repeat themselves, in renewals of the lease above all."""
-LONG = (
-    "ceiling_of_an_hour",
-    "drill_by_hand_and_the_schedule",
-    "flapping_was_told_down",
-    "voter_restarts_during_an_outage",
-)
-"""Taken all the same: what they are about takes its time."""
-WALKS = 12
-STEPS = 400
+SOURCE = "tests/unit/core"
+ENTRIES_MAX = 400
+"""Of each test. Longer ones take minutes and repeat themselves, in renewals of the lease above all."""
+STATE_BYTES_MAX = 50_000
+"""Larger first states are those of the tests of limits, which are not worth their room."""
+WALKS = 6
+
+Effect = tuple[object, ...]
+"""What an entry did: command version in force, kind of command, answer, and the parts that changed."""
 
 
-class TooLongError(Exception):
-    """A log that is not worth its room."""
+class Log:
+    """Entries that were applied one after the other."""
+
+    def __init__(self, name: str, first: State) -> None:
+        self.name, self.first, self.last = name, first, first
+        self.entries: list[Entry] = []
+
+    def replay(self) -> tuple[list[str], set[Effect]]:
+        """Its lines and effects, from the wire forms alone; nothing if a test made up what has none."""
+        lines, effects = [], set[Effect]()
+        try:
+            stored = msgspec.json.encode(self.first)
+            state = msgspec.json.decode(stored, type=State)
+            texts = [c.encode(c.decode(c.encode(entry))) for entry in self.entries]
+        except (TypeError, ValueError, c.NewerVersion):
+            return [], effects
+        if len(stored) > STATE_BYTES_MAX:
+            return [], effects
+        if state != State():
+            lines.append(f"= {stored.decode()}")
+        for text in texts:
+            entry = c.decode(text)
+            after, answer = state_machine.apply(state, entry)
+            if after.gate > COMMAND_VERSION:  # from here on no peer of the release is left to agree with
+                break
+            changed = [
+                name for name in State.__struct_fields__ if getattr(state, name) != getattr(after, name)
+            ]
+            reason = re.sub(r"\d+", "N", answer.reason)
+            effects.add((state.gate, tag_of(type(entry.command)), answer.ok, reason, *changed))
+            lines.append(f"{hash_of(after)[:8]} {text}")
+            state = after
+        return lines, effects
 
 
-class Scribe:
-    """Writes down every entry that is applied, with the hash of the state after it.
-
-    `effective` are the kinds of command that a log holds and that were not refused there.
-    """
+class Collector:
+    """A plugin of pytest that collects the logs which tests apply."""
 
     def __init__(self) -> None:
-        self.effective: set[str] = set()
+        self.logs: list[Log] = []
+        self._test, self._applied = "", 0
+        self._apply = state_machine.apply
 
-    def log_of(self, tell: Callable[[], object], longest: int) -> list[str]:
-        """What is applied while `tell` runs; nothing when that is more than `longest` entries."""
-        lines: list[str] = []
-        effective: set[str] = set()
-        apply = ledger.apply
+    def pytest_runtest_setup(self, item: pytest.Item) -> None:
+        """Logs are named after their test."""
+        self._test = re.sub(r"\W+", "_", item.name.removeprefix("test_")).strip("_")[:70]
+        self._applied = 0
 
-        def noted(state: State, entry: Entry) -> object:
-            after, answer = apply(state, entry)
-            if after.gate == 1 and state.entries == len(lines):
-                lines.append(f"{hash_of(after)[:8]} {c.encode(entry)}")
-                effective.update([tag_of(type(entry.command))] if answer.ok else [])
-            if len(lines) > longest:
-                raise TooLongError
-            return after, answer
+    def apply(self, state: State, entry: Entry) -> tuple[State, Answer]:
+        """Apply the entry, and append it to the log that led to `state`, or to a new one."""
+        self._applied += 1
+        if self._applied > ENTRIES_MAX:
+            pytest.skip("the rest is not recorded")
+        after, answer = self._apply(state, entry)
+        if not self.logs or self.logs[-1].last is not state:
+            self.logs.append(Log(self._test, state))
+        self.logs[-1].entries.append(entry)
+        self.logs[-1].last = after
+        return after, answer
 
-        ledger.apply = noted
-        try:
-            tell()
-        except TooLongError:
-            return []
-        finally:
-            ledger.apply = apply
-        self.effective |= effective
-        return lines
+
+def logs_of_tests() -> list[Log]:
+    """Run the release's tests of the core."""
+    collector, apply = Collector(), state_machine.apply
+    state_machine.apply = collector.apply
+    try:
+        code = pytest.main(
+            ["-q", "-rf", "--timeout=0", "-Wignore::pytest.PytestAssertRewriteWarning", SOURCE], [collector]
+        )
+    finally:
+        state_machine.apply = apply
+    assert code in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED), code
+    return collector.logs
 
 
 def tag_of(kind: type) -> str:
@@ -85,18 +121,41 @@ def tag_of(kind: type) -> str:
     return str(kind.__struct_config__.tag)
 
 
-def walk(seed: int, wild: Iterator[Entry]) -> None:
+def upgraded() -> Book:
+    """A cluster in which the release's command version is in force."""
+    book = Book()
+    book.state = msgspec.structs.replace(book.state, gate=COMMAND_VERSION)
+    return book
+
+
+def samples() -> Iterator[Log]:
+    """The release's sample of each command, and what its tests do without the log."""
+    swap = Swap(id="1", rotation="web", person="bob", starts_wall=WALL, ends_wall=WALL + 60, reason="dentist")
+    swapped = [c.AddSwap(swap=swap, at_wall=WALL), c.EndSwap(id="1", at_wall=WALL + 30)]
+    for commands in (swapped, *([command] for command in SAMPLES)):
+        book = upgraded()
+        log = Log("sample", book.state)
+        log.entries = [book.entry("a", command) for command in commands]
+        yield log
+
+
+def walk(seed: int, wild: Iterator[Entry]) -> Log:
     """A cluster that runs, and then whatever the dice say; a command with any fields now and then."""
     dice = Random(seed)  # noqa: S311 - a walk is repeated by its seed
-    book = Book()
-    for _ in range(STEPS):
+    book = upgraded()
+    log = Log(f"walk_{seed}", book.state)
+    for _ in range(ENTRIES_MAX):
         throw = dice.random()
         entry = next(wild) if throw < 0.15 else entry_of(book.state, deed_of(dice.randrange(2**32)))
         if throw > 0.98:
             old = tuple(book.state.silences)[:1]
-            entry = book.entry(book.state.lease.holder, r.Sweep(epoch=book.state.lease.epoch, silences=old))
-        if not isinstance(entry.command, c.Join) or entry.command.command_version == 1:
-            book.state, _ = ledger.apply(book.state, entry)
+            entry = book.entry(book.state.lease.holder, c.Sweep(epoch=book.state.lease.epoch, silences=old))
+        elif throw > 0.97:
+            note = Note(by="Jane", text="rolled back", at_wall=WALL)
+            entry = book.entry("a", c.AddNote(incident=book.state.last_incident, note=note))
+        log.entries.append(entry)
+        book.state, _ = state_machine.apply(book.state, entry)
+    return log
 
 
 def wild(seed: int, count: int) -> list[Entry]:
@@ -104,7 +163,14 @@ def wild(seed: int, count: int) -> list[Entry]:
     found: list[Entry] = []
 
     @hypothesis.seed(seed)
-    @hypothesis.settings(max_examples=count, database=None, deadline=None, phases=[hypothesis.Phase.generate])
+    @hypothesis.settings(
+        max_examples=count,
+        database=None,
+        deadline=None,
+        derandomize=False,
+        phases=[hypothesis.Phase.generate],
+        suppress_health_check=[hypothesis.HealthCheck.too_slow],
+    )
     @hypothesis.given(st.lists(wild_entries, min_size=1, max_size=3))
     def draw(entries: list[Entry]) -> None:
         found.extend(entries)
@@ -113,20 +179,23 @@ def wild(seed: int, count: int) -> list[Entry]:
     return found
 
 
-def main(output: Path, home: Path) -> None:
-    """Write all logs into one file."""
-    scribe, logs = Scribe(), dict[str, list[str]]()
-    for path in sorted((home / "tests" / "scenarios").glob("*.txt")):
-        longest = 10 * ENTRIES_MAX if path.stem in LONG else ENTRIES_MAX
-        logs[path.stem] = scribe.log_of(World(read(path)).run, longest)
-    drawn = iter(wild(1, WALKS * STEPS // 4))
-    for seed in range(WALKS):
-        logs[f"walk_{seed}"] = scribe.log_of(partial(walk, seed, drawn), 2 * STEPS)
-    missing = {tag_of(kind) for kind in get_args(c.Command)} - scribe.effective - {"gate"}
+def main(release: Release) -> None:
+    """Write each log that shows an effect which no shorter one has shown."""
+    logs = sorted(logs_of_tests(), key=lambda log: (len(log.entries), log.name))
+    drawn = iter(wild(1, WALKS * ENTRIES_MAX // 4))
+    logs += [*samples(), *(walk(seed, drawn) for seed in range(WALKS))]
+    seen, kept = set[Effect](), list[str]()
+    for number, log in enumerate(logs):
+        lines, effects = log.replay()
+        if effects - seen:
+            kept += [f"# {log.name}_{number}", *lines]
+            seen |= effects
+    kinds = {tag_of(kind) for kind in get_args(c.Command)}
+    missing = kinds - {tag for _, tag, is_ok, *_ in seen if is_ok}
     assert not missing, f"these have no effect in any log: {', '.join(sorted(missing))}"
-    text = "".join(f"# {name}\n" + "\n".join(lines) + "\n" for name, lines in logs.items() if lines)
-    output.write_bytes(lzma.compress(text.encode(), preset=9))
+    release.ledger.write_bytes(lzma.compress("".join(f"{line}\n" for line in kept).encode(), preset=9))
+    release.note(command_kinds=len(kinds), ledger_entries=sum(line[0] not in "#=" for line in kept))
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), Path(sys.argv[2]))
+    main(Release(Path(sys.argv[1])))

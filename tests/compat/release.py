@@ -1,47 +1,66 @@
-"""The release that users run: which commit it is, and its code.
-
-Tests take the code from `recorded/release.tar.xz`, so that they need no git. Only the commands that write
-records take the release out of the history.
-"""
+"""The releases that users run. Each is a folder below `recorded/`, named after its commit."""
 
 from __future__ import annotations
 
-import io
-import subprocess
-import sys
+import json
 import tarfile
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
-COMMIT: Final = "d0e6523"
-COMMAND_VERSION: Final = 1
 ROOT: Final = Path(__file__).resolve().parents[2]
 RECORDED: Final = Path(__file__).resolve().parent / "recorded"
 
 
-CODE: Final = RECORDED / "release.tar.xz"
+class Release:
+    """The records of one release."""
+
+    def __init__(self, folder: Path) -> None:
+        self.name = folder.name
+        self.code = folder / "release.tar.xz"
+        self.config = folder / "watchtower.yaml"
+        self.data = folder / "data.tar.xz"
+        self.interfaces = folder / "interfaces.txt"
+        self.ledger = folder / "ledger.xz"
+        self._about = folder / "release.json"
+
+    def __repr__(self) -> str:
+        return self.name
+
+    @property
+    def about(self) -> dict[str, Any]:
+        """Its commit and command version, and how much its ledger record holds."""
+        return dict(json.loads(self._about.read_text()))
+
+    @property
+    def command_version(self) -> int:
+        """The newest that it knows."""
+        return int(self.about["command_version"])
+
+    @property
+    def has_revisions(self) -> bool:
+        """True if it stores revisions, and with them posts, swaps, Prometheus alerts, runs and uptime."""
+        return self.command_version >= 4
+
+    def note(self, **about: object) -> None:
+        """Add to `about`, while the release is recorded."""
+        before = self.about if self._about.exists() else {}
+        self._about.write_text(json.dumps(before | about, indent=1) + "\n")
+
+    def unpack_code(self, folder: Path) -> Path:
+        """Put its package below `folder`, to be imported from there."""
+        with tarfile.open(self.code) as archive:
+            archive.extractall(folder, filter="data")
+        return folder
+
+    def unpack_data(self, folder: Path) -> dict[str, Any]:
+        """Put its data folders and its backup below `folder`; what its peers knew and had notified."""
+        with tarfile.open(self.data) as archive:
+            archive.extractall(folder, filter="data")
+        return dict(json.loads((folder / "known.json").read_text()))
 
 
-def unpack(folder: Path) -> Path:
-    """Put the recorded code of the release below `folder`, to be imported from there."""
-    with tarfile.open(CODE) as archive:
-        archive.extractall(folder, filter="data")
-    return folder
-
-
-def install(folder: Path) -> Path:
-    """The release with its tests below `folder`, in an environment of its own; the path of its python."""
-    with tarfile.open(fileobj=io.BytesIO(from_history())) as archive:
-        archive.extractall(folder, filter="data")
-    environment = folder / ".venv"
-    subprocess.run([sys.executable, "-m", "venv", environment], check=True)
-    python = environment / "bin" / "python"
-    tested = ROOT / "requirements.txt"
-    subprocess.run([python, "-m", "pip", "install", "-qc", tested, "-e", f"{folder}[test]"], check=True)
-    return python
-
-
-def from_history(*paths: str) -> bytes:
-    """`paths` of the release (all of it without any) as a tar archive: the same bytes each time."""
-    command = ["git", "-C", str(ROOT), "archive", "--format=tar", COMMIT, *paths]
-    return subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout
+RELEASES: Final = sorted(
+    (Release(path.parent) for path in RECORDED.glob("*/release.json")),
+    key=lambda release: release.about["committed_wall"],
+)
+"""Oldest first."""

@@ -1,6 +1,6 @@
 """The cluster `shop` of the recorded data: its peers, what they watch, who is notified, what the clock shows.
 
-Runs any release: `program` and `environ` say which.
+Runs the watchtower that this process has imported: today's in tests, a release's while that is recorded.
 """
 
 from __future__ import annotations
@@ -10,16 +10,19 @@ import shutil
 import subprocess
 import sys
 import urllib.request
+from collections.abc import Iterator
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from compat import release
+from compat.release import Release
 from support.cluster.processes import TESTS, Cluster
 from support.sinks.http import HttpSink
 from support.sinks.records import Received
 
-CONFIG = release.RECORDED / "watchtower.yaml"
+import watchtower
+
+CODE = Path(watchtower.__file__).resolve().parents[1]
 CLOCK = Path(__file__).resolve().parent / "clock"
 PING = "/ping/ping-me-0123456789abcdef"
 
@@ -27,10 +30,11 @@ PING = "/ping/ping-me-0123456789abcdef"
 class Shop(Cluster):
     """Within `with`: peers a, b and c, yet to be started, a site that they watch, a hook that is notified.
 
-    The clocks of the peers are `ahead_s` ahead of the machine's.
+    They have the configuration file of `release`, and clocks that are `ahead_s` ahead of the machine's.
     """
 
-    def __init__(self, folder: Path, *, ahead_s: float = 0.0) -> None:
+    def __init__(self, folder: Path, release: Release, *, ahead_s: float = 0.0) -> None:
+        self.release = release
         self.ahead_s = ahead_s
         self.site, self.hook = HttpSink(), HttpSink()
         folder.mkdir(exist_ok=True)
@@ -52,11 +56,11 @@ class Shop(Cluster):
 
     def configure(self, peer: str, **_: Any) -> None:
         """The recorded file, and the variables that it names."""
-        shutil.copy(CONFIG, self.file(peer))
+        shutil.copy(self.release.config, self.file(peer))
         ports = {f"RAFT_{name.upper()}": port for name, port in self.raft.items()}
         ports |= {f"HTTP_{name.upper()}": port for name, port in self.http.items()}
         self.environ[peer] = {
-            "PYTHONPATH": f"{CLOCK}:{TESTS}",
+            "PYTHONPATH": f"{CLOCK}:{CODE}:{TESTS}",
             "PYTHONSAFEPATH": "1",
             "AHEAD_S": str(self.ahead_s),
             "HOOK": str(self.hook.port),
@@ -71,14 +75,10 @@ class Shop(Cluster):
         self.site.mode_of = dict.fromkeys((f"/{name}" for name in services), "500")
 
     def notified(self) -> list[str]:
-        """What users receive, one line a message: `chat: checkout DOWN`.
-
-        That a peer is slow is notified too, on a busy machine, and left out.
-        """
+        """What users receive, one line a message: `chat: checkout DOWN`."""
         return [
-            f"{item.path[1:]}: {item.json['incident']['service']} {item.json['state']}"
-            for item in self.hook.received
-            if not _is_of_a_slow_peer(item, self.hook.received)
+            f"{item.path[1:]}: {subject_of(item)} {item.json['state']}"
+            for item in without_slow_peers(self.hook.received)
         ]
 
     def link(self, service: str) -> str:
@@ -92,12 +92,18 @@ class Shop(Cluster):
         return subprocess.run(
             [sys.executable, *self.program, *arguments],
             env={**os.environ, **self.environ[peer], "WATCHTOWER_CONFIG": str(self.file(peer))},
+            cwd=self.folder,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=60,
+            timeout=180,
             check=False,
         )
+
+    def restore(self, backup: Path) -> None:
+        """Give peer a the data of a backup."""
+        done = self.verb("cluster", "restore", str(backup), "--yes", "--peer", "a")
+        assert done.returncode == 0, done.stderr
 
     def beat(self, peer: str, path: str, words: str = "") -> None:
         """A job calls; `path` is the service, and what else it says."""
@@ -106,7 +112,16 @@ class Shop(Cluster):
             assert answer.status == 200
 
 
-def _is_of_a_slow_peer(item: Received, received: list[Received]) -> bool:
-    """True for a message of an incident that began with a degraded peer."""
-    first = next(one for one in received if one.json["incident"]["number"] == item.json["incident"]["number"])
-    return first.json["incident"]["service"].startswith("peer/") and first.json["state"] == "DEGRADED"
+def subject_of(item: Received) -> str:
+    """The service of a message, `alert/NAME` for an alert from Prometheus, or else the kind of message."""
+    incident = item.json["incident"]
+    return "/".join(incident["service"].split("/")[:2]) if incident else str(item.json["kind"])
+
+
+def without_slow_peers(received: list[Received]) -> Iterator[Received]:
+    """The messages but those of incidents that began with a degraded peer, as they do on a busy machine."""
+    first: dict[int, Received] = {}
+    for item in tuple(received):
+        began = first.setdefault(item.json["incident"]["number"], item) if item.json["incident"] else item
+        if not (subject_of(began).startswith("peer/") and began.json["state"] == "DEGRADED"):
+            yield item

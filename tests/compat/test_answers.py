@@ -1,0 +1,22 @@
+"""A running peer of today answers programs as each release did."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+import pytest
+from compat.answers import lived
+from compat.promised import about, keep, offered, unexpected
+from compat.release import RELEASES, Release
+from support.cluster.processes import wait_for
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_a_running_peer(release: Release, tmp_path: Path) -> None:
+    """Paths, fields of JSON, metrics, webhooks, events and exit codes are there, and of the same type."""
+    answers = about("answers", offered(release))
+    with lived(tmp_path, release) as peer, contextlib.suppress(AssertionError):  # `keep` says what is missing
+        wait_for(lambda: not unexpected(answers, peer.look()), 60, "all answers", every_s=1)
+    keep(answers, peer.facts)

@@ -1,0 +1,61 @@
+"""An upgrade, host by host: peers of a release and of today in one cluster, and users notice nothing.
+
+The recorded code of the release runs in today's environment. In each mix the ledgers are compared at two
+checkpoints, and every peer votes on an outage that is notified once.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from compat import stored
+from compat.mixed import Mixed
+from compat.release import RELEASES, Release
+
+pytestmark = [pytest.mark.timeout(900), pytest.mark.parametrize("release", RELEASES, ids=str)]
+
+OUTAGE = ["web DOWN", "web RECOVERED"]
+
+
+def test_an_upgrade_peer_by_peer(release: Release, tmp_path: Path, full: bool) -> None:
+    """Led by the first new peer, then by the last old one; each time somebody of the other release alerts."""
+    with Mixed(tmp_path, release, old="abc", full=full) as cluster:
+        cluster.begin()
+        answers = stored.since_version_4(cluster, "c") if release.has_revisions else {}
+        cluster.upgrade("a")
+        cluster.seat(leader="a", alerters="bc")
+        live_on(cluster)
+        cluster.upgrade("b")
+        cluster.seat(leader="c", alerters="ab")
+        live_on(cluster)
+        answers |= stored.uptime(cluster, "c", "lost") if release.has_revisions else {}
+        cluster.upgrade("c")
+        cluster.wait_command_version(60)
+        cluster.outage()
+        assert cluster.notified() == cluster.at_first + OUTAGE * 3
+        for peer in cluster.names:
+            assert stored.lost(cluster, peer, answers) == []
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("old", ["ab", "c"], ids=["two old", "one old"])
+@pytest.mark.parametrize("is_led_by_old", [True, False], ids=["old leads", "new leads"])
+@pytest.mark.parametrize("is_alerted_by_old", [True, False], ids=["old alerts", "new alerts"])
+def test_every_mix(
+    release: Release, tmp_path: Path, old: str, is_led_by_old: bool, is_alerted_by_old: bool
+) -> None:
+    """Whoever leads and whoever alerts."""
+    new = "".join(sorted(set("abc") - set(old)))
+    with Mixed(tmp_path, release, old, full=True) as cluster:
+        cluster.begin()
+        cluster.seat(leader=(old if is_led_by_old else new)[0], alerters=old if is_alerted_by_old else new)
+        live_on(cluster)
+        assert cluster.notified() == cluster.at_first + OUTAGE
+
+
+def live_on(cluster: Mixed) -> None:
+    """Long enough for two checkpoints, with an outage between them."""
+    cluster.pass_checkpoint()
+    cluster.outage()
+    cluster.pass_checkpoint()
