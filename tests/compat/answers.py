@@ -6,6 +6,7 @@ The peer goes on with the recorded data an hour later, so it has a past and some
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import re
 import threading
@@ -166,11 +167,21 @@ class Answers:
         """Note events as they come, until the peer ends."""
         kind = ""
         with contextlib.suppress(OSError, ValueError):
-            for line in urllib.request.urlopen(f"http://{self._host}/api/v1/events"):
+            for line in self._from_the_start():
                 name, _, value = line.decode().strip().partition(": ")
                 kind = value if name == "event" else kind
                 if name == "data":
                     self._note(fields(f"event {kind}", json.loads(value)))
+
+    def _from_the_start(self) -> Iterator[bytes]:
+        """The lines of the event stream from the oldest event on: some are sent only as the peer starts."""
+        for index in itertools.count():
+            url, headers = f"http://{self._host}/api/v1/events", {"Last-Event-ID": str(index)}
+            with urllib.request.urlopen(urllib.request.Request(url, headers=headers)) as stream:
+                stream.readline()
+                if not stream.readline().startswith(b"id:"):  # else the peer cannot resume from that far back
+                    yield from stream
+                    return
 
 
 def fields(place: str, value: Any) -> Facts:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from copy import deepcopy
 from functools import lru_cache
@@ -241,6 +242,7 @@ COMPARISONS = ("> 1", "> 1s", "contains a", "exists")
 FILLER = re.compile(r"or list of up to \d+|one of url, .*|\b(?:duration|percentage|to|or|and|the|of)\b")
 """Words of the tables that are no values."""
 NOT_OF_KIND = re.compile("unknown key|belongs to|exclude each other")
+FEW = 6
 ANY = "any words"
 TYPICAL = (
     "chat", "db", "a", "1", "30s", "5m", "1h", "[]", "{team: web}", "/etc/shop.pem", "/watchtower", ":8080",
@@ -278,9 +280,11 @@ def recorded(manual: str, earlier: Facts) -> Facts:
         if key not in free and (key, kind) not in refused
         if (key, kind) in new or f"{key}: {value}" not in earlier
     ]
-    facts |= true_of(listed)
+    # Loading is slow, so a value that is for many kinds is tried with one of them first.
+    count = Counter(subject for subject, _ in listed)
+    taken = true_of(list({subject: kind for subject, kind in listed[::-1] if count[subject] > FEW}.items()))
+    facts |= true_of([one for one in listed if count[one[0]] <= FEW or one[0] in taken])
     left = _without([one for one in new if one not in refused], facts)
-    # Loading is slow, so a value is tried with one kind before it is with all.
     pilots = list(dict(reversed(left)).items())
     for value in TYPICAL:
         found = true_of([(f"{key}: {value}", kind) for key, kind in pilots])

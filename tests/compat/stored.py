@@ -25,15 +25,14 @@ ALERT_ENDS = "2099-01-01T00:00:00Z"
 
 
 def ask(cluster: Cluster, peer: str, path: str) -> Any:
-    """What the peer answers an administrator, however busy this machine is."""
-    boxed = wait_for(
-        lambda: (
-            None if (found := cluster.get(peer, path, timeout_s=20, token=ADMIN_TOKEN)) is None else [found]
-        ),
-        60,
-        f"an answer of {peer} to {path}",
-    )
-    return boxed[0]
+    """What the peer answers an administrator. On a busy machine it may not answer, or ask for a retry."""
+
+    def answered() -> list[Any]:
+        answer = cluster.get(peer, path, timeout_s=20, token=ADMIN_TOKEN)
+        is_busy = answer is None or (isinstance(answer, dict) and answer.get("status_code") == 503)
+        return [] if is_busy else [answer]
+
+    return wait_for(answered, 90, f"an answer of {peer} to {path}")[0]
 
 
 def add_service(cluster: Cluster, peer: str, name: str) -> None:
