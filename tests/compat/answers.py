@@ -93,6 +93,7 @@ class Answers:
         self._host = f"127.0.0.1:{shop.http['a']}"
         self._number = str(shop.get("a", "/api/v1/services/payments")["incident"])
         self._is_since_4 = shop.release.has_revisions
+        self._notification = ""
         self._noting = threading.Lock()
         threading.Thread(target=self._listen, daemon=True).start()
 
@@ -100,6 +101,7 @@ class Answers:
         """Everything that was ever seen."""
         for path in (READ + READ_SINCE_4 * self._is_since_4).split():
             self._ask("GET", path)
+        self._ask("GET", "/api/v1/notifications/N", number=self._notification)  # it may be delivered by now
         for item in tuple(self._shop.hook.received):
             headers = {f"header:{name.lower()}" for name in item.headers if name.lower().startswith("x-")}
             self._note({"webhook": headers | {f"{name}={item.json[name]}" for name in VALUES}})
@@ -116,7 +118,8 @@ class Answers:
             self._ask("GET", f"{path}/N", number=name)
             self._ask("DELETE", f"{path}/N", number=name)
         sent = self._ask("GET", "/api/v1/notifications")["notifications"]
-        self._ask("GET", "/api/v1/notifications/N", number=sent[0]["id"])
+        self._notification = sent[0]["id"]
+        self._ask("GET", "/api/v1/notifications/N", number=self._notification)
         calls = CALLS + CALLS_SINCE_4 * self._is_since_4
         for call in re.findall(r"[^,\n]+", calls):
             self._call(call.split())

@@ -239,8 +239,10 @@ def _lines(tree: dict[str, Any], place: str) -> Iterator[str]:
 ROW = re.compile(r"\| `(?P<key>[^`]+)` \| (?P<type>[^|]+) \| (?P<default>[^|]*) \|")
 FIELD = re.compile(r"^\| `(?P<field>[\w.<>]+)` \| (?P<kinds>[a-z\d_ ]+) \|", re.MULTILINE)
 COMPARISONS = ("> 1", "> 1s", "contains a", "exists")
-FILLER = re.compile(r"or list of up to \d+|one of url, .*|\b(?:duration|percentage|to|or|and|the|of)\b")
-"""Words of the tables that are no values."""
+FILLER = re.compile(
+    r"`all` or name|or list of up to \d+|one of url, .*|\b(?:duration|percentage|to|or|and|the|of)\b"
+)
+"""Words of the tables that are no values, and `needed_by: all`, which changes the other services."""
 NOT_OF_KIND = re.compile("unknown key|belongs to|exclude each other")
 FEW = 6
 ANY = "any words"
@@ -297,6 +299,9 @@ def recorded(manual: str, earlier: Facts) -> Facts:
     values = {subject: kinds for subject, kinds in earlier.items() if not kinds and _key(subject) in keys}
     values = {subject: kinds for subject, kinds in values.items() if not subject.endswith(DEFAULT)} | facts
     defaults = [(f"{subject}{DEFAULT}", kind) for subject, kinds in values.items() for kind in kinds or {""}]
+    # Keys of the dependency map are not kept in the service, so there every value would pass for the default.
+    stated = {row["key"]: row["default"] for row in ROW.finditer(manual)}
+    defaults = [one for one in defaults if not one[1] or stated[_key(one[0])] != "none"]
     return facts | true_of(defaults) | _conditions(manual)
 
 

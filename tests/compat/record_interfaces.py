@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 import tempfile
 from collections.abc import Iterable
@@ -21,6 +22,8 @@ from compat.routes import declared_metrics, routes
 KEYS = Path("docs/reference/config.md")
 RUNS = 3
 POLLS = 10
+LATE = re.compile(r"checkpoint|slo:object|vantage:doubt|=DEGRADED|tone=warning")
+"""Subjects and words that appear only when the runs take long, as all of them do on a busy machine."""
 
 
 def main(release: Release) -> None:
@@ -35,10 +38,19 @@ def main(release: Release) -> None:
 
 def answers(runs: Iterable[Facts]) -> Facts:
     """What a peer says each time that one is run: the rest is chance. A name with its type says enough."""
-    facts = reduce(common, runs)
+    facts = without_late(reduce(common, runs))
     return {
         subject: {word for word in words if not any(other.startswith(f"{word}:") for other in words)}
         for subject, words in facts.items()
+    }
+
+
+def without_late(facts: Facts) -> Facts:
+    """What does not depend on how long the peer has run."""
+    return {
+        subject: {word for word in words if not LATE.search(word)}
+        for subject, words in facts.items()
+        if not LATE.search(subject)
     }
 
 
