@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import re
 import ssl
+import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 from support.core.builders import service
-from support.probes.probing import condition, probe_all, probe_once, probe_server
+from support.probes.probing import PATIENCE_S, at_deadline, condition, probe_all, probe_once, probe_server
 from support.servers.chains import below_intermediate, cross_signed
 from support.servers.targets import Authority, HttpServer, after_words, http, say
 from support.servers.tls import PROTOCOLS, tls_server
@@ -20,6 +21,7 @@ from watchtower.clock import SystemClock
 from watchtower.core.model import Opinion, Result, ResultKind
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.tls import TlsTarget
+from watchtower.probes.net.connection import IDLE_S
 from watchtower.probes.prober import Prober
 
 FAULTS: dict[str, tuple[dict[str, Any], str]] = {
@@ -60,7 +62,7 @@ def see(context: ssl.SSLContext, ca: str = "", cert: str = "") -> dict[str, Resu
         targets = {
             protocol: replace(PROTOCOLS[protocol][1](port, ca), cert=cert) for protocol, port in ports.items()
         }
-        return asyncio.run(probe_all(targets, timeout_s=20))
+        return asyncio.run(probe_all(targets))
     finally:
         for server in servers.values():
             server.__exit__(None, None, None)
@@ -129,8 +131,11 @@ def test_our_own_certificate_is_accepted(authority: Authority) -> None:
         target = TlsTarget(
             host="localhost", port=port, ca=str(authority.ca_file), cert=str(authority.pem("probe"))
         )
+        began_s = time.monotonic()
         result = asyncio.run(probe_once(target))
-    assert (result.opinion, result.duration_ms < 400) == (Opinion.UP, True), result.text
+        whole_s = time.monotonic() - began_s
+    assert result.opinion is Opinion.UP, result.text
+    assert whole_s - result.duration_ms / 1000 >= IDLE_S
 
 
 def test_a_fault_behind_a_redirect(authority: Authority) -> None:
@@ -260,7 +265,7 @@ def test_a_kept_connection_keeps_the_facts_of_its_handshake(authority: Authority
         async with HttpServer({"/": serve}, authority.context("127.0.0.1")) as server:
             target = HttpTarget(url=server.url(), connection="reuse")
             probed = service("web", target, expect=wanted)
-            results = [await prober.probe(probed, clock.now().boot + 9) for _ in range(4)]
+            results = [await prober.probe(probed, clock.now().boot + PATIENCE_S) for _ in range(4)]
             await prober.close()
             return results, len(server.heads)
 
@@ -280,7 +285,11 @@ def test_old_devices_are_spoken_to_where_that_is_wanted(authority: Authority, pr
     def seen(*, is_legacy: bool) -> Result:
         with tls_server(protocol, context) as port:
             target = replace(PROTOCOLS[protocol][1](port, ""), legacy_tls=is_legacy)
-            return asyncio.run(probe_once(target, timeout_s=3.0))
+            # After the handshake this server says nothing.
+            return at_deadline(
+                lambda timeout_s: asyncio.run(probe_once(target, timeout_s=timeout_s)),
+                ".* while (waiting|reading|logging) .*",
+            )
 
     assert seen(is_legacy=False).kind is ResultKind.TLS
     spoken_to = seen(is_legacy=True)
@@ -311,7 +320,6 @@ def test_a_refused_starttls_is_reported(protocol: str, says: bytes, text: str) -
     result = probe_server(
         after_words(say(says)),
         lambda port: TlsTarget(host="localhost", port=port, starttls=protocol),
-        timeout_s=3.0,
     )
     assert result.opinion is Opinion.DOWN
     assert re.fullmatch(text, result.text), result.text

@@ -8,6 +8,7 @@ import threading
 from collections.abc import Iterator
 
 import pytest
+from support.probes.probing import PATIENCE_S
 
 from watchtower.cli.probe import build_service
 from watchtower.core.model import Opinion
@@ -63,5 +64,10 @@ def url() -> Iterator[str]:
 )
 def test_a_condition_on_what_was_really_seen(url: str, line: str, opinion: Opinion) -> None:
     """From the text of the condition to the opinion."""
-    service = build_service(url, expect=[line], warn=[], timeout_s=5.0, verify=True)
-    assert asyncio.run(probe_once(service)).opinion is opinion
+    service = build_service(url, expect=[line], warn=[], timeout_s=PATIENCE_S, verify=True)
+    # A probe that is late for the first byte finds part of the second pause gone, so it gets another try.
+    for _ in range(10):
+        result = asyncio.run(probe_once(service))
+        if result.phases_ms["first_byte"] < 1000 * FIRST_S + 40 or "transfer" not in line:
+            break
+    assert result.opinion is opinion, result.text

@@ -21,6 +21,7 @@ import dns.rrset
 import pytest
 from cryptography import x509
 from support.core.builders import service
+from support.probes.probing import PATIENCE_S
 from support.servers.targets import Authority
 
 from watchtower.clock import SystemClock
@@ -115,7 +116,7 @@ def look_often(target: Target, counts: Counter[str]) -> dict[str, float]:
 
     async def run() -> None:
         clock = SystemClock()
-        prober, probed = Prober(clock, "a", lambda _peer: True), service("web", target, timeout_s=5.0)
+        prober, probed = Prober(clock, "a", lambda _peer: True), service("web", target, timeout_s=PATIENCE_S)
         for number in range(PROBES + 1):
             if number == 1:
                 counts.clear()

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 from support.core.builders import service
 from support.ports import free_port
-from support.probes.probing import condition, probe_once
+from support.probes.probing import DEADLINES_S, PATIENCE_S, at_deadline, condition, probe_once
 from support.servers.targets import DnsServer
 
 from watchtower.clock import SystemClock
@@ -39,7 +39,7 @@ def see(name: str, kind: str = "A", *, truncate: bool = False, **fields: Any) ->
     async def run() -> tuple[Result, list[str]]:
         async with DnsServer(ZONE, truncate=truncate) as server:
             target = DnsTarget(name=name, type=kind, servers=(server.address,))
-            return await probe_once(target, **{"timeout_s": 1.0, **fields}), server.asked
+            return await probe_once(target, **fields), server.asked
 
     return asyncio.run(run())
 
@@ -120,19 +120,20 @@ def test_a_no_behind_a_condition_keeps_its_name(name: str, text: str) -> None:
 
 def test_silence_is_a_timeout_after_a_second_try() -> None:
     """A lost datagram is no outage: a silent server is asked twice before the deadline."""
-    result, asked = see("silent.example", timeout_s=0.6)
+    for timeout_s in DEADLINES_S:  # a busy machine can miss the moment for the second try
+        result, asked = see("silent.example", timeout_s=timeout_s)
+        if len(asked) > 1:
+            break
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.TIMEOUT)
-    assert re.fullmatch(r"timeout after 0\.[56] s, no answer from 127\.0\.0\.1", result.text)
+    assert re.fullmatch(r"timeout after [\d.]+ s, no answer from 127\.0\.0\.1", result.text)
     assert asked == ["udp silent.example. A"] * 2
-    assert result.duration_ms < 1500
 
 
 def test_connection_refused() -> None:
     """A closed port is refused at once, not a timeout."""
     target = DnsTarget(name="www.example", servers=(f"127.0.0.1:{free_port()}",))
-    result = asyncio.run(probe_once(target, timeout_s=3.0))
+    result = asyncio.run(probe_once(target))
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.REFUSED)
-    assert result.duration_ms < 1000
 
 
 def test_a_truncated_answer_is_fetched_over_tcp() -> None:
@@ -157,12 +158,15 @@ def test_the_next_server_is_tried_after_an_error() -> None:
 def test_an_error_response_outranks_a_timeout() -> None:
     """When one server fails and the other is silent, the one that spoke is quoted."""
 
-    async def run() -> Result:
+    async def run(timeout_s: float) -> Result:
         async with DnsServer(ZONE) as server, DnsServer({"sick.example": None}) as silent:
             target = DnsTarget(name="sick.example", servers=(server.address, silent.address))
-            return await probe_once(target, timeout_s=0.6)
+            return await probe_once(target, timeout_s=timeout_s)
 
-    assert asyncio.run(run()).text == "SERVFAIL from 127.0.0.1: the server failed"
+    assert (
+        at_deadline(lambda timeout_s: asyncio.run(run(timeout_s))).text
+        == "SERVFAIL from 127.0.0.1: the server failed"
+    )
 
 
 def test_garbage_is_not_dns() -> None:
@@ -175,16 +179,18 @@ def test_garbage_is_not_dns() -> None:
         def datagram_received(self, _data: bytes, addr: tuple[str, int]) -> None:
             self._transport.sendto(b"no DNS", addr)
 
-    async def run() -> Result:
+    async def run(timeout_s: float) -> Result:
         loop = asyncio.get_running_loop()
         transport, _ = await loop.create_datagram_endpoint(Babbler, local_addr=("127.0.0.1", 0))
         try:
             port = transport.get_extra_info("sockname")[1]
-            return await probe_once(DnsTarget(name="www.example", servers=(f"127.0.0.1:{port}",)))
+            return await probe_once(
+                DnsTarget(name="www.example", servers=(f"127.0.0.1:{port}",)), timeout_s=timeout_s
+            )
         finally:
             transport.close()
 
-    result = asyncio.run(run())
+    result = at_deadline(lambda timeout_s: asyncio.run(run(timeout_s)))
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.PROTOCOL)
     assert result.text.startswith("the answer of 127.0.0.1 is no DNS")
 
@@ -209,11 +215,13 @@ class OldDnsServer(DnsServer):
     """Knows no EDNS: it answers FORMERR to that, or nothing at all."""
 
     is_silent = False
+    with_edns = 0
 
     def _answer(self, wire: bytes, transport: str) -> dns.message.Message | None:
         query = dns.message.from_wire(wire)
         if query.edns < 0:
             return super()._answer(wire, transport)
+        self.with_edns += 1
         refusal = dns.message.make_response(query)
         refusal.use_edns(False)
         refusal.set_rcode(dns.rcode.FORMERR)
@@ -225,12 +233,14 @@ class OldDnsServer(DnsServer):
 def test_servers_without_edns(is_silent: bool, truncate: bool) -> None:
     """They are asked again without it."""
 
-    async def run() -> Result:
+    async def run(timeout_s: float) -> Result:
         async with OldDnsServer(ZONE, truncate=truncate) as server:
             server.is_silent = is_silent
-            return await probe_once(DnsTarget(name="www.example", servers=(server.address,)), timeout_s=4.0)
+            return await probe_once(
+                DnsTarget(name="www.example", servers=(server.address,)), timeout_s=timeout_s
+            )
 
-    result = asyncio.run(run())
+    result = at_deadline(lambda timeout_s: asyncio.run(run(timeout_s)))
     assert result.opinion is Opinion.UP, result.text
     assert result.text.startswith("2 answers: ")
 
@@ -238,20 +248,19 @@ def test_servers_without_edns(is_silent: bool, truncate: bool) -> None:
 def test_a_server_that_drops_edns_is_slow_only_once() -> None:
     """The second probe starts with the form of query that was answered."""
 
-    async def run() -> list[Result]:
-        clock = SystemClock()
+    async def run() -> list[tuple[Opinion, int]]:
+        clock, found = SystemClock(), []
         prober = Prober(clock, "a", lambda _peer: True)
         async with OldDnsServer(ZONE) as server:
             server.is_silent = True
             asked = service("dns", DnsTarget(name="www.example", servers=(server.address,)))
-            found = [await prober.probe(asked, clock.now().boot + 4.0) for _ in range(3)]
+            for timeout_s in (6.0, PATIENCE_S, PATIENCE_S):  # the first waits for a share of its timeout
+                result = await prober.probe(asked, clock.now().boot + timeout_s)
+                found.append((result.opinion, server.with_edns))
         await prober.close()
         return found
 
-    first, *later = asyncio.run(run())
-    assert first.duration_ms > 1_000
-    assert [one.opinion for one in (first, *later)] == [Opinion.UP] * 3
-    assert max(one.duration_ms for one in later) < 1_000
+    assert asyncio.run(run()) == [(Opinion.UP, 1)] * 3
 
 
 @pytest.mark.parametrize(

@@ -4,14 +4,33 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import subprocess
+import sys
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import Final, NamedTuple
 
 import pytest
 from support.ports import free_port
-from support.probes.probing import probe_all, probe_once, probe_server
-from support.servers.targets import Handler, Listener, after_words, full_backlog, hang, hang_up, reset
+from support.probes.probing import (
+    PATIENCE_S,
+    all_at_deadline,
+    assert_timeout,
+    probe_all,
+    probe_once,
+    probe_server,
+)
+from support.servers.targets import (
+    Handler,
+    Listener,
+    after_words,
+    endless,
+    full_backlog,
+    hang,
+    hang_up,
+    reset,
+)
 
 from watchtower.core.model import Opinion, Result, ResultKind
 from watchtower.core.secret import Secret
@@ -29,8 +48,6 @@ from watchtower.probes.kinds.ssh import SshTarget
 from watchtower.probes.kinds.tcp import TcpTarget
 from watchtower.probes.kinds.tls import TlsTarget
 from watchtower.probes.kinds.ws import WsTarget
-
-pytestmark = pytest.mark.usefixtures("trusted")  # saves loading the system's roots for each probe
 
 ANSWER, LOGIN, HANDSHAKE = "waiting for the answer", "logging in", "in the TLS handshake"
 
@@ -75,23 +92,28 @@ KINDS: Final = {
 NOT_OVER_TCP: Final = {"dns", "dns_zone", "icmp", "route53", "rds", "elasticache", "nat", "exec", "heartbeat"}
 
 
-async def at(host: str, port: int, timeout_s: float = 3.0) -> dict[str, Result]:
+async def at(host: str, port: int, timeout_s: float = PATIENCE_S) -> dict[str, Result]:
     """Probe one endpoint with all kinds concurrently."""
     return await probe_all({name: row.target(host=host, port=port) for name, row in KINDS.items()}, timeout_s)
 
 
-async def served_by(handler: Handler, timeout_s: float = 3.0) -> dict[str, Result]:
+async def served_by(handler: Handler, timeout_s: float = PATIENCE_S) -> dict[str, Result]:
     """As `at`, for a server that runs `handler`."""
     async with Listener(handler) as server:
         return await at("127.0.0.1", server.port, timeout_s)
 
 
 def assert_down(results: dict[str, Result], kind: ResultKind, text: str) -> None:
-    """All failed promptly with `text`, in which `{phase}` is that of the row."""
+    """All failed with `text`, in which `{phase}` is that of the row."""
     for name, result in results.items():
         expected = (Opinion.DOWN, kind, text.format(phase=KINDS[name].phase))
         assert (result.opinion, result.kind, result.text) == expected, name
-        assert result.duration_ms < 1500, name
+
+
+def assert_timeouts(probe: Callable[[float], dict[str, Result]], text: str) -> None:
+    """All ran into their deadline, with `text` as in `assert_down`."""
+    texts = {name: text.format(phase=row.phase) for name, row in KINDS.items()}
+    assert_down(all_at_deadline(probe, texts), ResultKind.TIMEOUT, text)
 
 
 def test_every_kind_has_a_row() -> None:
@@ -117,8 +139,10 @@ def test_refused_over_quic() -> None:
 def test_connect_timeout() -> None:
     """A full backlog leaves the SYN unanswered."""
     with full_backlog() as port:
-        results = asyncio.run(at("127.0.0.1", port, 0.5))
-    assert_down(results, ResultKind.TIMEOUT, "timeout after 0.5 s while connecting")
+        assert_timeouts(
+            lambda timeout_s: asyncio.run(at("127.0.0.1", port, timeout_s)),
+            "timeout after N s while connecting",
+        )
 
 
 @pytest.mark.parametrize(
@@ -136,22 +160,41 @@ def test_unknown_name(monkeypatch: pytest.MonkeyPatch, code: int, text: str) -> 
 
 
 def test_no_route() -> None:
-    """The kernel has no route for TCP to the broadcast address."""
-    assert_down(asyncio.run(at("255.255.255.255", 9)), ResultKind.UNREACHABLE, "network is unreachable")
+    """In a new network namespace even loopback is down, so the kernel has no route to it."""
+    if subprocess.run(["unshare", "-rn", "true"], check=False).returncode:
+        pytest.skip("the kernel allows no network namespace")
+    code = f"import runpy; runpy.run_path({__file__!r})['assert_no_route']()"
+    subprocess.run(["unshare", "-rn", sys.executable, "-c", code], cwd=Path(__file__).parents[2], check=True)
+
+
+def assert_no_route() -> None:
+    """The part of `test_no_route` that runs in the namespace."""
+    assert_down(asyncio.run(at("127.0.0.1", 9)), ResultKind.UNREACHABLE, "network is unreachable")
 
 
 def test_response_timeout() -> None:
     """The message names the phase."""
-    assert_down(asyncio.run(served_by(hang, 0.6)), ResultKind.TIMEOUT, "timeout after 0.6 s while {phase}")
+    assert_timeouts(
+        lambda timeout_s: asyncio.run(served_by(hang, timeout_s)), "timeout after N s while {phase}"
+    )
+
+
+@pytest.mark.timing
+@pytest.mark.parametrize("handler", [hang, endless(b"\x16", 0.02)], ids=["silence", "drip"])
+def test_no_kind_outlasts_its_timeout(handler: Handler) -> None:
+    """`timeout` is the longest that a probe takes."""
+    for name, result in asyncio.run(served_by(handler, 0.6)).items():
+        assert result.opinion is not Opinion.UP or name == "tcp", name
+        assert result.duration_ms < 1500, name
 
 
 def test_a_cancelled_transfer_knows_its_phase(monkeypatch: pytest.MonkeyPatch) -> None:
     """If libcurl does not time out before the deadline, the socket shows whether TCP was connected."""
     monkeypatch.setattr(http, "EARLY_MS", -10_000)
     with full_backlog() as port:
-        connecting = asyncio.run(probe_once(KINDS["https"].target("127.0.0.1", port), timeout_s=0.4))
-    assert connecting.text == "timeout after 0.4 s while connecting"
-    assert asyncio.run(served_by(hang, 0.6))["https"].text == f"timeout after 0.6 s while {HANDSHAKE}"
+        target = KINDS["https"].target("127.0.0.1", port)
+        assert_timeout("connecting", lambda timeout_s: asyncio.run(probe_once(target, timeout_s=timeout_s)))
+    assert_timeout(HANDSHAKE, lambda timeout_s: asyncio.run(served_by(hang, timeout_s))["https"])
 
 
 @pytest.mark.parametrize("ending", [reset, hang_up])

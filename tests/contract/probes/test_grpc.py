@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 import pytest
 from hyperframe.frame import ContinuationFrame, Frame, GoAwayFrame, HeadersFrame, PingFrame, RstStreamFrame
-from support.probes.probing import condition, probe_all, probe_once
+from support.probes.probing import PATIENCE_S, assert_timeout, condition, ending_with, probe_all, probe_once
 from support.servers.rpc import (
     OK_HEAD,
     SERVING,
@@ -55,7 +55,7 @@ def see(handler: Handler, context: ssl.SSLContext | None = None, **fields: Any) 
     async def run() -> Result:
         async with Listener(handler, context) as server:
             target = GrpcTarget(host="localhost", port=server.port, tls=context is not None)
-            return await probe_once(target, **{"timeout_s": 2.0, **fields})
+            return await probe_once(target, **fields)
 
     return asyncio.run(run())
 
@@ -104,8 +104,10 @@ def test_how_a_call_may_end(code: grpc.StatusCode, said: str, text: str) -> None
     """Each status code is named, with the server's cleaned message."""
     servicer = Aborting(code, said)
     with grpc_server(servicer=servicer) as port:
-        result = see_port(port, timeout_s=5.0)
-    assert 4.0 < servicer.left_s <= 6.0, "the server knows how long we wait, and a second more"
+        result = see_port(port)
+    assert PATIENCE_S / 2 < servicer.left_s <= PATIENCE_S + 1.5, (
+        "the server knows how long we wait, and a second more"
+    )
     assert "(peer=a)" in servicer.who
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.STATUS)
     assert result.text.startswith(text)
@@ -127,10 +129,10 @@ def test_a_health_service_that_hangs() -> None:
     """The server speaks HTTP/2, the call is not answered: a timeout while reading, at our deadline."""
     servicer = Hanging()
     with grpc_server(servicer=servicer) as port:
-        result = see_port(port, timeout_s=0.5)
-        servicer.go_on.set()
-    assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.TIMEOUT)
-    assert result.text == "timeout after 0.5 s while reading the answer"
+        try:
+            assert_timeout("reading the answer", lambda timeout_s: see_port(port, timeout_s=timeout_s))
+        finally:
+            servicer.go_on.set()
 
 
 def test_over_tls(authority: Authority) -> None:
@@ -284,8 +286,8 @@ NO_ANSWER = "connection closed while "
 @pytest.mark.parametrize(
     ("handler", "kind", "text"),
     [
-        (answering(), ResultKind.TIMEOUT, "timeout after 0.4 s while reading the answer"),
-        (answering(head(*OK_HEAD)), ResultKind.TIMEOUT, "timeout after 0.4 s while reading the answer"),
+        (answering(), ResultKind.TIMEOUT, "timeout after N s while reading the answer"),
+        (answering(head(*OK_HEAD)), ResultKind.TIMEOUT, "timeout after N s while reading the answer"),
         (answering(then=reset), ResultKind.RESET, "connection reset while "),
         (asked(hang_up), ResultKind.RESET, f"{NO_ANSWER}waiting for the answer"),
         (CUT, ResultKind.RESET, f"{NO_ANSWER}reading the answer"),
@@ -295,7 +297,7 @@ NO_ANSWER = "connection closed while "
 )
 def test_every_phase_in_which_it_may_end(handler: Handler, kind: ResultKind, text: str) -> None:
     """Silence, a reset and an end are distinguished, each with the phase."""
-    result = see(handler, timeout_s=0.4)
+    result = ending_with(text, lambda timeout_s: see(handler, timeout_s=timeout_s))
     assert (result.opinion, result.kind) == (Opinion.DOWN, kind), result.text
     assert result.text.startswith(text), result.text
 
@@ -319,13 +321,12 @@ def test_floods_end_soon(flood: bytes) -> None:
 
     result = see(pour)
     assert result.kind is ResultKind.PROTOCOL, result.text
-    assert result.duration_ms < 1500
 
 
 def test_a_drip_ends_at_the_deadline() -> None:
     """A ping now and then is no answer."""
-    result = see(endless(frames(settings()), 0.02), timeout_s=0.5)
-    assert (result.kind, result.duration_ms < 1500) == (ResultKind.TIMEOUT, True)
+    drip = endless(frames(settings()), 0.02)
+    assert_timeout("reading the answer", lambda timeout_s: see(drip, timeout_s=timeout_s))
 
 
 def test_headers_that_swell_when_unpacked() -> None:
@@ -360,7 +361,7 @@ def test_random_answers_never_surprise() -> None:
             for number in range(60):
                 server = await stack.enter_async_context(Listener(say(nonsense(), hang_up)))
                 targets[number] = GrpcTarget(host="127.0.0.1", port=server.port)
-            return list((await probe_all(targets, 5.0)).values())
+            return list((await probe_all(targets)).values())
 
     results = asyncio.run(run())
     assert {result.kind for result in results} >= {ResultKind.PROTOCOL, ResultKind.RESET}

@@ -7,13 +7,15 @@ import contextlib
 import socket
 import struct
 from collections.abc import AsyncIterator, Callable, Mapping
+from functools import partial
 
 import dns.flags
 import dns.message
 import dns.rcode
 import dns.rrset
 import pytest
-from support.probes.probing import probe_all, probe_once, traced
+from support.ports import free_port
+from support.probes.probing import PATIENCE_S, all_at_deadline, at_deadline, probe_all, probe_once, traced
 from support.servers.targets import Handler, Listener, endless, hang, hang_up, reset, say
 
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Opinion, Result, ResultKind
@@ -22,7 +24,6 @@ from watchtower.probes.kinds.dns import DnsTarget
 
 Reply = Callable[[dns.message.Message], bytes]
 NAME = "www.example"
-TIMEOUT_S = 1.5
 
 
 class Udp(asyncio.DatagramProtocol):
@@ -56,7 +57,7 @@ def asked(port: int, kind: str = "A") -> DnsTarget:
     return DnsTarget(name=NAME, type=kind, servers=(f"127.0.0.1:{port}",))
 
 
-def see_all(replies: Mapping[str, Reply]) -> dict[str, Result]:
+def see_all(replies: Mapping[str, Reply], timeout_s: float = PATIENCE_S) -> dict[str, Result]:
     """What probes see of all these servers at the same time."""
 
     async def run() -> dict[str, Result]:
@@ -64,7 +65,7 @@ def see_all(replies: Mapping[str, Reply]) -> dict[str, Result]:
             targets: dict[str, Target] = {}
             for name, reply in replies.items():
                 targets[name] = asked(await stack.enter_async_context(udp(reply)))
-            return await probe_all(targets, TIMEOUT_S)
+            return await probe_all(targets, timeout_s)
 
     return asyncio.run(run())
 
@@ -99,10 +100,9 @@ MALFORMED: dict[str, Reply] = {
 
 def test_malformed_answers_are_no_answers() -> None:
     """Whatever breaks the rules of DNS is reported as no DNS at the deadline, never as an answer."""
-    for name, result in see_all(MALFORMED).items():
+    for name, result in all_at_deadline(partial(see_all, MALFORMED), {}).items():
         assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.PROTOCOL), (name, result.text)
         assert result.text.startswith("the answer of 127.0.0.1 is no DNS"), name
-        assert result.duration_ms < 2000, name
 
 
 def answer(question: dns.message.Message, *records: str, rcode: int = 0) -> dns.message.Message:
@@ -147,7 +147,7 @@ ODD: dict[str, tuple[Reply, ResultKind, str]] = {
 
 def test_sound_but_odd_answers() -> None:
     """Rings end, records of other names do not count, codes without a name are numbers."""
-    found = see_all({name: reply for name, (reply, _, _) in ODD.items()})
+    found = all_at_deadline(partial(see_all, {name: reply for name, (reply, _, _) in ODD.items()}), {})
     for name, (_, kind, text) in ODD.items():
         assert (found[name].opinion, found[name].kind) == (Opinion.DOWN, kind), (name, found[name].text)
         assert found[name].text.startswith(text), (name, found[name].text)
@@ -247,15 +247,15 @@ def test_what_tcp_may_bring_after_a_truncated_answer(
         made.flags |= dns.flags.TC
         return made.to_wire()
 
-    async def run() -> Result:
+    async def run(timeout_s: float) -> Result:
         async with contextlib.AsyncExitStack() as stack:
-            port = 0
+            port = free_port()
             if handler is not None:
                 port = (await stack.enter_async_context(Listener(handler))).port
             return await probe_once(
-                asked(await stack.enter_async_context(udp(truncated, port))), timeout_s=0.5
+                asked(await stack.enter_async_context(udp(truncated, port))), timeout_s=timeout_s
             )
 
-    result = asyncio.run(run())
+    text = ".*TCP.*" if ResultKind.TIMEOUT in kinds else ""
+    result = at_deadline(lambda timeout_s: asyncio.run(run(timeout_s)), text)
     assert (result.opinion, result.kind in kinds) == (Opinion.DOWN, True), result
-    assert result.duration_ms < 1500

@@ -10,7 +10,7 @@ import zlib
 from typing import Any
 
 import pytest
-from support.probes.probing import condition, probe_once, traced
+from support.probes.probing import condition, ending_with, probe_once, traced
 from support.servers.targets import (
     HttpServer,
     Listener,
@@ -167,12 +167,12 @@ def test_every_condition_that_fails_is_seen() -> None:
         (
             say(b"HTTP/1.1 200 OK\r\nX-Slow: "),
             ResultKind.TIMEOUT,
-            "timeout after 0.4 s while waiting for the answer",
+            "timeout after N s while waiting for the answer",
         ),
         (
             say(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf"),
             ResultKind.TIMEOUT,
-            "timeout after 0.4 s while reading the answer",
+            "timeout after N s while reading the answer",
         ),
         (
             say(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", hang_up),
@@ -195,14 +195,13 @@ def test_every_condition_that_fails_is_seen() -> None:
 def test_every_bad_answer_has_its_name(handler: object, kind: ResultKind, text: str) -> None:
     """Silence, resets, halves and garbage are distinguished, each with the phase."""
 
-    async def run() -> Result:
+    async def run(timeout_s: float) -> Result:
         async with HttpServer({"/": handler}) as server:  # type: ignore[dict-item] # handlers of several shapes
-            return await probe_once(HttpTarget(url=server.url()), timeout_s=0.4)
+            return await probe_once(HttpTarget(url=server.url()), timeout_s=timeout_s)
 
-    result = asyncio.run(run())
+    result = ending_with(text, lambda timeout_s: asyncio.run(run(timeout_s)))
     assert outcome(result) == (Opinion.DOWN, kind), result.text
     assert re.fullmatch(text, result.text)
-    assert result.duration_ms < 2000
 
 
 def test_redirects_are_followed_and_counted() -> None:

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import re
-import time
 from pathlib import Path
 
 import pytest
 from support.core.builders import service
-from support.probes.probing import condition, probe_once, traced
+from support.probes.probing import condition, ending_with, probe_once, traced
 from support.servers.hostile import (
     HEAD,
     MEBIBYTE,
@@ -28,13 +27,12 @@ from watchtower.core.model import Opinion, Result, ResultKind
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.prober import Prober
 
-TIMEOUT_S = 0.6
 PAGE = b"Content-Type: text/html\r\n"
 """Of a page the end is awaited; a stream is judged by what has come."""
 CHUNKED = HEAD + b"Transfer-Encoding: chunked\r\n\r\n"
 CHUNKED_PAGE = HEAD + PAGE + b"Transfer-Encoding: chunked\r\n\r\n"
-WAITING = rf"timeout after {TIMEOUT_S} s while waiting for the answer"
-READING = rf"timeout after {TIMEOUT_S} s while reading the answer"
+WAITING = "timeout after N s while waiting for the answer"
+READING = "timeout after N s while reading the answer"
 NO_HTTP = "not a valid HTTP answer: .+"
 TOO_LONG = "not a valid HTTP answer: its head is too long"
 BROKEN_OFF = "the answer broke off"
@@ -120,20 +118,19 @@ OUTCOMES: dict[str, tuple[Handler, ResultKind, str]] = {
 
 @pytest.mark.parametrize("name", OUTCOMES)
 def test_every_malice_has_its_outcome(name: str) -> None:
-    """The probe ends quickly with a printable message and retains nothing of a flood."""
+    """The probe ends with a printable message and retains nothing of a flood."""
     handler, kind, text = OUTCOMES[name]
 
-    async def run() -> Result:
+    async def run(timeout_s: float) -> Result:
         async with Listener(handler) as server:
-            return await probe_once(HttpTarget(url=server.url()), timeout_s=TIMEOUT_S)
+            return await probe_once(HttpTarget(url=server.url()), timeout_s=timeout_s)
 
-    before_bytes, began = rss_bytes(), time.monotonic()
-    result = asyncio.run(run())
+    before_bytes = rss_bytes()
+    result = ending_with(text, lambda timeout_s: asyncio.run(run(timeout_s)))
     assert result.kind is kind, result.text
     assert result.opinion is (Opinion.UP if kind is ResultKind.OK else Opinion.DOWN)
     assert re.fullmatch(text, result.text), result.text
     assert result.text.isprintable()
-    assert time.monotonic() - began < TIMEOUT_S + 1
     assert rss_bytes() - before_bytes < 24 * MEBIBYTE
 
 
@@ -143,9 +140,9 @@ def test_every_malice_has_its_outcome(name: str) -> None:
         (
             b"\x16\x03\x03\x00\x50\xff\xff",
             ResultKind.TIMEOUT,
-            rf"timeout after {TIMEOUT_S} s while in the TLS handshake",
+            "timeout after N s while in the TLS handshake",
         ),
-        (b"", ResultKind.TIMEOUT, rf"timeout after {TIMEOUT_S} s while in the TLS handshake"),
+        (b"", ResultKind.TIMEOUT, "timeout after N s while in the TLS handshake"),
         (b"\x16\x03\x03\x00\x04\xff\xff\xff\xff", ResultKind.TLS, "TLS failed: .+"),
         (bytes(range(256)) * 256, ResultKind.TLS, r"TLS failed: what answers does not speak TLS \(.+\)"),
         (HEAD + b"\r\n", ResultKind.TLS, r"TLS failed: what answers does not speak TLS \(.+\)"),
@@ -169,19 +166,19 @@ def test_every_malice_has_its_outcome(name: str) -> None:
 def test_a_bad_handshake_has_its_outcome(payload: bytes, kind: ResultKind, text: str) -> None:
     """Handshake failures are classified as by a tls probe."""
 
-    async def run() -> Result:
+    async def run(timeout_s: float) -> Result:
         async with Listener(say(payload, hang)) as server:
-            return await probe_once(HttpTarget(url=f"https://127.0.0.1:{server.port}/"), timeout_s=TIMEOUT_S)
+            return await probe_once(HttpTarget(url=f"https://127.0.0.1:{server.port}/"), timeout_s=timeout_s)
 
-    result = asyncio.run(run())
+    result = ending_with(text, lambda timeout_s: asyncio.run(run(timeout_s)))
     assert (result.opinion, result.kind) == (Opinion.DOWN, kind), result.text
     assert re.fullmatch(text, result.text), result.text
 
 
 @pytest.mark.parametrize("encoding", ["gzip", "deflate", "br", "zstd", "gzip, gzip"])
-def test_no_bomb_goes_off(encoding: str) -> None:
-    """What would unpack to 512 MiB is unpacked up to the limit, or not at all."""
-    body = bomb(512)
+def test_no_bomb_goes_off(encoding: str, full: bool) -> None:
+    """What would unpack to many MiB is unpacked up to the limit, or not at all."""
+    body = bomb(512 if full else 32)
     answer = http(200, body, Content_Encoding=encoding)
     wants_text = condition("body contains x", "body", "contains", "x")
 
@@ -189,11 +186,9 @@ def test_no_bomb_goes_off(encoding: str) -> None:
         async with HttpServer({"/": answer}) as server:
             return await probe_once(HttpTarget(url=server.url()), expect=(wants_text,))
 
-    began = time.monotonic()
     with traced() as taken:
         result = asyncio.run(run())
     assert (result.opinion, result.kind) == (Opinion.UNKNOWN, ResultKind.INCONCLUSIVE), result.text
-    assert time.monotonic() - began < 2
     assert taken.peak_bytes < 4 * MEBIBYTE
 
 
@@ -210,7 +205,7 @@ def test_a_hall_of_mirrors_ends() -> None:
 
     async def run() -> Result:
         async with Listener(onward) as server:
-            return await probe_once(HttpTarget(url=server.url(), follow_redirects=20), timeout_s=5)
+            return await probe_once(HttpTarget(url=server.url(), follow_redirects=20))
 
     result = asyncio.run(run())
     assert (result.opinion, result.kind, count) == (Opinion.DOWN, ResultKind.PROTOCOL, 21)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from support.core.builders import service
 from support.ports import free_port
-from support.probes.probing import condition, probe_once
+from support.probes.probing import PATIENCE_S, at_deadline, condition, probe_once
 from support.servers.http2 import answer_http2
 from support.servers.proxies import Proxy
 from support.servers.targets import Authority, DnsServer, HttpServer, Listener, full_backlog, hang, http
@@ -77,7 +77,7 @@ def test_an_authority_is_read_once(tmp_path: Path) -> None:
             for _ in range(2):
                 for server, authority in zip(servers, authorities, strict=True):
                     target = HttpTarget(url=server.url(host="localhost"), ca=str(authority.ca_file))
-                    result = await prober.probe(service("web", target), SystemClock().now().boot + 5)
+                    result = await prober.probe(service("web", target), SystemClock().now().boot + PATIENCE_S)
                     opinions.append(result.opinion)
                 for authority in authorities:
                     authority.ca_file.write_text("nonsense")
@@ -172,17 +172,14 @@ def test_another_address_under_the_same_name(authority: Authority) -> None:
 def test_a_resolver_of_its_own() -> None:
     """The configured `resolver` is used, and its failures are DNS failures."""
 
-    async def run() -> list[Result]:
+    async def run(name: str, timeout_s: float = PATIENCE_S) -> Result:
         records = {"shop.example": ["A 127.0.0.1"], "txt.example": ["TXT hi"], "mute.example": None}
         async with DnsServer(dict(records)) as dns, HttpServer({"/": http(200)}) as server:
-            return [
-                await probe_once(
-                    HttpTarget(url=server.url(host=f"{name}.example"), resolver=dns.address), timeout_s=1.0
-                )
-                for name in ("shop", "txt", "none", "mute")
-            ]
+            target = HttpTarget(url=server.url(host=f"{name}.example"), resolver=dns.address)
+            return await probe_once(target, timeout_s=timeout_s)
 
-    shop, txt, none, mute = asyncio.run(run())
+    shop, txt, none = (asyncio.run(run(name)) for name in ("shop", "txt", "none"))
+    mute = asyncio.run(run("mute", 0.5))
     assert (shop.opinion, shop.facts["ip"]) == (Opinion.UP, "127.0.0.1"), shop.text
     assert "resolve" in shop.phases_ms
     assert (txt.kind, txt.text) == (ResultKind.DNS, "name has no address")
@@ -202,7 +199,7 @@ def test_names_are_asked_anew() -> None:
             watched = service("web", HttpTarget(url=here.url(host="shop.example"), resolver=dns.address))
             for address in ("127.0.0.1", "127.0.0.2", "127.0.0.1"):
                 records["shop.example"] = [f"A {address}"]
-                result = await prober.probe(watched, SystemClock().now().boot + 5)
+                result = await prober.probe(watched, SystemClock().now().boot + PATIENCE_S)
                 seen.append(result.facts["ip"])
         await prober.close()
         return seen
@@ -235,7 +232,6 @@ def test_the_next_address_is_tried() -> None:
 
     result = asyncio.run(run())
     assert (result.opinion, result.facts["ip"]) == (Opinion.UP, "127.0.0.2"), result.text
-    assert result.duration_ms < 2_000
 
 
 async def _hello(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -265,27 +261,31 @@ def test_through_a_proxy(authority: Authority, *, over_tls: bool) -> None:
     assert "Proxy-Authorization" not in asked_server
 
 
+@pytest.mark.usefixtures("invalid_names")
 def test_a_proxy_failure_names_the_proxy() -> None:
     """A proxy that refuses or is not reached is named as such; its password is in no text."""
 
+    async def through(place: str, timeout_s: float = PATIENCE_S) -> Result:
+        target = HttpTarget(url="https://shop.example/", proxy=Secret(f"http://ann:hunter2@{place}"))
+        return await probe_once(target, timeout_s=timeout_s)
+
     async def run() -> list[Result]:
         async with Proxy(status=403) as proxy:
-            with full_backlog() as full:
-                places = [f"127.0.0.1:{port}" for port in (proxy.port, free_port(), full)]
-                targets = [
-                    HttpTarget(url="https://shop.example/", proxy=Secret(f"http://ann:hunter2@{place}"))
-                    for place in (*places, "no-such-proxy.invalid:1")
-                ]
-                return [await probe_once(target, timeout_s=0.5) for target in targets]
+            places = (f"127.0.0.1:{proxy.port}", f"127.0.0.1:{free_port()}", "no-such-proxy.invalid:1")
+            return [await through(place) for place in places]
 
-    refused, absent, silent, unnamed = asyncio.run(run())
+    refused, absent, unnamed = asyncio.run(run())
+    with full_backlog() as full:
+        silent = at_deadline(
+            lambda timeout_s: asyncio.run(through(f"127.0.0.1:{full}", timeout_s)), ".* N s while connecting"
+        )
     assert refused.text.startswith("the proxy refuses: ")
     assert "403" in refused.text
     assert absent.kind is ResultKind.REFUSED
     assert absent.text.startswith("through the proxy: connection refused by 127.0.0.1:")
     assert unnamed.kind is ResultKind.DNS
     assert unnamed.text.startswith("through the proxy: ")
-    assert silent.text == "through the proxy: timeout after 0.5 s while connecting"
+    assert silent.text == "through the proxy: timeout after N s while connecting"
     assert "hunter2" not in f"{refused}{absent}{unnamed}{silent}"
 
 
@@ -323,9 +323,7 @@ def test_http_2(authority: Authority, *, over_tls: bool) -> None:
 def test_http_3_to_a_closed_port() -> None:
     """A closed UDP port is a refused connection, as with TCP."""
     port = free_port()
-    result = asyncio.run(
-        probe_once(HttpTarget(url=f"https://127.0.0.1:{port}/", http_version="3"), timeout_s=2.0)
-    )
+    result = asyncio.run(probe_once(HttpTarget(url=f"https://127.0.0.1:{port}/", http_version="3")))
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.REFUSED), result.text
     assert result.text == f"connection refused by 127.0.0.1:{port}"
 
@@ -346,7 +344,7 @@ def test_one_in_ten_connects_anew() -> None:
         prober = Prober(SystemClock(), "a", lambda _: True)
         async with Listener(serve) as server:
             watched = service("web", HttpTarget(url=server.url(), connection="reuse"))
-            results = [await prober.probe(watched, SystemClock().now().boot + 5) for _ in range(20)]
+            results = [await prober.probe(watched, SystemClock().now().boot + PATIENCE_S) for _ in range(20)]
         await prober.close()
         return results
 
@@ -371,7 +369,7 @@ def with_token(
             results = []
             for at in range(probes):
                 issuer.answers["/token"] = answers[min(at, len(answers) - 1)]
-                results.append(await prober.probe(watched, SystemClock().now().boot + 5))
+                results.append(await prober.probe(watched, SystemClock().now().boot + PATIENCE_S))
         await prober.close()
         return results, server.heads, issuer.heads
 

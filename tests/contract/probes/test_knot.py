@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.probes.probing import condition, probe_once
+from support.probes.probing import at_deadline, condition, probe_once
 from support.servers.daemons import knotd, stopped
 
 from watchtower.core.model import Opinion, Result, ResultKind
@@ -54,7 +54,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, subp
 def see(server: tuple[str, object], name: str, kind: str = "A", **fields: Any) -> Result:
     """One probe of a name."""
     target = DnsTarget(name=name, type=kind, servers=(server[0],))
-    return asyncio.run(probe_once(target, **{"timeout_s": 3.0, **fields}))
+    return asyncio.run(probe_once(target, **fields))
 
 
 @pytest.mark.parametrize(
@@ -128,8 +128,11 @@ def test_a_server_that_stands_still_or_is_gone(tmp_path: Path) -> None:
     with knotd(tmp_path, {"example": ZONE}) as (address, process):
         assert see((address, process), "www.example").opinion is Opinion.UP
         with stopped(process):
-            silent = see((address, process), "www.example", timeout_s=0.6)
+            silent = at_deadline(
+                lambda timeout_s: see((address, process), "www.example", timeout_s=timeout_s),
+                "timeout after N s, no answer .*",
+            )
         assert (silent.opinion, silent.kind) == (Opinion.DOWN, ResultKind.TIMEOUT)
-        assert re.fullmatch(r"timeout after 0\.[56] s, no answer from 127\.0\.0\.1", silent.text)
+        assert re.fullmatch(r"timeout after N s, no answer from 127\.0\.0\.1", silent.text)
     gone = see((address, process), "www.example")
     assert (gone.kind, gone.text) == (ResultKind.REFUSED, f"connection refused by {address}")

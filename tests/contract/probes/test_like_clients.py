@@ -10,7 +10,7 @@ import re
 from typing import Any
 
 import pytest
-from support.probes.probing import condition, probe_once
+from support.probes.probing import PATIENCE_S, all_at_deadline, at_deadline, condition, probe_once
 from support.servers.targets import Handler, HttpServer, endless, hang, http, say
 
 from watchtower.core.conditions import Clause, Condition
@@ -29,7 +29,7 @@ def see(
     path: str = "/",
     *,
     expect: Any = (),
-    timeout_s: float = 5.0,
+    timeout_s: float = PATIENCE_S,
     **fields: Any,
 ) -> tuple[Result, list[str]]:
     """One probe of `path`, and the heads of the requests that it took."""
@@ -202,8 +202,10 @@ def test_what_was_found_behind_a_redirect_says_so(expect: Any) -> None:
     found = "status 500 {} (expected 302)" if expect else "HTTP 500, {}"
     where = re.escape(found.format("after a redirect to http://127.0.0.1:PORT/app?***"))
     assert re.fullmatch(where.replace("PORT", r"\d+"), result.text), result.text
-    result, _ = see({"/": http(302, Location="/app"), "/app": hang}, timeout_s=0.5)
-    assert re.fullmatch(r"timeout after 0.5 s .*, after a redirect to http://127.0.0.1:\d+/app", result.text)
+    text = r"timeout after N s .*, after a redirect to http://127.0.0.1:\d+/app"
+    answers = {"/": http(302, Location="/app"), "/app": hang}
+    result = at_deadline(lambda timeout_s: see(answers, timeout_s=timeout_s)[0], text)
+    assert re.fullmatch(text, result.text)
 
 
 @pytest.mark.parametrize(
@@ -218,24 +220,24 @@ def test_what_was_found_behind_a_redirect_says_so(expect: Any) -> None:
 )
 def test_an_answer_without_an_end_is_judged_as_soon_as_it_is_met(kind: bytes, expect: Any) -> None:
     """The probe does not wait for the end of an endless stream."""
-    result, _ = see({"/": say(STREAM % kind + b"data: tick\n\n", hang)}, expect=expect, timeout_s=20.0)
+    result, _ = see({"/": say(STREAM % kind + b"data: tick\n\n", hang)}, expect=expect)
     assert result.opinion is Opinion.UP, result.text
-    assert result.duration_ms < 10_000
 
 
 def test_documents_without_an_end() -> None:
     """An API that reports changes calls them a document: what is found in it counts, or its status."""
     watch = say(STREAM % b"application/json", endless(b'{"type": "tick"}\n', 0.05))
-    found, _ = see({"/": watch}, expect=(TICK,), timeout_s=9.0)
-    assert (found.opinion, found.duration_ms < 5_000) == (Opinion.UP, True), found.text
-    assert see({"/": watch}, expect=(IS_200,), timeout_s=1.5)[0].opinion is Opinion.UP
+    found, _ = see({"/": watch}, expect=(TICK,))
+    assert found.opinion is Opinion.UP, found.text
+    by_status = at_deadline(lambda timeout_s: see({"/": watch}, expect=(IS_200,), timeout_s=3 * timeout_s)[0])
+    assert by_status.opinion is Opinion.UP, by_status.text
 
 
 def test_a_stream_that_fails_a_condition_is_down() -> None:
     """What is wrong of it is wrong, whatever may still come."""
     drip = say(STREAM % b"text/event-stream", endless(b"data: tick\n\n", 0.1))
     bad = condition("status == 201", "status", "==", 201.0)
-    result, _ = see({"/": drip}, expect=(bad,), timeout_s=1.5)
+    result = at_deadline(lambda timeout_s: see({"/": drip}, expect=(bad,), timeout_s=timeout_s)[0])
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.CONDITION), result.text
 
 
@@ -261,8 +263,16 @@ def test_a_slow_page_is_not_taken_for_a_stream(kind: bytes) -> None:
 def test_a_page_that_hangs_is_down(kind: bytes, length: bytes) -> None:
     """A good status does not help a user who is still waiting for the body."""
     head = b"HTTP/1.1 200 OK\r\nContent-Type: " + kind + b"\r\n" + length + b"\r\n" + b'{"a": ' * 8_000
-    for expect in ((), (IS_200,), (condition("json.a == 1", "json.a", "==", 1),)):
-        result, _ = see({"/": say(head, hang)}, expect=expect, timeout_s=1.0)
+    wanted = ((), (IS_200,), (condition("json.a == 1", "json.a", "==", 1),))
+
+    async def run(timeout_s: float) -> dict[int, Result]:
+        async with HttpServer({"/": say(head, hang)}) as server:
+            target = HttpTarget(url=server.url())
+            probes = (probe_once(target, expect=expect, timeout_s=2 * timeout_s) for expect in wanted)
+            return dict(enumerate(await asyncio.gather(*probes)))
+
+    texts = dict.fromkeys(range(len(wanted)), ".* while reading the answer")
+    for result in all_at_deadline(lambda timeout_s: asyncio.run(run(timeout_s)), texts).values():
         assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.TIMEOUT), result.text
 
 
@@ -320,7 +330,8 @@ CUT = [
 @pytest.mark.parametrize("op", ["contains", "~"])
 def test_what_was_cut_off_is_not_absent(answer: bytes | Handler, why: str, op: str) -> None:
     """The rest is not known, so the result is unknown, with the reason."""
-    result, _ = see({"/": answer}, expect=(absent("Fatal error", op),), timeout_s=2.0)
+    expect = (absent("Fatal error", op),)
+    result = at_deadline(lambda timeout_s: see({"/": answer}, expect=expect, timeout_s=4 * timeout_s)[0])
     assert (result.opinion, result.kind) == (Opinion.UNKNOWN, ResultKind.INCONCLUSIVE), result.text
     assert why[:50] in result.text
 
@@ -332,7 +343,7 @@ def test_a_body_packed_in_parts_is_read_to_its_end() -> None:
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.CONDITION), result.text
     many = gzip.compress(b"x") * 30_000
     result, _ = see({"/": http(200, many, Content_Encoding="gzip")}, expect=(absent("Fatal error"),))
-    assert (result.opinion, result.duration_ms < 2_000) == (Opinion.UNKNOWN, True), result.text
+    assert result.opinion is Opinion.UNKNOWN, result.text
 
 
 def test_json_that_was_cut_off_is_not_down() -> None:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from support.core.builders import service
+from support.probes.probing import PATIENCE_S, assert_timeout
 from support.servers.rpc import OK_HEAD, SERVING, answering, data, head
 from support.servers.targets import Authority, HttpServer, Listener, hang, http
 from websockets.asyncio.server import ServerConnection, serve
@@ -72,8 +73,8 @@ def test_no_descriptors_left(kind: str, tmp_path: Path, monkeypatch: pytest.Monk
             }
             probed = service("web", targets[kind])
             with no_descriptors():
-                without = await prober.probe(probed, clock.now().boot + 1.0)
-            with_some = await prober.probe(probed, clock.now().boot + 1.0)
+                without = await prober.probe(probed, clock.now().boot + PATIENCE_S)
+            with_some = await prober.probe(probed, clock.now().boot + PATIENCE_S)
         await prober.close()
         return without, with_some
 
@@ -113,7 +114,7 @@ def test_all_resolver_threads_hang() -> None:
 def test_one_hanging_name_is_that_names_trouble() -> None:
     """A lookup that had a thread and got no answer is a timeout of the service, while resolving."""
 
-    async def run() -> Result:
+    async def run(timeout_s: float) -> Result:
         clock = SystemClock()
         prober = Prober(clock, "a", lambda _peer: True)
         gate = threading.Event()
@@ -123,11 +124,9 @@ def test_one_hanging_name_is_that_names_trouble() -> None:
         resolver._threads.submit = lambda *_args: submit(gate.wait)  # type: ignore[method-assign,assignment] # see above
         try:
             probed = service("web", TcpTarget(host="hangs.example", port=1))
-            return await prober.probe(probed, clock.now().boot + 0.3)
+            return await prober.probe(probed, clock.now().boot + timeout_s)
         finally:
             gate.set()
             await prober.close()
 
-    found = asyncio.run(run())
-    assert (found.opinion, found.kind) == (Opinion.DOWN, ResultKind.TIMEOUT)
-    assert found.text == "timeout after 0.3 s while resolving the name"
+    assert_timeout("resolving the name", lambda timeout_s: asyncio.run(run(timeout_s)))

@@ -64,12 +64,12 @@ services:
         with (tmp_path / "log").open("wb") as log, subprocess.Popen(command, env=environ, stderr=log) as peer:
             try:
                 levels = {"good": "up", "bad": "down", "echo": "down"}
-                wait_for(lambda: verdicts(http) == levels, 20, "every verdict is there")
+                wait_for(lambda: verdicts(http) == levels, 50, "every verdict is there")
                 reported = {path: read(http, f"api/v1/{path}") for path in PATHS}
                 reported |= {path: read(http, path) for path in ("metrics", "", "services/bad")}
             finally:
                 peer.terminate()
-                peer.wait(15)
+                peer.wait(30)
     assert "login refused: WRONGPASS" in reported["services/bad"]
     assert "login refused: ERR you said *2 $4 AUTH $10 ***" in reported["services/echo"]
     files = [file for file in tmp_path.rglob("*") if file.is_file()]
@@ -83,7 +83,7 @@ services:
 def read(port: int, path: str) -> str:
     """What the peer answers; its error when it refuses."""
     try:
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/{path}", timeout=5) as answer:
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/{path}", timeout=30) as answer:
             return str(answer.read().decode())
     except urllib.error.HTTPError as refused:
         with refused:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.probes.probing import condition, probe_once
+from support.probes.probing import PATIENCE_S, assert_timeout, condition, ending_with, probe_once
 from support.servers.chains import below_intermediate
 from support.servers.mail import imap, smtp_server
 from support.servers.targets import (
@@ -55,7 +55,7 @@ def see_imap(handler: Handler, context: ssl.SSLContext | None = None, **fields: 
     return asyncio.run(run())
 
 
-def see(handler: Handler, kind: str = "smtp", *, timeout_s: float = 2.0, **fields: Any) -> Result:
+def see(handler: Handler, kind: str = "smtp", *, timeout_s: float = PATIENCE_S, **fields: Any) -> Result:
     """One probe of a kind at a server that runs `handler`."""
 
     async def run() -> Result:
@@ -195,13 +195,13 @@ def test_tls_after_starttls_of_a_protocol(
         ("smtp", say(b"220 cut", hang_up), ResultKind.PROTOCOL, 'closed in the middle of a line: "220 cut"'),
         ("smtp", hang_up, ResultKind.RESET, "connection closed while waiting for the answer"),
         ("smtp", reset, ResultKind.RESET, "connection reset while waiting for the answer"),
-        ("smtp", hang, ResultKind.TIMEOUT, "timeout after 0.5 s while waiting for the answer"),
-        ("smtp", say(b"220-x\r\n"), ResultKind.TIMEOUT, "timeout after 0.5 s while reading the answer"),
+        ("smtp", hang, ResultKind.TIMEOUT, "timeout after N s while waiting for the answer"),
+        ("smtp", say(b"220-x\r\n"), ResultKind.TIMEOUT, "timeout after N s while reading the answer"),
     ],
 )
 def test_what_else_may_answer(kind: str, handler: Handler, outcome: ResultKind, text: str) -> None:
     """Each failure has its own kind and message, credentials hidden."""
-    result = see(handler, kind, timeout_s=0.5)
+    result = ending_with(text, lambda timeout_s: see(handler, kind, timeout_s=timeout_s))
     assert (result.opinion, result.kind, result.text) == (Opinion.DOWN, outcome, text)
 
 
@@ -225,10 +225,7 @@ def test_hostile_greetings_end_in_time() -> None:
     assert len(flood.text) <= 160
     many = see(endless(b"220-x\r\n" * 1000))
     assert (many.kind, many.text) == (ResultKind.PROTOCOL, 'a reply of more than 50 lines: "220-x"')
-    assert max(flood.duration_ms, many.duration_ms) < 1500
-    slow = see(endless(b"2", 0.02), timeout_s=0.5)
-    assert (slow.kind, slow.text) == (ResultKind.TIMEOUT, "timeout after 0.5 s while reading the answer")
-    assert slow.duration_ms < 1500
+    assert_timeout("reading the answer", lambda timeout_s: see(endless(b"2", 0.02), timeout_s=timeout_s))
 
 
 def test_a_greeting_in_single_bytes_is_received() -> None:

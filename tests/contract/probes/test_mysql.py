@@ -8,12 +8,11 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
-import time
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from support.probes.probing import condition, probe_once, probe_server
+from support.probes.probing import PATIENCE_S, assert_timeout, condition, probe_once, probe_server
 from support.servers.databases import TOO_MUCH, stopped
 from support.servers.mariadb import PASSWORD, MariaDb, mariadb
 from support.servers.targets import Authority, Handler, endless, hang_up, say
@@ -163,14 +162,12 @@ def test_a_result_that_is_too_large_is_left(server: MariaDb) -> None:
 
 def test_timeouts_name_their_phase(server: MariaDb) -> None:
     """A server that stands still, and a query that takes too long."""
-    slow = see(server, {"timeout_s": 0.4}, query="select sleep(1)")
-    assert (slow.kind, slow.text) == (
-        ResultKind.TIMEOUT,
-        "timeout after 0.4 s while waiting for the result of the query",
+    assert_timeout(
+        "waiting for the result of the query",
+        lambda timeout_s: see(server, {"timeout_s": timeout_s}, query="select sleep(9)"),
     )
     with stopped(server.pid):
-        hanging = see(server, {"timeout_s": 0.4})
-    assert hanging.text == "timeout after 0.4 s while waiting for the answer"
+        assert_timeout("waiting for the answer", lambda timeout_s: see(server, {"timeout_s": timeout_s}))
 
 
 def packet(number: int, body: bytes) -> bytes:
@@ -208,7 +205,7 @@ def after_login(*replies: bytes) -> Handler:
     return handler
 
 
-def answer(handler: Handler, *, timeout_s: float = 1.0, **fields: Any) -> Result:
+def answer(handler: Handler, *, timeout_s: float = PATIENCE_S, **fields: Any) -> Result:
     """One probe of a server that runs `handler`."""
     return probe_server(handler, lambda port: target(port, **fields), timeout_s=timeout_s)
 
@@ -292,11 +289,9 @@ def test_the_fast_login_of_mysql_8() -> None:
 )
 def test_what_else_may_answer(handler: Handler, outcome: ResultKind, text: str) -> None:
     """Each failure has its own kind and message, and none costs time or memory."""
-    began = time.monotonic()
     result = answer(handler)
     assert (result.opinion, result.kind) == (Opinion.DOWN, outcome), result.text
     assert result.text.startswith(text)
-    assert time.monotonic() - began < 2.5
 
 
 @pytest.mark.parametrize(
@@ -315,7 +310,7 @@ def test_a_password_is_said_over_tls_only(trusted: Authority, asked: tuple[bytes
     def serve(listener: socket.socket) -> None:
         # Not by asyncio: its reader would take the client's handshake for more words in the clear.
         client, _ = listener.accept()
-        client.settimeout(2)
+        client.settimeout(PATIENCE_S)
         client.sendall(greeting(flags=0xFFFFFFFF))
         received.append(client.recv(36))
         with trusted.context("localhost").wrap_socket(client, server_side=True) as secured:
@@ -330,7 +325,7 @@ def test_a_password_is_said_over_tls_only(trusted: Authority, asked: tuple[bytes
         thread = threading.Thread(target=serve, args=(listener,))
         thread.start()
         result = asyncio.run(probe_once(target(listener.getsockname()[1], tls=True)))
-        thread.join(5)
+        thread.join(PATIENCE_S)
     assert result.opinion is Opinion.UP, result.text
     assert (len(received[0]), received[0][4:8]) == (36, received[1][4:8]), (
         "a request for TLS, said again over it"

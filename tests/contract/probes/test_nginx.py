@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 from support.ports import free_port
-from support.probes.probing import condition, probe_once
+from support.probes.probing import assert_timeout, condition, probe_once
 from support.servers.chains import below_intermediate
 from support.servers.daemons import nginx, stopped
 from support.servers.targets import Authority, full_backlog
@@ -58,7 +58,12 @@ def plain(folder: Path, slow: int) -> Iterator[tuple[list[int], subprocess.Popen
 
 def see(target: Target, **fields: Any) -> Result:
     """One probe."""
-    return asyncio.run(probe_once(target, **{"timeout_s": 3.0, **fields}))
+    return asyncio.run(probe_once(target, **fields))
+
+
+def within(target: Target) -> Callable[[float], Result]:
+    """One probe, with the timeout that it is given."""
+    return lambda timeout_s: see(target, timeout_s=timeout_s)
 
 
 def test_what_nginx_answers(tmp_path: Path) -> None:
@@ -93,17 +98,9 @@ def test_what_nginx_answers(tmp_path: Path) -> None:
             ResultKind.RESET,
             "connection closed while waiting for the answer",
         )
-        late = see(HttpTarget(url=f"{url}/slow"), timeout_s=0.6)
-        assert (late.kind, late.text) == (
-            ResultKind.TIMEOUT,
-            "timeout after 0.6 s while waiting for the answer",
-        )
+        assert_timeout("waiting for the answer", within(HttpTarget(url=f"{url}/slow")))
         with stopped(process):
-            still = see(HttpTarget(url=f"{url}/ok"), timeout_s=0.6)
-        assert (still.kind, still.text) == (
-            ResultKind.TIMEOUT,
-            "timeout after 0.6 s while waiting for the answer",
-        )
+            assert_timeout("waiting for the answer", within(HttpTarget(url=f"{url}/ok")))
         process.kill()
         process.wait(5)
         gone = see(HttpTarget(url=f"{url}/ok"))
@@ -122,18 +119,14 @@ def test_what_other_kinds_see_of_nginx(tmp_path: Path) -> None:
             "grpc": see(GrpcTarget(host="127.0.0.1", port=http)),
             "grpc over h2": see(GrpcTarget(host="127.0.0.1", port=http2)),
             "tls": see(TlsTarget(host="127.0.0.1", port=http)),
-            "smtp": see(SmtpTarget(host="127.0.0.1", port=http), timeout_s=0.4),
-            "imap": see(ImapTarget(host="127.0.0.1", port=http), timeout_s=0.4),
-            "ssh": see(SshTarget(host="127.0.0.1", port=http), timeout_s=0.4),
         }
+        for waits in (SmtpTarget, ImapTarget, SshTarget):
+            assert_timeout("waiting for the answer", within(waits(host="127.0.0.1", port=http)))
     assert {name: (result.kind, result.text) for name, result in found.items()} == {
         "ws": (ResultKind.STATUS, "answers HTTP 200 instead of the handshake"),
         "grpc": (ResultKind.PROTOCOL, 'speaks HTTP/1.1, not HTTP/2: "HTTP/1.1 400 Bad Request"'),
         "grpc over h2": (ResultKind.STATUS, "answers HTTP 404, no gRPC"),
         "tls": (ResultKind.TLS, "TLS failed: what answers does not speak TLS (WRONG_VERSION_NUMBER)"),
-        "smtp": (ResultKind.TIMEOUT, "timeout after 0.4 s while waiting for the answer"),
-        "imap": (ResultKind.TIMEOUT, "timeout after 0.4 s while waiting for the answer"),
-        "ssh": (ResultKind.TIMEOUT, "timeout after 0.4 s while waiting for the answer"),
     }
 
 
@@ -186,11 +179,7 @@ def test_what_nginx_shows_over_tls(authority: Authority, tmp_path: Path, kind: s
         assert no_http2.kind is ResultKind.TLS
         assert no_http2.text.startswith("TLS failed: the server speaks none of the protocols that we offer")
         with stopped(process):
-            still = see(TlsTarget(host="localhost", port=ports[0]), timeout_s=0.4)
-        assert (still.kind, still.text) == (
-            ResultKind.TIMEOUT,
-            "timeout after 0.4 s while in the TLS handshake",
-        )
+            assert_timeout("in the TLS handshake", within(TlsTarget(host="localhost", port=ports[0])))
 
 
 CHAINS = """

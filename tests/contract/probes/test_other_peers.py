@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import gzip
-import time
 
 import pytest
 from msgspec.structs import replace
 from support.ports import free_port
+from support.probes.probing import PATIENCE_S
 from support.servers.targets import Handler, HttpServer, hang, http
 from support.web.world import http_service, serving, settings, world
 
 from watchtower.core.settings import Settings
 from watchtower.core.status import Alert, QuorumDoc
-from watchtower.quorum_loss import ANSWER_BYTES_MAX, TIMEOUT_S, OtherPeers, Seal
+from watchtower.quorum_loss import ANSWER_BYTES_MAX, OtherPeers, Seal
 
 PATH = "/quorum?alerts=1"
 FAIL = b'{"status": "fail", "output": "this peer is not in a quorum"}'
@@ -85,17 +85,19 @@ async def _endless(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -
         (hang, None),
     ],
 )
-def test_only_the_answer_of_that_peer_counts(answer: bytes | Handler, status: str | None) -> None:
-    """A login page, another peer, a bomb or silence is no majority, and costs two seconds at most."""
+def test_only_the_answer_of_that_peer_counts(
+    monkeypatch: pytest.MonkeyPatch, answer: bytes | Handler, status: str | None
+) -> None:
+    """A login page, another peer, a bomb or silence is no majority, and only silence is waited for."""
+    if answer is not hang:
+        monkeypatch.setattr(f"{OtherPeers.__module__}.TIMEOUT_S", 600.0)
 
     async def main() -> dict[str, QuorumDoc]:
         async with HttpServer({PATH: answer}) as server:
-            return await OtherPeers().ask(at(server.port))
+            return await asyncio.wait_for(OtherPeers().ask(at(server.port)), PATIENCE_S)
 
-    began = time.monotonic()
     answers = asyncio.run(main())
     assert (answers["b"].status if answers else None) == status
-    assert time.monotonic() - began < TIMEOUT_S + 1.5
 
 
 def test_no_proxy_of_the_environment_is_asked(monkeypatch: pytest.MonkeyPatch) -> None:

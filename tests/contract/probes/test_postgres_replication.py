@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,6 +15,8 @@ from support.probes.watching import DEADLINE_S, watching
 from support.servers.databases import folder_of, running, stopped
 from support.servers.postgres import PASSWORD, USER, Postgres, postgres, standby
 from support.servers.targets import Authority
+
+from watchtower.probes.kinds.postgres.replication import ACKNOWLEDGE_S
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -60,13 +63,15 @@ def test_a_hung_standby_is_still_streaming(primary: Postgres, second: Postgres, 
         with stopped(receiver(second)):
             primary.admin(WRITE)
             wait_until(primary, "select sent_lsn > write_lsn from pg_stat_replication")
+            began_s = time.monotonic()
             hung = until("")
+            whole_s = time.monotonic() - began_s
             assert primary.admin("select state from pg_stat_replication") == "streaming"
         well = until("up")
     assert hung.text.startswith("0 replicas, minimum 1; second has not replied for ")
     assert (hung.facts["finding"], hung.facts["failover"]) == ("no-replica", "none")
     assert float(hung.facts["lag"]) >= 2
-    assert hung.duration_ms - sum(hung.phases_ms.values()) < 2_000
+    assert whole_s - hung.duration_ms / 1000 > 0.9 * ACKNOWLEDGE_S
     assert [well.facts[name] for name in ("replicas", "failover", "failover.to")] == [1, "manual", "second"]
 
 

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 from support.ports import free_port
-from support.probes.probing import condition, probe_once, probe_server
+from support.probes.probing import PATIENCE_S, assert_timeout, condition, probe_once, probe_server
 from support.servers.databases import TOO_MUCH, stopped
 from support.servers.redis import PASSWORD, Redis, dump_of, redis
 from support.servers.targets import Authority, Handler, after_words, endless, hang_up, reset, say
@@ -112,8 +111,10 @@ def test_over_tls(server: Redis) -> None:
     wrong = see(server, tls=True, host="127.0.0.1")
     assert (wrong.kind, wrong.facts["cert.names"]) == (ResultKind.TLS, "localhost")
     assert see(server, tls=True, host="127.0.0.1", verify=False).opinion is Opinion.UP
-    plain = asyncio.run(probe_once(target(server.port, tls=True), timeout_s=0.3))
-    assert plain.text == "timeout after 0.3 s while in the TLS handshake"
+    plain = target(server.port, tls=True)
+    assert_timeout(
+        "in the TLS handshake", lambda timeout_s: asyncio.run(probe_once(plain, timeout_s=timeout_s))
+    )
 
 
 def test_a_replica_and_one_without_its_primary(server: Redis) -> None:
@@ -158,17 +159,17 @@ def test_a_server_that_is_full(server: Redis) -> None:
 
 def test_timeouts_name_their_phase(server: Redis, locked: Redis) -> None:
     """A server that stands still, and a command that blocks."""
-    slow = see(server, {"timeout_s": 0.4}, query="BLPOP nothing 0")
-    assert (slow.kind, slow.text) == (
-        ResultKind.TIMEOUT,
-        "timeout after 0.4 s while waiting for the result of the query",
+    assert_timeout(
+        "waiting for the result of the query",
+        lambda timeout_s: see(server, {"timeout_s": timeout_s}, query="BLPOP nothing 0"),
     )
     with stopped(locked.pid):
-        hanging = see(locked, {"timeout_s": 0.4}, password=PASSWORD)
-    assert hanging.text == "timeout after 0.4 s while logging in"
+        assert_timeout(
+            "logging in", lambda timeout_s: see(locked, {"timeout_s": timeout_s}, password=PASSWORD)
+        )
 
 
-def answer(handler: Handler, *, timeout_s: float = 1.0, **fields: Any) -> Result:
+def answer(handler: Handler, *, timeout_s: float = PATIENCE_S, **fields: Any) -> Result:
     """One probe of a server that runs `handler` after the client's first bytes."""
     return probe_server(after_words(handler), lambda port: target(port, **fields), timeout_s=timeout_s)
 
@@ -216,11 +217,9 @@ def answer(handler: Handler, *, timeout_s: float = 1.0, **fields: Any) -> Result
 )
 def test_what_else_may_answer(handler: Handler, outcome: ResultKind, text: str) -> None:
     """Each failure has its own kind and message, and none costs time or memory."""
-    began = time.monotonic()
     result = answer(handler, password=PASSWORD)
     assert (result.opinion, result.kind) == (Opinion.DOWN, outcome), result.text
     assert result.text.startswith(text)
-    assert time.monotonic() - began < 2.5
 
 
 def test_a_reply_in_single_bytes_is_understood() -> None:

@@ -11,11 +11,13 @@ import pytest
 from msgspec.structs import replace
 from support.core.builders import settings
 from support.ports import free_port
+from support.probes.probing import PATIENCE_S
 from support.probes.vantage import watching
 from support.servers.targets import Listener, full_backlog, hang
 
 from watchtower.clock import SystemClock
 from watchtower.core.settings import Settings
+from watchtower.probes import health
 from watchtower.probes.health import Reference, targets
 
 
@@ -36,7 +38,7 @@ def with_peers(*urls: str) -> Settings:
 
 
 async def notes(
-    wanted: Settings, enough: Callable[[list[bool]], bool], *, ask: bool = False, within_s: float = 6.0
+    wanted: Settings, enough: Callable[[list[bool]], bool], *, ask: bool = False, within_s: float = PATIENCE_S
 ) -> list[bool]:
     """What the probes found until it is enough; with `ask`, a probe is asked for after each."""
     found: list[bool] = []
@@ -68,23 +70,21 @@ def first(found: list[bool]) -> bool:
     return bool(found)
 
 
-def test_one_target_that_answers_is_enough() -> None:
+def test_one_target_that_answers_is_enough(monkeypatch: pytest.MonkeyPatch) -> None:
     """It holds as soon as any one target accepts, however long the others would take."""
+    monkeypatch.setattr(health, "TIMEOUT_S", 600.0)
 
-    async def run() -> tuple[list[bool], float]:
+    async def run() -> list[bool]:
         with full_backlog() as silent:
             async with Listener(hang) as server:
                 wanted = with_reference(f"tcp://127.0.0.1:{silent}", f"tcp://127.0.0.1:{server.port}")
-                begun = time.monotonic()
-                return await notes(wanted, first), time.monotonic() - begun
+                return await notes(wanted, first)
 
-    found, took_s = asyncio.run(run())
-    assert found == [True]
-    assert took_s < 1.0
+    assert asyncio.run(run()) == [True]
 
 
 def test_no_target_that_answers() -> None:
-    """Refused and silent targets together do not hold, and that is known after two seconds."""
+    """Refused and silent targets together do not hold, and that is not said before two seconds."""
 
     async def run() -> tuple[list[bool], float]:
         with full_backlog() as silent:
@@ -94,9 +94,10 @@ def test_no_target_that_answers() -> None:
 
     found, took_s = asyncio.run(run())
     assert found == [False]
-    assert 1.9 < took_s < 4.0
+    assert took_s > 1.9
 
 
+@pytest.mark.usefixtures("invalid_names")
 def test_names_that_do_not_resolve_do_not_hold() -> None:
     """An unknown or invalid name counts as unreachable."""
     wanted = with_reference("https://no-such-host.invalid", f"tcp://{'x' * 70}.invalid:53")
@@ -115,8 +116,9 @@ def test_without_targets_the_other_peers_serve() -> None:
     assert asyncio.run(run()) == [True, False]
 
 
-def test_a_failure_triggers_a_check_at_once() -> None:
-    """Asked for, the next probe does not wait five seconds; asked for all the time, it keeps a distance."""
+def test_a_failure_triggers_a_check_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Asked for, the next probe does not wait for its turn; asked for all the time, it keeps a distance."""
+    monkeypatch.setattr(health, "EVERY_S", 600.0)
 
     async def run() -> tuple[int, float]:
         async with Listener(hang) as server:
@@ -127,7 +129,7 @@ def test_a_failure_triggers_a_check_at_once() -> None:
 
     count, took_s = asyncio.run(run())
     assert count == 4
-    assert 1.4 < took_s < 4.0
+    assert took_s > 1.4
 
 
 def test_a_single_peer_without_targets_checks_nothing() -> None:

@@ -1,18 +1,17 @@
-"""The scheduler on a real event loop and the real clock: bounds, skips, lateness, reloads, its end."""
+"""The scheduler on an event loop in virtual time: bounds, skips, lateness, reloads, its end."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 import pytest
 from support.core.builders import service, settings
 from support.probes.vantage import DOWN, UNKNOWN, UP, result
+from support.probes.virtual_time import LoopClock, now_s, run_virtually, stand_still
 
-from watchtower.clock import SystemClock
 from watchtower.core.model import Result, ResultKind
 from watchtower.core.settings import Confirm, ProbeSettings, Service
 from watchtower.probes import scheduler
@@ -46,7 +45,7 @@ class Rig:
         self.scheduler = Scheduler(
             self.settings(*services),
             self.probe,
-            SystemClock(),
+            LoopClock(),
             self._on_result,
             find=self._find,
             on_unanswered=self.unanswered.append,
@@ -125,7 +124,7 @@ def test_all_are_probed_soon_and_again() -> None:
             assert rig.scheduler.stats.started_total >= 60
             assert rig.scheduler.stats.skipped_total == rig.scheduler.stats.stale_total == 0
 
-    asyncio.run(run())
+    run_virtually(run())
 
 
 def test_concurrency_is_bounded() -> None:
@@ -142,7 +141,7 @@ def test_concurrency_is_bounded() -> None:
             await rig.until(lambda: len({found.service for found in rig.results}) == 30)
             assert rig.most_at_once == 10
 
-    asyncio.run(run())
+    run_virtually(run())
 
 
 def farm(count: int, **fields: Any) -> list[Service]:
@@ -153,7 +152,7 @@ def farm(count: int, **fields: Any) -> list[Service]:
 
 def test_names_of_one_address_are_one_host_from_the_first_probe_on(monkeypatch: pytest.MonkeyPatch) -> None:
     """Never more probes of one address and port than configured; meanwhile another host is probed."""
-    monkeypatch.setattr(scheduler, "HOST_HELD_S", 60.0)  # however slow this machine is
+    monkeypatch.setattr(scheduler, "HOST_HELD_S", 60.0)  # the held probes keep their places
 
     async def run() -> None:
         gate = asyncio.Event()
@@ -168,7 +167,7 @@ def test_names_of_one_address_are_one_host_from_the_first_probe_on(monkeypatch: 
             await rig.until(lambda: len({found.service for found in rig.results}) == 31)
             assert rig.most_at_once <= 4
 
-    asyncio.run(run())
+    run_virtually(run())
 
 
 def test_waiting_for_a_host_costs_nothing_of_the_timeout() -> None:
@@ -178,7 +177,7 @@ def test_waiting_for_a_host_costs_nothing_of_the_timeout() -> None:
         left: list[float] = []
 
         async def fake_probe(probed: Service) -> Result:
-            left.append(rig.deadlines[probed.name] - SystemClock().now().boot)
+            left.append(rig.deadlines[probed.name] - LoopClock().now().boot)
             await asyncio.sleep(0.1)  # noqa: TID251 - a probe takes its time
             return result(probed.name, UP)
 
@@ -188,7 +187,7 @@ def test_waiting_for_a_host_costs_nothing_of_the_timeout() -> None:
         assert min(left) > 1.9
         assert rig.most_at_once == 1
 
-    asyncio.run(run())
+    run_virtually(run())
 
 
 def test_an_unresolvable_name_is_still_probed() -> None:
@@ -198,6 +197,9 @@ def test_an_unresolvable_name_is_still_probed() -> None:
         rig = Rig(good, *farm(3, interval_s=0.5), address="")
         async with rig.running():
             await rig.until(lambda: len({found.service for found in rig.results}) == 3, within_s=2.0)
+        assert set(rig.probes) == {"s0", "s1", "s2"}
+
+    run_virtually(run())
 
 
 def test_a_slow_probe_is_reported_once_before_it_ends() -> None:
@@ -212,16 +214,16 @@ def test_a_slow_probe_is_reported_once_before_it_ends() -> None:
         services = (service("slow", interval_s=30.0), service("quick", interval_s=30.0))
         async with Rig(fake_probe, *services).running() as rig:
             await rig.until(lambda: rig.scheduler.stats.in_flight == 1)
-            began_s = time.monotonic()
+            began_s = now_s()
             await rig.until(lambda: bool(rig.unanswered))
-            assert 0.9 < time.monotonic() - began_s < 2.0
+            assert 0.9 < now_s() - began_s < 2.0
             gate.set()
             await rig.until(lambda: rig.scheduler.stats.in_flight == 0)
             rig.scheduler.probe_now(("slow",))
             await rig.until(lambda: len(rig.results) == 3)
             assert rig.unanswered == ["slow"]
 
-    asyncio.run(run())
+    run_virtually(run())
 
 
 def test_a_probe_still_in_flight_is_skipped_and_counted() -> None:
@@ -236,7 +238,7 @@ def test_a_probe_still_in_flight_is_skipped_and_counted() -> None:
             gate.set()
             await rig.until(lambda: len(rig.results) >= 2)
 
-    asyncio.run(run())
+    run_virtually(run())
 
 
 def test_what_cannot_start_in_time_is_stale_and_never_down() -> None:
@@ -248,21 +250,21 @@ def test_what_cannot_start_in_time_is_stale_and_never_down() -> None:
         async with Rig(held(gate), first, concurrency=1).running() as rig:
             await rig.until(lambda: rig.scheduler.stats.in_flight == 1)
             rig.scheduler.reload(rig.settings(first, *many(5, interval_s=0.2)))
-            begun = time.monotonic()
-            await rig.until(lambda: time.monotonic() > begun + 0.6)
+            begun = now_s()
+            await rig.until(lambda: now_s() > begun + 0.6)
             gate.set()
             await rig.until(lambda: len({found.service for found in rig.results}) == 6)
             assert rig.scheduler.stats.stale_total >= 5
             assert {found.opinion for found in rig.results} == {UP}
 
-    asyncio.run(run())
+    run_virtually(run())
 
 
 def test_a_timeout_while_this_loop_was_late_proves_nothing() -> None:
     """A timed out probe during which the loop stood still is inconclusive, and is repeated once."""
 
     async def late(probed: Service) -> Result:
-        time.sleep(0.6)  # noqa: ASYNC251 - the loop must stand still
+        stand_still(0.6)
         return result(probed.name, DOWN, kind=ResultKind.TIMEOUT)
 
     async def run() -> None:
@@ -276,7 +278,7 @@ def test_a_timeout_while_this_loop_was_late_proves_nothing() -> None:
             with pytest.raises(TimeoutError):
                 await rig.until(lambda: len(rig.results) > 2, within_s=0.4)
 
-    asyncio.run(run())
+    run_virtually(run())
 
 
 def test_a_timeout_on_a_punctual_loop_is_down() -> None:
@@ -286,7 +288,7 @@ def test_a_timeout_on_a_punctual_loop_is_down() -> None:
         return result(probed.name, DOWN, kind=ResultKind.TIMEOUT)
 
     async def refused_late(probed: Service) -> Result:
-        time.sleep(0.4)  # noqa: ASYNC251 - the loop must stand still
+        stand_still(0.4)
         return result(probed.name, DOWN, kind=ResultKind.REFUSED)
 
     async def run(fake_probe: ProbeRun) -> None:
@@ -294,8 +296,8 @@ def test_a_timeout_on_a_punctual_loop_is_down() -> None:
             await rig.until(lambda: len(rig.results) == 1)
             assert rig.results[0].opinion is DOWN
 
-    asyncio.run(run(timed_out))
-    asyncio.run(run(refused_late))
+    run_virtually(run(timed_out))
+    run_virtually(run(refused_late))
 
 
 def test_a_bug_in_a_probe_is_not_the_services_trouble(caplog: pytest.LogCaptureFixture) -> None:
@@ -313,7 +315,7 @@ def test_a_bug_in_a_probe_is_not_the_services_trouble(caplog: pytest.LogCaptureF
             assert found["s0"] == (UNKNOWN, "the probe itself failed: KeyError")
             assert found["s1"][0] is UP
 
-    asyncio.run(run())
+    run_virtually(run())
     assert "The probe of s0 failed." in caplog.text
 
 
@@ -323,12 +325,12 @@ def test_an_extra_probe_comes_when_asked_for() -> None:
     async def run() -> None:
         async with Rig(good, service("web", interval_s=600.0)).running() as rig:
             await rig.until(lambda: len(rig.results) == 1)
-            begun = time.monotonic()
+            begun = now_s()
             rig.scheduler.probe_now(("web",), 0.3)
             await rig.until(lambda: len(rig.results) == 2)
-            assert 0.25 < time.monotonic() - begun < 1.0
+            assert 0.25 < now_s() - begun < 1.0
 
-    asyncio.run(run())
+    run_virtually(run())
 
 
 def test_a_reload_ends_probes_of_what_changed() -> None:
@@ -354,7 +356,7 @@ def test_a_reload_ends_probes_of_what_changed() -> None:
                 ("same", "timeout 10.0"),
             ]
 
-    asyncio.run(run())
+    run_virtually(run())
 
 
 def test_a_void_probe_that_lingers_is_not_mistaken_for_the_new_one() -> None:
@@ -383,7 +385,7 @@ def test_a_void_probe_that_lingers_is_not_mistaken_for_the_new_one() -> None:
             gate.set()
             await rig.until(lambda: len(rig.results) == 1)
 
-    asyncio.run(run())
+    run_virtually(run())
 
 
 def test_its_end_ends_every_probe() -> None:
@@ -394,4 +396,4 @@ def test_its_end_ends_every_probe() -> None:
             await rig.until(lambda: rig.at_once == 5)
         return rig.results
 
-    assert asyncio.run(run()) == []
+    assert run_virtually(run()) == []

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+from functools import partial
 from pathlib import Path
 
 import pytest
 from support.cluster.processes import wait_for
-from support.probes.probing import condition, probe_once
+from support.probes.probing import PATIENCE_S, assert_timeout, at_deadline, condition, ending_with, probe_once
 from support.servers.daemons import stopped
 from support.servers.sshd import sshd
 from support.servers.targets import Handler, Listener, hang_up, say
@@ -27,7 +28,7 @@ def test_a_real_sshd(tmp_path: Path) -> None:
         assert result.text.startswith('"SSH-2.0-OpenSSH_')
         assert set(result.phases_ms) == {"resolve", "connect", "first_byte", "transfer"}
         log = tmp_path / "sshd.log"
-        wait_for(lambda: "[preauth]" in log.read_text(), 5, "a line of sshd about us")
+        wait_for(lambda: "[preauth]" in log.read_text(), 30, "a line of sshd about us")
         reported = [line for line in log.read_text().splitlines() if "onnection closed by" in line]
         assert all("kex_exchange" not in line for line in reported[-1:]), reported
     refused = asyncio.run(probe_once(SshTarget(host="127.0.0.1", port=port)))
@@ -46,19 +47,15 @@ def test_an_sshd_that_has_no_room_or_stands_still(tmp_path: Path) -> None:
             waiting = stack.enter_context(socket.create_connection(("127.0.0.1", port)))
             return waiting.recv(4) == b"SSH-"
 
-        wait_for(is_let_in, 10, "room for one who does not log in")
-        full = see(port, 3.0)
+        wait_for(is_let_in, 30, "room for one who does not log in")
+        full = see(port, PATIENCE_S)
         assert (full.opinion, full.kind) == (Opinion.DOWN, ResultKind.PROTOCOL)
         assert full.text == 'not SSH: "Exceeded MaxStartups", then closed'
         with stopped(process):
-            still = see(port, 0.5)
-        assert (still.kind, still.text) == (
-            ResultKind.TIMEOUT,
-            "timeout after 0.5 s while waiting for the answer",
-        )
+            assert_timeout("waiting for the answer", partial(see, port))
 
 
-def see(handler: Handler, timeout_s: float = 2.0) -> Result:
+def see(handler: Handler, timeout_s: float = PATIENCE_S) -> Result:
     """One probe of a server that runs `handler`."""
 
     async def run() -> Result:
@@ -83,10 +80,11 @@ def test_lines_before_the_version_are_allowed() -> None:
         (say(b"MaxStartups\r\n", hang_up), ResultKind.PROTOCOL, 'not SSH: "MaxStartups", then closed'),
         (say(b"\xff" * 5000), ResultKind.PROTOCOL,
          "a line of more than 4096 bytes: 5000 bytes of binary data"),
-        (say(b"SSH-2.0-"), ResultKind.TIMEOUT, "timeout after 0.5 s while reading the answer"),
+        (say(b"SSH-2.0-"), ResultKind.TIMEOUT, "timeout after N s while reading the answer"),
     ],
 )  # fmt: skip
 def test_what_else_may_answer(handler: Handler, outcome: ResultKind, text: str) -> None:
     """Each failure has its own kind and message."""
-    result = see(handler, 0.5)
+    probe = partial(see, handler)
+    result = at_deadline(probe) if text.endswith("then silence") else ending_with(text, probe)
     assert (result.opinion, result.kind, result.text) == (Opinion.DOWN, outcome, text)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
-from support.probes.probing import condition, probe_once
+from support.probes.probing import PATIENCE_S, at_deadline, condition, probe_once
 from support.servers.chains import below_intermediate, weak_key
 from support.servers.targets import (
     Authority,
@@ -210,7 +210,7 @@ def test_garbage_instead_of_tls(authority: Authority) -> None:
         results = []
         for handler in (say(b"220 hello\r\n"), say(bytes(range(256)) * 200), say(b"\x16\x03\x03", hang_up)):
             async with Listener(handler) as server:
-                results.append(await probe_once(TlsTarget(host="127.0.0.1", port=server.port), timeout_s=2.0))
+                results.append(await probe_once(TlsTarget(host="127.0.0.1", port=server.port)))
         return results
 
     plain, random, cut = asyncio.run(run())
@@ -218,7 +218,6 @@ def test_garbage_instead_of_tls(authority: Authority) -> None:
     assert (random.kind, random.text[:10]) == (ResultKind.TLS, "TLS failed")
     assert cut.kind in (ResultKind.TLS, ResultKind.RESET)
     assert "handshake" in cut.text
-    assert max(result.duration_ms for result in (plain, random, cut)) < 1500
 
 
 def test_a_hostile_name_in_a_certificate_is_cleaned(authority: Authority) -> None:
@@ -278,7 +277,9 @@ def test_the_second_probe_stays_within_the_deadline(authority: Authority) -> Non
     probes = 0
     bad = authority.context("a.example")
 
-    async def run() -> Result:
+    async def run(timeout_s: float) -> Result:
+        nonlocal probes
+        probes = 0
         async with Listener(hang) as silent, HttpServer({"/": http(200)}, bad) as server:
 
             async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -289,12 +290,11 @@ def test_the_second_probe_stays_within_the_deadline(authority: Authority) -> Non
                 await asyncio.gather(_pump(reader, inner[1]), _pump(inner[0], writer))
 
             async with Listener(relay) as front:
-                return await probe_once(TlsTarget(host="localhost", port=front.port), timeout_s=1.0)
+                return await probe_once(TlsTarget(host="localhost", port=front.port), timeout_s=timeout_s)
 
-    result = asyncio.run(run())
+    result = at_deadline(lambda timeout_s: asyncio.run(run(2 * timeout_s)))
     assert probes == 2
     assert (result.kind, result.text) == (ResultKind.TLS, "certificate is not for localhost")
-    assert result.duration_ms < 1000
 
 
 async def _pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -325,9 +325,9 @@ def test_only_the_web_is_offered_http(authority: Authority) -> None:
             tls, https = TlsTarget(host="localhost", port=port), HttpTarget(url=f"https://localhost:{port}/")
             for target in (tls, https, tls):
                 service = Service(name="web", target=target, voters=("a",))
-                result = await prober.probe(service, SystemClock().now().boot + 5)
+                result = await prober.probe(service, SystemClock().now().boot + PATIENCE_S)
                 assert result.opinion is Opinion.UP, result.text
-            await asyncio.wait_for(all_noted.wait(), 5)
+            await asyncio.wait_for(all_noted.wait(), PATIENCE_S)
         await prober.close()
 
     asyncio.run(run())

@@ -51,7 +51,7 @@ def see(kind: str, inner: Authority, **own: Any) -> Result:
 
     async def run() -> Result:
         async with Listener(handler, context) as server:
-            return await probe_once(make(server.port, **own), timeout_s=3.0)
+            return await probe_once(make(server.port, **own))
 
     return asyncio.run(run())
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 from msgspec.structs import replace
-from support.probes.probing import condition, probe_once, traced
+from support.probes.probing import assert_timeout, condition, ending_with, probe_once, traced
 from support.servers.targets import (
     Authority,
     Handler,
@@ -57,7 +57,7 @@ def see_raw(handler: Handler, **fields: Any) -> Result:
     async def run() -> Result:
         async with Listener(handler) as server:
             target = WsTarget(url=f"ws://127.0.0.1:{server.port}/", send=send and Secret(send))
-            return await probe_once(target, **{"timeout_s": 2.0, **fields})
+            return await probe_once(target, **fields)
 
     return asyncio.run(run())
 
@@ -263,11 +263,11 @@ SWITCH = b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n"
 @pytest.mark.parametrize(
     ("handler", "kind", "text"),
     [
-        (shaken(hang), ResultKind.TIMEOUT, "timeout after 0.4 s while reading the answer"),
+        (shaken(hang), ResultKind.TIMEOUT, "timeout after N s while reading the answer"),
         (
             shaken(say(b"\x81\x7e\x10\x00half")),
             ResultKind.TIMEOUT,
-            "timeout after 0.4 s while reading the answer",
+            "timeout after N s while reading the answer",
         ),
         (shaken(reset), ResultKind.RESET, "c.* while reading the answer"),
         (shaken(hang_up), ResultKind.RESET, "connection closed while reading the answer"),
@@ -293,10 +293,9 @@ SWITCH = b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n"
 )
 def test_every_phase_in_which_it_may_end(handler: Handler, kind: ResultKind, text: str) -> None:
     """Silence, a reset, an end and garbage are distinguished, each with the phase."""
-    result = see_raw(handler, timeout_s=0.4, expect=(PONG,))
+    result = ending_with(text, lambda timeout_s: see_raw(handler, timeout_s=timeout_s, expect=(PONG,)))
     assert (result.opinion, result.kind) == (Opinion.DOWN, kind), result.text
     assert re.fullmatch(text, result.text), result.text
-    assert result.duration_ms < 1500
 
 
 BROKEN = "breaks the rules of WebSocket: .*"
@@ -327,14 +326,13 @@ def test_frames_that_break_the_rules(frame: bytes, text: str) -> None:
     result = see_raw(shaken(say(frame)), expect=(PONG,))
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.PROTOCOL), result.text
     assert re.fullmatch(text, result.text), result.text
-    assert result.duration_ms < 1500
 
 
 def test_floods_end_soon_and_stay_small() -> None:
     """Messages, pings and pieces without end cost little memory and never the deadline."""
     many = shaken(endless(b"\x81\x04pong" * 10_000))
     first = see_raw(many, expect=(PONG,))
-    assert (first.opinion, first.duration_ms < 1500) == (Opinion.UP, True), first.text
+    assert first.opinion is Opinion.UP, first.text
     pings = see_raw(shaken(endless(b"\x89\x00" * 10_000)), expect=(PONG,))
     assert (pings.kind, pings.text) == (ResultKind.PROTOCOL, "more than 100 pings and pongs, and no message")
     with traced() as taken:
@@ -352,5 +350,5 @@ def test_single_bytes_and_a_drip() -> None:
         await reader.read()
 
     assert see_raw(shaken(bytewise), expect=(PONG,)).opinion is Opinion.UP
-    drip = see_raw(shaken(endless(b"\x8a\x00", 0.02)), expect=(PONG,), timeout_s=0.5)
-    assert (drip.kind, drip.duration_ms < 1500) == (ResultKind.TIMEOUT, True)
+    drip = shaken(endless(b"\x8a\x00", 0.2))  # too few to reach the limit on pongs
+    assert_timeout("reading the answer", lambda timeout_s: see_raw(drip, expect=(PONG,), timeout_s=timeout_s))

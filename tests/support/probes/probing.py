@@ -9,6 +9,7 @@ import tracemalloc
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
+from msgspec.structs import replace
 from support.cluster.processes import wait_for
 from support.core.builders import service
 from support.servers.targets import Handler, Listener
@@ -16,20 +17,25 @@ from support.servers.targets import Handler, Listener
 from watchtower.clock import SystemClock
 from watchtower.config.loader import service_from_url
 from watchtower.core.conditions import Clause, Condition, Value
-from watchtower.core.model import Result
+from watchtower.core.model import Opinion, Result, ResultKind
 from watchtower.core.targets import Target
 from watchtower.probes.prober import Prober
 
 K = TypeVar("K")
 
+PATIENCE_S = 30.0
+"""The timeout of a probe that must end for another reason. It only guards against hanging."""
+DEADLINES_S = (0.5, 2.0, 4.0, 8.0)
+"""The timeouts of a probe that must run into its deadline. Only a busy machine needs more than the first."""
+
 
 async def probe_once(target: Target, *, links: tuple[str, ...] = (), **fields: Any) -> Result:
     """What peer `a`, linked to `links`, sees of `target`; `fields` are those of a Service."""
-    probed = service("web", target, **{"timeout_s": 5.0, **fields})
+    probed = service("web", target, **{"timeout_s": PATIENCE_S, **fields})
     clock = SystemClock()
     prober = Prober(clock, "a", lambda peer: peer in links)
     try:
-        return await prober.probe(probed, clock.now().boot + probed.timeout_s)
+        return _checked(await prober.probe(probed, clock.now().boot + probed.timeout_s), probed.timeout_s)
     finally:
         await prober.close()
 
@@ -37,7 +43,9 @@ async def probe_once(target: Target, *, links: tuple[str, ...] = (), **fields: A
 def probe_url(url: str, **keys: Any) -> Result:
     """One probe of a service that is written as in the file."""
     probed = service_from_url(url, options=keys)
-    return asyncio.run(probe_once(probed.target, expect=probed.expect, warn=probed.warn))
+    return asyncio.run(
+        probe_once(probed.target, expect=probed.expect, warn=probed.warn, timeout_s=probed.timeout_s)
+    )
 
 
 def probe_until(pattern: str, url: str, **keys: Any) -> Result:
@@ -54,13 +62,16 @@ def probe_until(pattern: str, url: str, **keys: Any) -> Result:
     return results[-1]
 
 
-async def probe_all(targets: Mapping[K, Target], timeout_s: float) -> dict[K, Result]:
+async def probe_all(targets: Mapping[K, Target], timeout_s: float = PATIENCE_S) -> dict[K, Result]:
     """What one prober sees of all of them at the same time."""
     clock = SystemClock()
     prober = Prober(clock, "a", lambda _peer: True)
 
+    for target in targets.values():  # or the import of one kind would use up the time of the others
+        prober._preload(service("web", target))
+
     async def one(target: Target) -> Result:
-        return await prober.probe(service("web", target), clock.now().boot + timeout_s)
+        return _checked(await prober.probe(service("web", target), clock.now().boot + timeout_s), timeout_s)
 
     try:
         return dict(zip(targets, await asyncio.gather(*map(one, targets.values())), strict=True))
@@ -78,6 +89,52 @@ def probe_server(handler: Handler, target_at: Callable[[int], Target], **fields:
             return result
 
     return asyncio.run(run())
+
+
+def _checked(result: Result, timeout_s: float) -> Result:
+    """Some probes report what they have seen when their time is up, so the kind does not show a wait."""
+    if timeout_s == PATIENCE_S:
+        assert result.duration_ms < 1000 * PATIENCE_S / 2, f"it waited for its deadline: {result.text}"
+    return result
+
+
+def all_at_deadline(probe: Callable[[float], Mapping[K, Result]], texts: Mapping[K, str]) -> dict[K, Result]:
+    """The results of `probe(timeout_s)` with a short timeout, which their texts give as `after N s`.
+
+    On a busy machine the deadline can come before the server has done its part. So while one has timed out
+    with another text than its pattern in `texts`, all are repeated with more time. No other result is.
+    """
+    for timeout_s in DEADLINES_S:
+        found = {key: _without_number(result, timeout_s) for key, result in probe(timeout_s).items()}
+        timed_out = {key: one.text for key, one in found.items() if one.kind is ResultKind.TIMEOUT}
+        if all(key in texts and re.fullmatch(texts[key], text) for key, text in timed_out.items()):
+            break
+    return found
+
+
+def _without_number(result: Result, timeout_s: float) -> Result:
+    """A wrong number stays in the text. It may be a tenth less: some kinds stop early to explain."""
+    said = re.search(r"timeout after ([\d.]+) s", result.text)
+    if said is None or not timeout_s - 0.11 < float(said[1]) <= timeout_s:
+        return result
+    return replace(result, text=result.text.replace(said[0], "timeout after N s"))
+
+
+def at_deadline(probe: Callable[[float], Result], text: str = "") -> Result:
+    """As `all_at_deadline`, for one probe. Without `text` no timeout is the expected result."""
+    return all_at_deadline(lambda timeout_s: {"": probe(timeout_s)}, {"": text})[""]
+
+
+def ending_with(text: str, probe: Callable[[float], Result]) -> Result:
+    """For a table of endings: `probe` gets a short timeout only where `text` is that of a timeout."""
+    return at_deadline(probe, text) if text.startswith("timeout after") else probe(PATIENCE_S)
+
+
+def assert_timeout(phase: str, probe: Callable[[float], Result]) -> None:
+    """`probe(timeout_s)` is down, and names its timeout and the phase."""
+    text = f"timeout after N s while {phase}"
+    result = at_deadline(probe, text)
+    assert (result.opinion, result.kind, result.text) == (Opinion.DOWN, ResultKind.TIMEOUT, text), result.text
 
 
 def condition(text: str, field: str, op: str, value: Value) -> Condition:

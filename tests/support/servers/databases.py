@@ -17,7 +17,7 @@ from pathlib import Path
 
 from support.cluster.processes import wait_for
 
-READY_S = 45.0
+READY_S = 180.0
 TOO_MUCH = "sends or announces more than 256 KiB: ask for less"
 """What every kind that logs in says of a server that goes on and on."""
 

@@ -25,6 +25,8 @@ from support.servers.targets import Authority
 USER = "rabbitmq"
 PASSWORD = "correct horse"
 LIBRARY = Path("/usr/lib/rabbitmq/bin")
+THRIFTY = "+S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none"
+"""By default Erlang's idle schedulers spin, which takes the cores from the other tests."""
 
 
 @dataclass
@@ -159,7 +161,8 @@ def _environ(folder: Path, port: int, distribution: int, mapper: int) -> dict[st
         "RABBITMQ_ENABLED_PLUGINS_FILE": str(folder / "plugins"),
         "RABBITMQ_CONF_ENV_FILE": str(folder / "none"),
         "RABBITMQ_DIST_PORT": str(distribution),
-        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1}",
+        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": f"{THRIFTY} -kernel inet_dist_use_interface {{127,0,0,1}}",
+        "RABBITMQ_CTL_ERL_ARGS": THRIFTY,
         "ERL_EPMD_PORT": str(mapper),
         "ERL_EPMD_ADDRESS": "127.0.0.1",
     }

@@ -35,7 +35,7 @@ class Redis:
     @contextlib.contextmanager
     def connected(self) -> Iterator[Told]:
         """A connection that stays open."""
-        with socket.create_connection(("127.0.0.1", self.port), timeout=5) as held:
+        with socket.create_connection(("127.0.0.1", self.port), timeout=30) as held:
             told = Told(held)
             yield told
 
@@ -105,5 +105,5 @@ def dump_of(server: Redis, keys: int) -> Path:
     """A dump with that many more keys in it."""
     server.admin(f"DEBUG POPULATE {keys}", "SAVE")
     made = server.folder / "dump.rdb"
-    wait_for(made.exists, 5, "the dump is there")
+    wait_for(made.exists, 30, "the dump is there")
     return made

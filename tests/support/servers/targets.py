@@ -59,9 +59,9 @@ class Listener:
         await self._server.wait_closed()
 
     async def settled(self) -> None:
-        """Until every handler has ended, after the client hung up; a second at most."""
+        """Until every handler has ended, after the client hung up."""
         if self._tasks:
-            await asyncio.wait(self._tasks, timeout=1)
+            await asyncio.wait(self._tasks, timeout=10)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
@@ -288,13 +288,13 @@ class DnsServer(asyncio.DatagramProtocol):
             answer.answer.clear()
             answer.flags |= dns.flags.TC
         if answer is not None:
-            self._udp.sendto(answer.to_wire(), addr)
+            self._udp.sendto(answer.to_wire(max_size=65_535), addr)
 
     async def _over_tcp(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         (length,) = struct.unpack("!H", await reader.readexactly(2))
         answer = self._answer(await reader.readexactly(length), "tcp")
         if answer is not None:
-            wire = answer.to_wire()
+            wire = answer.to_wire(max_size=65_535)
             writer.write(struct.pack("!H", len(wire)) + wire)
             await writer.drain()
         await reader.read()

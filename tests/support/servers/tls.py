@@ -120,7 +120,7 @@ def tls_server(protocol: str, context: ssl.SSLContext) -> Iterator[int]:
     before = PROTOCOLS[protocol][0]
 
     def serve(client: socket.socket) -> None:
-        client.settimeout(10)
+        client.settimeout(60)
         with client, contextlib.suppress(OSError):
             before(client)
             with context.wrap_socket(client, server_side=True) as secured:
