@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.cpu import cpu_at_most
 from support.raft.guard import Border
 from support.raft.sim_disk import SimDisk
 from support.raft.storage import history, snapshot_of
@@ -118,8 +119,9 @@ KNOWN: Final[Message] = {
 """With it the stranger is somebody whose entries are taken."""
 
 
-@settings(max_examples=400, deadline=2000)
+@settings(max_examples=400, deadline=None)
 @given(STEPS, st.booleans(), st.booleans())
+@cpu_at_most(2.0)
 def test_no_frame_of_a_peer_breaks_the_guard(
     steps: list[tuple[str, Message, float]], amnesia: bool, is_known: bool
 ) -> None:

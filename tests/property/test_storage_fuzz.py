@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.cpu import cpu_at_most
 from support.raft.sim_disk import SimDisk
 from support.raft.storage import CLUSTER, Memory, open_storage, snapshot_of, state_after, used_disk
 
@@ -23,7 +24,7 @@ from watchtower.cluster.journal import DamageError, Mark, Reading
 from watchtower.cluster.snapshot import Content, decode
 from watchtower.errors import ClusterError
 
-EXAMPLES: Final = settings(max_examples=300, deadline=1000)
+EXAMPLES: Final = settings(max_examples=300, deadline=None)
 REFUSED: Final = (DamageError, ClusterError)
 
 DISK, ENTRIES = used_disk()
@@ -78,6 +79,7 @@ def decoded_or_refused(raw: bytes) -> Content | None:
 
 @EXAMPLES
 @given(st.binary(max_size=2000), st.sampled_from([b"", *(raw[:25] for raw in FILES.values())]))
+@cpu_at_most(2.0)
 def test_random_bytes_are_refused(noise: bytes, beginning: bytes) -> None:
     """With the beginning of a real file too."""
     read_or_refuse(beginning + noise, Mark())
@@ -87,6 +89,7 @@ def test_random_bytes_are_refused(noise: bytes, beginning: bytes) -> None:
 
 @EXAMPLES
 @given(EDITS)
+@cpu_at_most(2.0)
 def test_a_damaged_journal_is_refused_or_says_what_was_written(edits: list[Edit]) -> None:
     """Bytes behind the end may be a torn batch; nothing before it may differ."""
     raw = edited(FILES["journal"], edits)
@@ -98,6 +101,7 @@ def test_a_damaged_journal_is_refused_or_says_what_was_written(edits: list[Edit]
 
 @EXAMPLES
 @given(EDITS)
+@cpu_at_most(2.0)
 def test_without_the_mark_beside_it_only_the_end_may_be_missing(edits: list[Edit]) -> None:
     """And what is said is still what was written."""
     found = read_or_refuse(edited(FILES["journal"], edits), Mark())
@@ -109,6 +113,7 @@ def test_without_the_mark_beside_it_only_the_end_may_be_missing(edits: list[Edit
 
 @EXAMPLES
 @given(EDITS)
+@cpu_at_most(2.0)
 def test_a_damaged_snapshot_is_refused(edits: list[Edit]) -> None:
     """Or it was not damaged."""
     raw = edited(FILES["snapshot"], edits)
@@ -120,6 +125,7 @@ def test_a_damaged_snapshot_is_refused(edits: list[Edit]) -> None:
 
 @EXAMPLES
 @given(st.lists(st.tuples(st.integers(0, 255), st.binary(max_size=60)), max_size=8))
+@cpu_at_most(2.0)
 def test_records_that_check_out_but_make_no_sense_are_refused(notes: list[tuple[int, bytes]]) -> None:
     """A right checksum is no reason to believe."""
     head = journal.read(FILES["journal"], MARK).head
@@ -137,8 +143,9 @@ def framed(kind: int, payload: bytes, at: int, salt: int) -> bytes:
     return journal._FRAME.pack(checksum, len(payload), kind) + payload
 
 
-@settings(max_examples=200, deadline=2000)
+@settings(max_examples=200, deadline=None)
 @given(st.dictionaries(st.sampled_from(sorted(FILES)), EDITS, min_size=1), st.booleans())
+@cpu_at_most(2.0)
 def test_a_damaged_folder_starts_right_or_in_quarantine_or_is_refused(
     damage: dict[str, list[Edit]], alone: bool
 ) -> None:

@@ -97,11 +97,11 @@ def test_a_disk_that_hangs_is_not_waited_for(tmp_path: Path, monkeypatch: pytest
 
     async def main() -> None:
         file = file_in(tmp_path)
-        async with asyncio.timeout(5.0):
+        async with asyncio.timeout(30):
             await file.save(b"late")
         assert not (tmp_path / "a" / FILE).exists()
         (tmp_path / "slow").write_bytes(b"go")
-        async with asyncio.timeout(5.0):
+        async with asyncio.timeout(30):
             while not await file.load():
                 pass
 

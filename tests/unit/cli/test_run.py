@@ -90,7 +90,8 @@ def test_a_traceback_reaches_the_log_without_secrets(style: type[logging.Formatt
 
 
 CODE = """
-import resource
+import resource, sys
+resource.setrlimit(resource.RLIMIT_NOFILE, tuple(map(int, sys.argv[1:])))
 from watchtower.cli import run
 before = run.open_files_limit()
 run.raise_open_files_limit()
@@ -101,6 +102,6 @@ print(before, *resource.getrlimit(resource.RLIMIT_NOFILE))
 @pytest.mark.parametrize(("soft", "hard", "given"), [(256, 1024, 1024), (512, 512, 512)])
 def test_soft_limit_is_raised_to_the_hard_limit(soft: int, hard: int, given: int) -> None:
     """`check` assumes the same limit."""
-    words = ["prlimit", f"--nofile={soft}:{hard}", sys.executable, "-c", CODE]
+    words = [sys.executable, "-c", CODE, str(soft), str(hard)]
     output = subprocess.run(words, capture_output=True, check=True, text=True).stdout
     assert output.split() == [str(given), str(given), str(hard)]

@@ -84,9 +84,9 @@ def test_a_pass_in_which_nothing_changes_is_cheap() -> None:
         pass
     spent_s = []
     for _ in range(20):
-        begun_s = time.process_time()
+        begun_s = time.thread_time()
         assert decide(storm.book.state, storm.config, storm.view, instant(storm.boot)) == ()
-        spent_s.append(time.process_time() - begun_s)
+        spent_s.append(time.thread_time() - begun_s)
     assert min(spent_s) < 0.02, "a hundred times what it may cost would be a tenth of all time"
 
 

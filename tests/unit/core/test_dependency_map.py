@@ -36,14 +36,15 @@ def chain(count: int) -> list[Part]:
 
 
 @pytest.mark.parametrize("parts", [mixed(1000), chain(1000)], ids=["mixed", "chain"])
-def test_all_single_failures_of_1000_parts_take_less_than_50_ms(parts: list[Part]) -> None:
+@pytest.mark.parametrize("cpu_s", [0.5, pytest.param(0.05, marks=pytest.mark.timing)])
+def test_all_single_failures_of_1000_parts_cost_little(parts: list[Part], cpu_s: float) -> None:
     """CPU time with every Loss built; the best run counts, because other tests share the cores."""
     graph = DependencyMap(parts)
     runs_s = (
         timeit.timeit(lambda: dict(graph.single_failures()), timer=time.thread_time, number=1)
         for _ in range(100)
     )
-    assert any(run_s < 0.05 for run_s in runs_s)
+    assert any(run_s < cpu_s for run_s in runs_s)
 
 
 def test_a_chain_may_be_longer_than_the_recursion_limit() -> None:

@@ -66,9 +66,9 @@ def test_cleaning_twice_is_cleaning_once(raw: str) -> None:
 @pytest.mark.parametrize("poison", ["a" * 2_000_000, "a:" * 1_000_000, "://" * 700_000, "?" * 2_000_000])
 def test_a_hostile_length_costs_little(poison: str) -> None:
     """Megabytes made to slow a pattern down are cleaned in a blink."""
-    begun = time.process_time()
+    begun = time.thread_time()
     assert len(clean(poison)) <= EVIDENCE_TEXT_MAX
-    assert time.process_time() - begun < 0.5
+    assert time.thread_time() - begun < 0.5
 
 
 def test_no_printable_character_is_changed() -> None:

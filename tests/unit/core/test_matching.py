@@ -130,9 +130,9 @@ def test_too_many_values_are_refused() -> None:
 def test_a_hostile_glob_takes_no_time() -> None:
     """Silences come from requests: a glob of many stars against a long value must not hang the alerter."""
     hostile = Matcher(label="team", patterns=("*a" * 99 + "b",))
-    begun = time.perf_counter()
+    begun = time.thread_time()
     assert not fits((hostile,), {"team": "a" * 20_000})
-    assert time.perf_counter() - begun < 2.0
+    assert time.thread_time() - begun < 2.0
 
 
 WORDS = st.text(alphabet="ab*?[]-!.", min_size=1, max_size=6).filter(lambda word: not word.startswith("!"))

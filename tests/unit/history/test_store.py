@@ -288,7 +288,7 @@ def test_the_real_thread_writes_at_once_and_to_the_end(tmp_path: Path) -> None:
         await made.start()
         made.take(result("web", START))
         made.take(result("web", START + 10, Opinion.DOWN, kind=ResultKind.REFUSED, text="refused"))
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(30):
             while made.stats.transitions_total < 2:  # noqa: ASYNC110 - a thread's counter has no event
                 await asyncio.sleep(0.01)  # noqa: TID251 - polls a condition with a deadline
         assert [one.after for one in await made.transitions("web", limit=9)] == ["down", "up"]

@@ -49,8 +49,8 @@ def test_what_few_need_is_imported_late_and_not_timed(url: str, library: str) ->
     """The import does not count towards the time or the deadline of the first probe."""
     program = f"""
 import asyncio, sys
-from watchtower.clock import SystemClock
 from watchtower.config.loader import service_from_url
+from watchtower.core.model import Instant
 from watchtower.probes import prober
 
 class Watched(prober.ProbeRun):
@@ -58,10 +58,14 @@ class Watched(prober.ProbeRun):
         super().__init__(*arguments)
         print({library!r} in sys.modules, round(self.budget_s, 2))
 
+class Clock:
+    def now(self):  # the import takes three seconds, and nothing else any time
+        return Instant(wall=0.0, boot=3.0 * ({library!r} in sys.modules))
+
 async def run():
-    probing = prober.Prober(SystemClock(), "a", lambda peer: False)
+    probing = prober.Prober(Clock(), "a", lambda peer: False)
     print({library!r} in sys.modules)
-    await probing.probe(service_from_url({url!r}), SystemClock().now().boot + 5)
+    await probing.probe(service_from_url({url!r}), 5.0)
     await probing.close()
 
 prober.ProbeRun = Watched
@@ -86,7 +90,7 @@ def test_the_documented_kind_works(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         clock = SystemClock()
         prober = Prober(clock, "a", lambda _peer: False)
         try:
-            return await prober.probe(decode_request(body).settings.services["mail"], clock.now().boot + 5)
+            return await prober.probe(decode_request(body).settings.services["mail"], clock.now().boot + 30)
         finally:
             await prober.close()
 

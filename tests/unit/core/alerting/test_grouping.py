@@ -72,9 +72,9 @@ class Storm:
         heard = replace(self.view, reported_boot=dict.fromkeys(PEERS, self.boot))
         held_verdicts = evaluate.observe(self.book.state, self.config, heard, instant(self.boot))
         self.view = replace(heard, held_verdicts=held_verdicts)
-        began = time.process_time()
+        began = time.thread_time()
         commands = decide(self.book.state, self.config, self.view, instant(self.boot))
-        self.passes_s.append(time.process_time() - began)
+        self.passes_s.append(time.thread_time() - began)
         for command in commands:
             encode(self.book.entry("a", command))
             self.book.must("a", command)
@@ -83,9 +83,9 @@ class Storm:
         """Everything that is ordered is done at once."""
         for _ in range(10):
             state, now = self.book.state, instant(self.boot)
-            began = time.process_time()
+            began = time.thread_time()
             orders = self.sender.step(state, state.row("a").session, self.config, now)
-            self.steps_s.append(time.process_time() - began)
+            self.steps_s.append(time.thread_time() - began)
             for claim in orders.claims:
                 self.sender.answered(claim, self.book.do("a", claim), now)
             for settle in orders.settles:

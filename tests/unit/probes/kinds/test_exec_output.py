@@ -124,9 +124,9 @@ def test_what_is_written_properly_is_read_back(values: dict[str, float]) -> None
 @pytest.mark.parametrize("piece", ["'", "' ", "a=", "a=1;", "a=1;1", "1"])
 def test_hostile_text_costs_little(piece: str) -> None:
     """No pattern backtracks over it."""
-    begun = time.process_time()
+    begun = time.thread_time()
     parse_output("|a=" + piece * (16_384 // len(piece)))
-    assert time.process_time() - begun < 0.5
+    assert time.thread_time() - begun < 0.5
 
 
 @pytest.mark.parametrize("value", ["1 234,5", "1\u202f234;5", "1\u00a0234s"])
