@@ -22,7 +22,7 @@ from pathlib import Path
 
 import click
 import pytest
-from support.cli.commands import watchtower
+from support.cli.commands import in_process, watchtower
 from support.cluster.processes import ADMIN_TOKEN, Cluster, Target, running, wait_for
 from support.notify.canaries import (
     PROVIDERS,
@@ -52,7 +52,7 @@ from watchtower.notify import channels
 from watchtower.web.routes import NAME
 from watchtower.web.server import WebServer
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = pytest.mark.timeout(480)
 
 SHOWN = 120
 """So much of a provider's answer is kept: a secret that is cut there must not be half shown."""
@@ -131,7 +131,7 @@ class Rig:
         """Until so many channels were tried with that end; who fails for other services too has to wait."""
         wait_for(
             lambda: sum(outcome in ends for ends in self.outcomes(service).values()) >= count,
-            30,
+            90,
             f"{count} channels were tried for {service}: {outcome}",
         )
 
@@ -183,14 +183,14 @@ def told_back(canaries: Canaries) -> Callable[[Received], str]:
 
 
 @pytest.fixture(scope="module")
-def told(rig: Rig) -> Told:
+def told(rig: Rig, full: bool) -> Told:
     """Everything that the cluster told or wrote in its short life."""
     made, cluster = Told(), rig.cluster
     rig.behave("echo", "550")
     with running(cluster):
         with events(cluster, made):
             for service in ("web", "shown", "cache", "program", "socket"):
-                cluster.wait_verdict(service, "down", timeout_s=30)
+                cluster.wait_verdict(service, "down", timeout_s=90)
             rig.wait_tried("web", "rejected", CHANNELS - 3)
             reload_broken(rig)
             rig.behave("reset", "reset")
@@ -200,9 +200,9 @@ def told(rig: Rig) -> Told:
             rig.wait_tried("late", "rejected", CHANNELS // 3)
             knock(rig, made)
             ask_everything(rig, made)
-            run_verbs(rig, made)
+            run_verbs(rig, made, full=full)
             rig.behave("ok", "ok")
-            wait_for(lambda: any(item.mode == "ok" for item in rig.http[0].received), 20, "one was served")
+            wait_for(lambda: any(item.mode == "ok" for item in rig.http[0].received), 60, "one was served")
         for peer, process in cluster.processes.items():
             made.processes |= {f"{peer} {pid}": line for pid, line in command_lines(process)}
         cluster.stop()
@@ -238,7 +238,7 @@ def reload_broken(rig: Rig) -> None:
         secrets = [rig.canaries.new(f"a broken file {number} {place}") for place in range(3)]
         rig.cluster.file("a").write_text(broken.format(*secrets))
         rig.cluster.signal("a", signal.SIGHUP)
-        wait_for(lambda seen=number: refusals(rig) >= seen, 10, "the file was refused")  # type: ignore[misc] # the default binds the number
+        wait_for(lambda seen=number: refusals(rig) >= seen, 60, "the file was refused")  # type: ignore[misc] # the default binds the number
     rig.cluster.file("a").write_text(rig.text)
     rig.cluster.signal("a", signal.SIGHUP)
 
@@ -265,11 +265,11 @@ def knock(rig: Rig, made: Told) -> None:
         "a reload": asked(f"{url}/-/reload", data=b"", headers=bearer),
     }
     for line in (f"GET /ping/{key}/job HTTP/9.9", f"G\x01T /{wrong} HTTP/1.1", f"GET / HTTP/1.1\r\n{wrong}"):
-        with socket.create_connection(("127.0.0.1", rig.cluster.http["a"]), 5) as raw:
+        with socket.create_connection(("127.0.0.1", rig.cluster.http["a"]), 60) as raw:
             raw.sendall(f"{line}\r\n\r\n".encode())
             assert b"400" in raw.recv(65_536)
     for peer in rig.cluster.names:
-        with socket.create_connection(("127.0.0.1", rig.cluster.raft[peer]), 5) as raw:
+        with socket.create_connection(("127.0.0.1", rig.cluster.raft[peer]), 60) as raw:
             raw.sendall(f"{wrong}\r\n{rig.canaries.of('cluster.secret new')}\r\n\r\n".encode())
 
 
@@ -277,7 +277,7 @@ def asked(url: str, *, data: bytes | None = None, headers: dict[str, str] | None
     """Headers and body of the answer, whatever it is."""
     request = urllib.request.Request(url, data, headers or {})  # noqa: S310 - it begins with http
     try:
-        with urllib.request.urlopen(request, timeout=10) as answer:  # noqa: S310 - as above
+        with urllib.request.urlopen(request, timeout=60) as answer:  # noqa: S310 - as above
             return bytes(str(answer.headers).encode() + answer.read())
     except urllib.error.HTTPError as refused:
         with refused:
@@ -304,12 +304,12 @@ def paths() -> Iterator[str]:
     yield from ("/metrics?view=cluster", "/api/v1/notifications?limit=200", "/api/v1/incidents?limit=200")
 
 
-def run_verbs(rig: Rig, made: Told) -> None:
+def run_verbs(rig: Rig, made: Told, *, full: bool) -> None:
     """Every verb that asks, as text and as JSON; `check` also of files with mistakes."""
     here = {"WT_HTTP": "127.0.0.1:1", "WT_DISK": "none"}
     file = str(rig.cluster.file("a"))
     calls = [("check", "--config", file, "--peer", "a", *more) for more in ((), ("--connect", "--send"))]
-    calls += [(*verb, "--config", file, *more) for verb in asking_verbs() for more in ((), ("--json",))]
+    asking = [(*verb, "--config", file, *more) for verb in asking_verbs() for more in ((), ("--json",))]
     calls += [(*verb, "--config", file, "--token", ADMIN_TOKEN) for verb in ACTING]
     for number, broken in enumerate(BROKEN):
         path = rig.cluster.folder / f"broken-{number}.yaml"
@@ -320,9 +320,11 @@ def run_verbs(rig: Rig, made: Told) -> None:
     with pytest.MonkeyPatch.context() as patch:
         for name, value in here.items():
             patch.setenv(name, value)
+        # Only a process shows what libraries log, but starting so many is left to the long run.
+        ends = [(watchtower if full else in_process)(*call) for call in asking]
         with ThreadPoolExecutor(3) as pool:
-            ends = list(pool.map(lambda call: watchtower(*call), calls))
-    for number, (call, done) in enumerate(zip(calls, ends, strict=True)):
+            ends += list(pool.map(lambda call: watchtower(*call, timeout_s=120), calls))
+    for number, (call, done) in enumerate(zip(asking + calls, ends, strict=True)):
         assert "Usage:" not in done.stderr, (call, done.stderr)
         made.verbs[f"{number} {' '.join(call)}"] = (done.stdout + done.stderr).encode()
 

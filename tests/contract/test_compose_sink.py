@@ -41,7 +41,7 @@ def sink_port() -> Iterator[int]:
 
 def post(port: int, body: bytes) -> int:
     """Status of a POST."""
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
     connection.request("POST", "/", body)
     status = connection.getresponse().status
     connection.close()

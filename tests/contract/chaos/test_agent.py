@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
-from support.cli.commands import watchtower
+from support.cli.commands import in_process
 from support.cluster.processes import wait_for
 from support.ports import free_ports
 from support.raft.peers import until
@@ -41,7 +41,7 @@ chaos:
 """)
     settings = load(file, peer=None, environ={}, is_peer=False)
     words = [sys.executable, "-m", "watchtower", "chaos", "agent", f"127.0.0.1:{port}", f"--config={file}"]
-    key = watchtower(*words[3:], "--print-key", cwd=tmp_path).stdout.strip()
+    key = in_process(*words[3:], "--print-key", cwd=tmp_path).stdout.strip()
     file.write_text(file.read_text().replace(settings.cluster.secrets[0].reveal(), key))
     with running(words, port) as process:
         yield SimpleNamespace(settings=settings, own=settings.chaos["own"], broken=broken, process=process)
@@ -73,7 +73,7 @@ def test_the_fault_ends_whoever_leaves(host) -> None:
         await until(lambda: not host.broken.exists())
         assert await undo(host.own, host.settings, "3") == ""
 
-        fault = await injected("4", 3)
+        fault = await injected("4", 5)
         await until(fault.lost)
         assert not host.broken.exists()
         await fault.close()

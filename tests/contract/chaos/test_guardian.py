@@ -116,7 +116,7 @@ def test_a_failed_action_is_restored_and_shows_no_secret(bench: _Bench) -> None:
 
 def test_the_deadline_restores_while_the_runner_hangs(bench: _Bench) -> None:
     """The runner that comes back does not restore a second time."""
-    bench.inject(deadline_s=2)
+    bench.inject(deadline_s=4)  # the action must begin before it, also on a busy machine
     bench.wait_for_restore()
     assert bench.restore()
     assert bench.close() == ["action", "restore"]
@@ -178,7 +178,7 @@ def test_a_process_is_stopped_and_continued(bench: _Bench, by: str, tmp_path: Pa
             action = StopProcess(process=str({"name": program.name, "pid": process.pid, "file": file}[by]))
             status = Path(f"/proc/{process.pid}/status")
             bench.inject(action=action, restore=None)
-            wait_for(lambda: "(stopped)" in status.read_text(), 10, "the stop")
+            wait_for(lambda: "(stopped)" in status.read_text(), 30, "the stop")
             assert bench.restore()
             assert "(stopped)" not in status.read_text()
         finally:

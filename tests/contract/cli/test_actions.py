@@ -1,4 +1,4 @@
-"""The commands that act on alerts, as processes against the real web server with a fake cluster."""
+"""The commands that act on alerts, against the real web server with a fake cluster."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 from msgspec.structs import replace
-from support.cli.commands import Done, refusing_address, watchtower
+from support.cli.commands import Done, in_process, refusing_address, watchtower
 from support.web.world import NOW, READ, WRITE, World, serving, world
 
 from watchtower.core.commands import (
@@ -46,7 +46,7 @@ def run(made: World, *verb: str, token: str = WRITE) -> Done:
     async def call() -> Done:
         async with serving(made) as (server, _):
             urls = ("--url", UNREACHABLE, "--url", f"http://127.0.0.1:{server.port}")
-            return await asyncio.to_thread(watchtower, *verb, *urls, "--token", token)
+            return await asyncio.to_thread(in_process, *verb, *urls, "--token", token)
 
     return asyncio.run(call())
 

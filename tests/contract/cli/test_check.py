@@ -1,4 +1,4 @@
-"""Output and exit codes of `watchtower init` and `watchtower check`, run as processes."""
+"""Output and exit codes of `watchtower init` and `watchtower check`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import socket
 from pathlib import Path
 
 import pytest
-from support.cli.commands import refusing_address, watchtower
+from support.cli.commands import in_process, refusing_address, watchtower
 from support.sinks.http import HttpSink
 
 from watchtower.config.estimate import OVERHEAD_S
@@ -19,7 +19,7 @@ ANSWERS = ("--name", "prod", "--watch", "http://127.0.0.1:1/healthz")
 def folder(tmp_path: Path) -> Path:
     """A folder with a good file for three peers and a channel on loopback that nobody serves."""
     peers = "127.0.0.1:7701,127.0.0.1:7702,127.0.0.1:7703"
-    done = watchtower(
+    done = in_process(
         "init", *ANSWERS, "--peers", peers, "--alert", "json://127.0.0.1:1/", "--no-test", cwd=tmp_path
     )
     assert done.returncode == 0, done.stderr
@@ -28,11 +28,11 @@ def folder(tmp_path: Path) -> Path:
 
 def test_a_good_file_is_described(folder: Path) -> None:
     """Peers, channels, and how soon the service would be found down."""
-    done = watchtower("check", cwd=folder)
+    done = in_process("check", cwd=folder)
     assert (done.returncode, done.stderr) == (0, "")
     assert "valid. Cluster prod" in done.stdout
     assert "127.0.0.1:7703" in done.stdout
-    doc = json.loads(watchtower("check", "--json", cwd=folder).stdout)
+    doc = json.loads(in_process("check", "--json", cwd=folder).stdout)
     services = {service["name"]: service for service in doc["services"]}
     assert services["http-1"]["alert"] == ["chat"]
     assert services["http-1"]["detection_s"] > 30
@@ -60,7 +60,7 @@ def test_recipients_and_watchdog_are_shown(folder: Path) -> None:
         "  ping: https://hc.example.com/a-secret-of-many-signs\n"
         "  drill: {every: monday 10:00, channel: chat}\n"
     )
-    done = watchtower("check", cwd=folder)
+    done = in_process("check", cwd=folder)
     assert (done.returncode, done.stderr) == (0, "")
     lines = [line for line in done.stdout.splitlines() if line]
     rows = {line.split()[0]: line.rpartition("  ")[2] for line in lines}
@@ -70,7 +70,7 @@ def test_recipients_and_watchdog_are_shown(folder: Path) -> None:
     assert "hc.example.com is pinged every 1m" in done.stdout
     assert "Fire drill on chat: 0 10 * * mon UTC, to be acknowledged within 15m." in done.stdout
     assert "a-secret" not in done.stdout
-    shop = json.loads(watchtower("check", "--json", cwd=folder).stdout)["services"][0]
+    shop = json.loads(in_process("check", "--json", cwd=folder).stdout)["services"][0]
     assert (shop["alert"], shop["later"]) == (["chat"], [{"channel": "mail", "after_s": 600.0}])
     assert shop["alert_reason"].startswith("route 1")
 
@@ -81,11 +81,11 @@ def test_overload_is_a_warning(folder: Path) -> None:
     lines = "".join(f"  s{n}: {{url: 'http://127.0.0.1:1/', interval: 10s}}\n" for n in range(300))
     text = file.read_text(encoding="utf-8").replace("services:\n", f"services:\n{lines}")
     file.write_text(text, encoding="utf-8")
-    done = watchtower("check", cwd=folder)
+    done = in_process("check", cwd=folder)
     assert (done.returncode, done.stderr) == (0, "")
     assert "Set `probe: {concurrency: " in done.stdout
     assert "set `probe: {per_host: 8}`" in done.stdout
-    report = json.loads(watchtower("check", "--json", cwd=folder).stdout)
+    report = json.loads(in_process("check", "--json", cwd=folder).stdout)
     about_load = [warning for warning in report["warnings"] if "`probe: {" in warning]
     assert (report["ok"], len(about_load)) == (True, 2)
 
@@ -99,16 +99,17 @@ def test_all_errors_are_reported_with_their_lines(folder: Path) -> None:
         .replace("cluster:", "cluster:\n  nme: x")
     )
     file.write_text(wrong, encoding="utf-8")
-    done = watchtower("check", cwd=folder)
+    done = in_process("check", cwd=folder)
     assert done.returncode == 1
     assert "did you mean `storage`?" in done.stderr
     assert "did you mean `name`?" in done.stderr
     assert done.stderr.rstrip().endswith("watchtower.yaml: 2 errors")
     started = watchtower("run", "--peer", "a", cwd=folder)
     assert (started.returncode, started.stderr) == (1, done.stderr)
-    assert json.loads(watchtower("check", "--json", cwd=folder).stdout)["ok"] is False
+    assert json.loads(in_process("check", "--json", cwd=folder).stdout)["ok"] is False
 
 
+@pytest.mark.usefixtures("invalid_names")
 def test_connect_tests_ports_names_and_channels(folder: Path) -> None:
     """Our own ports are bound, the others tried, and a name that does not exist makes the exit code 1."""
     with socket.create_server(("127.0.0.1", 0)) as running:
@@ -118,13 +119,13 @@ def test_connect_tests_ports_names_and_channels(folder: Path) -> None:
         file.write_text(
             text.replace("listen: 0.0.0.0:${HTTP_PORT:-8080}", f"listen: 127.0.0.1:{port}"), encoding="utf-8"
         )
-        done = watchtower("check", "--connect", "--peer", "a", "--json", cwd=folder)
+        done = in_process("check", "--connect", "--peer", "a", "--json", cwd=folder)
         found = {test["what"]: test for test in json.loads(done.stdout)["findings"]}
         assert found["peer b raft"]["ok"] is True
         assert "in use" in found["peer a http (this machine)"]["text"]
         assert found["channel chat"]["ok"] is True
         file.write_text(text.replace("http://127.0.0.1:1/", "http://nowhere.invalid/"), encoding="utf-8")
-        done = watchtower("check", "--connect", "--json", cwd=folder)
+        done = in_process("check", "--connect", "--json", cwd=folder)
     assert done.returncode == 1
     found = {test["what"]: test for test in json.loads(done.stdout)["findings"]}
     assert found["name nowhere.invalid"]["ok"] is False
@@ -134,10 +135,10 @@ def test_a_test_message_arrives_and_says_that_it_is_one(tmp_path: Path) -> None:
     """`init` sends it by default, `check` with --send."""
     with HttpSink() as sink:
         alert = f"json://127.0.0.1:{sink.port}/"
-        done = watchtower("init", *ANSWERS, "--peers", "127.0.0.1", "--alert", alert, cwd=tmp_path)
+        done = in_process("init", *ANSWERS, "--peers", "127.0.0.1", "--alert", alert, cwd=tmp_path)
         assert done.returncode == 0, done.stderr
         assert "A test message was accepted" in done.stdout
-        assert watchtower("check", "--send", cwd=tmp_path).returncode == 0
+        assert in_process("check", "--send", cwd=tmp_path).returncode == 0
         assert len(sink.received) == 2
         assert all("Test message" in received.json["title"] for received in sink.received)
 
@@ -150,9 +151,9 @@ def test_a_channel_that_can_be_searched_is_searched_for_the_test_message(tmp_pat
             f"notify:\n  hook: {{url: '{alert}', search: true}}\nservices:\n  web: http://127.0.0.1:1/\n",
             encoding="utf-8",
         )
-        good = watchtower("check", "--send", "--json", cwd=tmp_path)
+        good = in_process("check", "--send", "--json", cwd=tmp_path)
         sink.set_search_mode("500")
-        bad = watchtower("check", "--send", "--json", cwd=tmp_path)
+        bad = in_process("check", "--send", "--json", cwd=tmp_path)
     for done, is_well in ((good, True), (bad, False)):
         found = {test["what"]: test for test in json.loads(done.stdout)["findings"]}
         assert found["search on hook"]["ok"] is is_well, found
@@ -185,15 +186,15 @@ def test_programs_and_schedules_are_reported(tmp_path: Path) -> None:
         "  backup: {heartbeat: 15 3 * * *, tz: Europe/Berlin, grace: 30m}\n"
         "http: {ping_key: abcdefabcdefabcdef}\n"
     )
-    done = watchtower("check", cwd=tmp_path)
+    done = in_process("check", cwd=tmp_path)
     assert (done.returncode, done.stderr) == (0, "")
     assert "Warning: services.disk: /nowhere/check_disk does not exist here" in done.stdout
     assert "15 3 * * * Europe/Berlin" in " ".join(done.stdout.split())
-    doc = json.loads(watchtower("check", "--json", cwd=tmp_path).stdout)
+    doc = json.loads(in_process("check", "--json", cwd=tmp_path).stdout)
     assert [service["detection_s"] for service in doc["services"]][1] == 25 * 3600 + 1800 + OVERHEAD_S
-    listed = watchtower("heartbeat", "list", cwd=tmp_path).stdout
+    listed = in_process("heartbeat", "list", cwd=tmp_path).stdout
     assert "# backup: 15 3 * * * Europe/Berlin, down when a ping is 30m late" in listed
-    (call,) = json.loads(watchtower("heartbeat", "list", "--json", cwd=tmp_path).stdout)
+    (call,) = json.loads(in_process("heartbeat", "list", "--json", cwd=tmp_path).stdout)
     assert (call["cron"], call["tz"], call["period_s"]) == ("15 3 * * *", "Europe/Berlin", None)
 
 
@@ -210,13 +211,13 @@ def test_a_channel_that_cannot_work_is_an_error_with_its_line(folder: Path) -> N
         "    url: discord://webhook\n"
         "services: {web: 'http://127.0.0.1:1/'}\n"
     )
-    done = watchtower("check", cwd=folder)
+    done = in_process("check", cwd=folder)
     assert done.returncode == 1
     for place in (":2: notify.chat: ", ":3: notify.team: ", ":5: notify.mail: ", ":6: notify.talk: "):
         assert f"watchtower.yaml{place}" in done.stderr
     assert done.stderr.rstrip().endswith("watchtower.yaml: 4 errors")
     assert "bar-secret" not in done.stderr + done.stdout
-    assert json.loads(watchtower("check", "--json", cwd=folder).stdout)["ok"] is False
+    assert json.loads(in_process("check", "--json", cwd=folder).stdout)["ok"] is False
 
 
 def test_settings_without_effect_are_warnings(folder: Path) -> None:
@@ -233,7 +234,7 @@ def test_settings_without_effect_are_warnings(folder: Path) -> None:
         "  kept: {url: 'http://127.0.0.1:1/', expect: status == 301, follow_redirects: false}\n"
         "  lost: 'http://127.0.0.1:1/'\n"
     )
-    done = watchtower("check", "--json", cwd=folder)
+    done = in_process("check", "--json", cwd=folder)
     assert done.returncode == 0, done.stderr
     assert json.loads(done.stdout)["warnings"][:-1] == [
         "services.web: `status == 301` fails while redirects are followed: add `follow_redirects: false`.",

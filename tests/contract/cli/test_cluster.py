@@ -9,13 +9,22 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
-from support.cli.commands import Done, asked, watchtower
-from support.web.world import ADMIN, READ, serving, world
+from support.cli.commands import Done, asked, in_process, refusing_address
+from support.web.world import ADMIN, READ, World, serving, world
+
+
+def alone() -> World:
+    """A cluster whose other peers refuse connections; some commands ask each of them."""
+    made = world()
+    cluster = made.snap.settings.cluster
+    peers = tuple(replace(peer, http_url=f"http://{refusing_address()}") for peer in cluster.peers)
+    made.turn(settings=replace(made.snap.settings, cluster=replace(cluster, peers=peers)))
+    return made
 
 
 def test_leader_is_printed_or_the_exit_code_is_1() -> None:
     """For scripts: a name and 0, or why not and 1."""
-    made = world()
+    made = alone()
     there, as_json = asked(
         made,
         lambda url: ("cluster", "leader", "--url", url),
@@ -30,7 +39,7 @@ def test_leader_is_printed_or_the_exit_code_is_1() -> None:
 
 def test_members_shows_problems() -> None:
     """A member that no file names, a quarantine, a full disk: each in a line of its own."""
-    made = world()
+    made = alone()
     made.turn(
         state=replace(made.snap.state, members=("a", "b", "z")),
         mismatch="the file names a, b, c, the cluster has a, b, z",
@@ -60,13 +69,13 @@ def test_members_shows_problems() -> None:
 )
 def test_ambiguous_call_is_a_usage_error(arguments: tuple[str, ...], words: str) -> None:
     """Exit code 2, and what to say instead."""
-    done = watchtower(*arguments)
+    done = in_process(*arguments)
     assert (done.returncode, words in done.stderr) == (2, True), done.stderr
 
 
 def test_acting_needs_the_right_token(tmp_path: Path) -> None:
     """Without it, the peer's refusal names the scope."""
-    made = world()
+    made = alone()
     file = str(tmp_path / "kept")
     without, low, good, spoilt = asked(
         made,
@@ -85,15 +94,15 @@ def test_acting_needs_the_right_token(tmp_path: Path) -> None:
 
 def test_the_peer_that_is_named_is_drained() -> None:
     """Also through the address of another peer. WATCHTOWER_PEER does not override --url."""
-    made = world()
+    made = alone()
 
     async def ask() -> list[Done]:
         async with serving(made) as (server, _):
             words = ("drain", "--for", "10m", "--url", f"http://127.0.0.1:{server.port}", "--token", ADMIN)
             return [
-                await asyncio.to_thread(watchtower, *words, "--peer", "z"),
-                await asyncio.to_thread(watchtower, *words, "--peer", "a"),
-                await asyncio.to_thread(partial(watchtower, *words, WATCHTOWER_PEER="z")),
+                await asyncio.to_thread(in_process, *words, "--peer", "z"),
+                await asyncio.to_thread(in_process, *words, "--peer", "a"),
+                await asyncio.to_thread(partial(in_process, *words, WATCHTOWER_PEER="z")),
             ]
 
     unknown, named, own = asyncio.run(ask())
@@ -104,7 +113,7 @@ def test_the_peer_that_is_named_is_drained() -> None:
 
 def test_refusal_is_shown_with_its_reason() -> None:
     """The request is not retried at another peer."""
-    made = world()
+    made = alone()
     made.act_says = "no other peer is fit to watch and alert meanwhile"
     (done,) = asked(made, lambda url: ("drain", "--for", "10m", "--url", url, "--token", ADMIN))
     assert done.returncode == 1
@@ -114,7 +123,7 @@ def test_refusal_is_shown_with_its_reason() -> None:
 
 def test_a_resize_with_nothing_to_do_says_so() -> None:
     """Repeating it is safe; a cluster that is not founded has nothing to resize."""
-    made = world()
+    made = alone()
     (done,) = asked(made, lambda url: ("cluster", "resize", "--url", url))
     assert (done.returncode, done.stdout) == (0, "The members are a, b, c, as in the file.\n")
     made.turn(state=replace(made.snap.state, members=(), cluster=""))
@@ -132,7 +141,7 @@ def test_a_folder_is_changed_by_a_named_peer_only(tmp_path: Path, verb: tuple[st
     )
     file = tmp_path / "watchtower.yaml"
     file.write_text(f"cluster:\n  name: x\n  secret: {secret}\n  peers:\n{peers}services: {{}}\n")
-    done = watchtower("cluster", *verb, "--yes", "--config", str(file), cwd=tmp_path)
+    done = in_process("cluster", *verb, "--yes", "--config", str(file), cwd=tmp_path)
     assert done.returncode == 1
     assert "--peer NAME" in done.stderr
     assert [path.name for path in tmp_path.iterdir()] == ["watchtower.yaml"]

@@ -1,4 +1,4 @@
-"""Output and exit codes of `watchtower probe`, run as a process against real servers."""
+"""Output and exit codes of `watchtower probe` against real servers."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.cli.commands import watchtower
+from support.cli.commands import in_process, watchtower
 from support.ports import free_port
 from support.servers.daemons import nginx
 from support.servers.redis import redis
@@ -52,7 +52,7 @@ class Health(http.server.BaseHTTPRequestHandler):
 def url() -> Iterator[str]:
     """The address of a running server."""
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Health)
-    thread = threading.Thread(target=server.serve_forever)
+    thread = threading.Thread(target=server.serve_forever, args=(0.05,))
     thread.start()
     yield f"http://127.0.0.1:{server.server_port}"
     server.shutdown()
@@ -65,7 +65,7 @@ def url() -> Iterator[str]:
     [
         ("/ok", (), 0, "HTTP OK - HTTP 200 in"),
         ("/ok", ("--expect", "json.db == up", "--warn", "time < 30s"), 0, "HTTP OK"),
-        ("/ok", ("--warn", "time < 1ms or time < 0ms"), 1, "HTTP WARNING - answered in"),
+        ("/ok", ("--warn", "time < 0ms or status == 201"), 1, "HTTP WARNING - answered in"),
         ("/broken", (), 2, "HTTP CRITICAL - HTTP 503"),
         ("/ok", ("--expect", "json.db == down"), 2, 'HTTP CRITICAL - json.db is "up" (expected down)'),
     ],
@@ -74,7 +74,7 @@ def test_result_is_a_line_and_an_exit_code(
     url: str, path: str, options: tuple[str, ...], code: int, says: str
 ) -> None:
     """The first line has the form of Nagios with the phases as performance data."""
-    done = watchtower("probe", url + path, *options)
+    done = in_process("probe", url + path, *options)
     first = done.stdout.splitlines()[0]
     assert (done.returncode, done.stderr) == (code, ""), done.stdout + done.stderr
     assert first.startswith(says)
@@ -93,7 +93,7 @@ def test_result_is_a_line_and_an_exit_code(
 )
 def test_a_wrong_call_is_unknown(arguments: tuple[str, ...], says: str) -> None:
     """Exit code 3, and one line with the reason."""
-    done = watchtower("probe", *arguments)
+    done = in_process("probe", *arguments)
     assert done.returncode == 3
     assert done.stdout.startswith("PROBE UNKNOWN - ")
     assert says in done.stdout
@@ -101,15 +101,15 @@ def test_a_wrong_call_is_unknown(arguments: tuple[str, ...], says: str) -> None:
 
 def test_a_wrong_option_is_unknown_too() -> None:
     """Nagios would read the usual 2 of wrong usage as CRITICAL."""
-    assert watchtower("probe", "--nonsense").returncode == 3
-    missing = watchtower("probe")
+    assert in_process("probe", "--nonsense").returncode == 3
+    missing = in_process("probe")
     assert (missing.returncode, "Missing argument 'URL'" in missing.stderr) == (3, True)
 
 
 def test_without_a_scheme_it_is_https() -> None:
     """Also with a port, which is no scheme."""
     port = free_port()
-    done = watchtower("probe", f"127.0.0.1:{port}/path")
+    done = in_process("probe", f"127.0.0.1:{port}/path")
     assert done.stdout.startswith(f"HTTP CRITICAL - connection refused by 127.0.0.1:{port} | ")
     assert "\n\n  resolve" not in done.stdout
     assert not done.stdout.endswith("\n\n")
@@ -118,7 +118,7 @@ def test_without_a_scheme_it_is_https() -> None:
 def test_a_certificate_is_shown_with_the_day_it_expires(authority: Authority, tmp_path: Path) -> None:
     """Whether the probe succeeds or not."""
     with nginx(tmp_path, tls_server(authority.pem("localhost", ends_days=9)), 1) as ((port,), _):
-        good = watchtower("probe", f"https://localhost:{port}/")
+        good = in_process("probe", f"https://localhost:{port}/")
     assert re.search(r"\n  cert.expires_at   20\d\d-\d\d-\d\d \d\d:\d\d UTC, in 9.0 days\n", good.stdout), (
         good.stdout
     )
@@ -138,7 +138,7 @@ def test_a_refused_port_is_critical_and_names_the_address() -> None:
     server = http.server.HTTPServer(("127.0.0.1", 0), Health)
     port = server.server_port
     server.server_close()
-    done = watchtower("probe", f"tcp://127.0.0.1:{port}")
+    done = in_process("probe", f"tcp://127.0.0.1:{port}")
     assert done.returncode == 2
     assert done.stdout.startswith(f"TCP CRITICAL - connection refused by 127.0.0.1:{port} | time=")
 
@@ -146,12 +146,12 @@ def test_a_refused_port_is_critical_and_names_the_address() -> None:
 def test_a_mail_server_is_shown_with_its_phases_and_greeting() -> None:
     """The greeting is the evidence, and STARTTLS is a key like in the file."""
     with MailSink() as sink:
-        done = watchtower("probe", f"smtp://127.0.0.1:{sink.port}", "--expect", "banner contains SMTP")
+        done = in_process("probe", f"smtp://127.0.0.1:{sink.port}", "--expect", "banner contains SMTP")
         assert done.returncode == 0, done.stdout + done.stderr
         assert re.match(r'SMTP OK - "220 .+ SMTP.*" in \d+ ms \| time=', done.stdout)
         for shown in ("connect", "first byte", "transfer", "banner", "ip"):
             assert f"\n  {shown} " in done.stdout
-        done = watchtower("probe", f"smtp://127.0.0.1:{sink.port}", "--set", "starttls=true")
+        done = in_process("probe", f"smtp://127.0.0.1:{sink.port}", "--set", "starttls=true")
         assert done.returncode == 2
         assert done.stdout.startswith("SMTP CRITICAL - offers no STARTTLS | time=")
 
@@ -166,7 +166,7 @@ def test_a_login_is_shown_with_its_phases_and_without_its_password(
         address = f"127.0.0.1:{server.port}"
         from_file = f"password=${{file:{tmp_path / 'secret'}}}"
         for words in ((f"redis://{address}", "--set", from_file), (f"redis://:${{CACHE_PW}}@{address}",)):
-            done = watchtower("probe", *words, "--expect", "value == PONG", "--expect", "role == primary")
+            done = in_process("probe", *words, "--expect", "value == PONG", "--expect", "role == primary")
             assert done.returncode == 0, done.stdout + done.stderr
             assert re.match(r"REDIS OK - PONG in \d+ ms, Redis \| time=", done.stdout)
             for shown in ("connect", "login", "query", "role", "value", "server"):
@@ -176,16 +176,16 @@ def test_a_login_is_shown_with_its_phases_and_without_its_password(
         assert refused.returncode == 2
         assert refused.stdout.startswith("REDIS CRITICAL - login refused: WRONGPASS")
         assert "hunter3" not in refused.stdout + refused.stderr
-    unset = watchtower("probe", "redis://h", "--set", "password=${NOWHERE_SET}")
+    unset = in_process("probe", "redis://h", "--set", "password=${NOWHERE_SET}")
     assert (unset.returncode, "the environment has no variable NOWHERE_SET" in unset.stdout) == (3, True)
-    twice = watchtower("probe", "redis://:hunter2@h", "--set", "password=x")
+    twice = in_process("probe", "redis://:hunter2@h", "--set", "password=x")
     assert (twice.returncode, "the URL has a password of its own" in twice.stdout) == (3, True)
     assert "hunter2" not in twice.stdout
 
 
 def test_a_ping_is_shown_with_its_round_trip() -> None:
     """What `ping` would say, as a line for Nagios."""
-    done = watchtower("probe", "icmp://127.0.0.1", "--warn", "lost == 0")
+    done = in_process("probe", "icmp://127.0.0.1", "--warn", "lost == 0")
     assert done.returncode == 0, done.stdout + done.stderr
     assert re.match(r"ICMP OK - answer from 127\.0\.0\.1 in [\d.]+ ms \| time=", done.stdout)
     assert "\n  lost " in done.stdout
@@ -194,12 +194,12 @@ def test_a_ping_is_shown_with_its_round_trip() -> None:
 def test_grpc_health_service_is_shown_with_its_status() -> None:
     """Status and code are shown; what the server does not know is critical."""
     with grpc_server({"": "SERVING", "shop.Cart": "NOT_SERVING"}) as port:
-        up = watchtower("probe", f"grpc://127.0.0.1:{port}", "--warn", "time < 30s")
+        up = in_process("probe", f"grpc://127.0.0.1:{port}", "--warn", "time < 30s")
         assert up.returncode == 0, up.stdout + up.stderr
         assert re.match(r"GRPC OK - SERVING in \d+ ms \| time=", up.stdout)
         for shown in ("connect", "first byte", "transfer", "grpc.status", "grpc.code"):
             assert f"\n  {shown} " in up.stdout
-        down = watchtower("probe", f"grpc://127.0.0.1:{port}/shop.Cart")
+        down = in_process("probe", f"grpc://127.0.0.1:{port}/shop.Cart")
     assert (down.returncode, down.stdout[:29]) == (2, "GRPC CRITICAL - NOT_SERVING |")
 
 
@@ -214,7 +214,7 @@ def test_a_socket_is_shown_with_its_message() -> None:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         port = server.socket.getsockname()[1]
-        up = watchtower(
+        up = in_process(
             "probe", f"ws://127.0.0.1:{port}", "--set", "send=hello", "--expect", "message == hello"
         )
         server.shutdown()
@@ -238,6 +238,6 @@ def test_a_program_is_run_and_its_metrics_are_shown() -> None:
 
 def test_unknown_key_is_reported_as_in_a_file() -> None:
     """`--set` knows the keys of the kind."""
-    done = watchtower("probe", "ssh://127.0.0.1", "--set", "starttls=true")
+    done = in_process("probe", "ssh://127.0.0.1", "--set", "starttls=true")
     assert done.returncode == 3
     assert "`starttls` belongs to tls, smtp, imap services, this one is ssh" in done.stdout

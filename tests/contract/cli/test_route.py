@@ -1,4 +1,4 @@
-"""`watchtower route test` as a process: who would be notified, when, and by which route."""
+"""`watchtower route test`: who would be notified, when, and by which route."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.cli.commands import watchtower
+from support.cli.commands import in_process
 
 FILE = """
 notify: {chat: json://192.0.2.9/, pager: json://192.0.2.10/, mail: json://192.0.2.11/}
@@ -35,7 +35,7 @@ def folder(tmp_path: Path) -> Path:
 
 def asked(folder: Path, *words: str) -> dict[str, Any]:
     """The JSON output."""
-    done = watchtower("route", "test", "--json", *words, cwd=folder)
+    done = in_process("route", "test", "--json", *words, cwd=folder)
     assert done.returncode == 0, done.stderr
     answer: dict[str, Any] = json.loads(done.stdout)
     return answer
@@ -67,7 +67,7 @@ def test_a_service_is_routed_with_its_facts_and_time(folder: Path) -> None:
 
 def test_reason_is_shown_for_each_route_that_does_not_match(folder: Path) -> None:
     """A route outside its hours shows when it is active again."""
-    text = watchtower(
+    text = in_process(
         "route", "test", "--service", "shop-test", "--at", "2026-03-01 12:00", cwd=folder
     ).stdout
     assert "shop-test is down (warning), Sun 2026-03-01 12:00 America/New_York" in text
@@ -80,7 +80,7 @@ def test_reason_is_shown_for_each_route_that_does_not_match(folder: Path) -> Non
 
 def test_no_notification_is_shown_with_its_reason(folder: Path) -> None:
     """Here, a route without channels."""
-    done = watchtower("route", "test", "--service", "shop-api", "severity=info", cwd=folder)
+    done = in_process("route", "test", "--service", "shop-api", "severity=info", cwd=folder)
     assert (done.returncode, done.stdout.splitlines()[-1]) == (
         0,
         "No notification: route 2 (severity=info) names no channel.",
@@ -108,14 +108,14 @@ def test_alert_key_of_a_service_overrides_the_routes(folder: Path) -> None:
 )
 def test_typos_get_a_suggestion(folder: Path, words: tuple[str, ...], text: str) -> None:
     """Exit code 1, nothing on stdout."""
-    done = watchtower("route", "test", *words, cwd=folder)
+    done = in_process("route", "test", *words, cwd=folder)
     assert (done.returncode, done.stdout) == (1, "")
     assert text in done.stderr
 
 
 def test_a_value_that_nothing_has_is_answered_with_a_note(folder: Path) -> None:
     """It may be of a service to come, so it is routed all the same."""
-    done = watchtower("route", "test", "team=paymnets", cwd=folder)
+    done = in_process("route", "test", "team=paymnets", cwd=folder)
     assert done.returncode == 0
     assert "did you mean `payments`?" in done.stderr
     assert "Notifications (no route matches, so the first channel" in done.stdout

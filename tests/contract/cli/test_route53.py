@@ -1,4 +1,4 @@
-"""`watchtower route53` as a process: real boto3 against the stand-in, real DNS, and nginx as the sides."""
+"""`watchtower route53`: real boto3 against the stand-in, real DNS, and nginx as the sides."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ import json
 import re
 import time
 from collections.abc import Iterator
+from functools import partial
 
 import pytest
 from support.aws.account import Account, stand_in
-from support.cli.commands import Done, refusing_address, watchtower
+from support.cli.commands import Done, in_process, refusing_address, watchtower
 from support.ports import free_ports
 from support.servers.daemons import knotd, nginx
 from support.servers.targets import Authority
@@ -104,14 +105,13 @@ def alias(name: str, zone: str = "Z32O12XQLNTSW2", *, evaluate: bool = True) -> 
     return {"DNSName": name, "HostedZoneId": zone, "EvaluateTargetHealth": evaluate}
 
 
-def audit(aws: Account, *options: str, root: str = "", **environ: str) -> Done:
+def audit(aws: Account, *options: str, root: str = "", run=in_process, **environ: str) -> Done:
     """Audit the stand-in, asking only nameservers of the test."""
-    done = watchtower(
+    done = run(
         "route53",
         "audit",
         f"--dns-root={root or aws.nameservers[0]}",
         *options,
-        timeout_s=120,
         **aws.environ | environ,
     )
     assert "Traceback" not in done.stderr, done.stderr
@@ -138,7 +138,7 @@ def test_it_says_which_failovers_would_not_work(aws: Account, ports) -> None:
     shop.pair("pay", shop.check(SICK, ResourcePath="/healthz?token=hunter2"), to=(SICK, TWO))
     shop.pair("www")
     before = set(aws.calls())
-    done = audit(aws)
+    done = audit(aws, run=partial(watchtower, timeout_s=120))
     assert done.stdout.splitlines()[:4] == [
         "2 of 3 failovers would not work",
         (
@@ -151,7 +151,7 @@ def test_it_says_which_failovers_would_not_work(aws: Account, ports) -> None:
     assert done.returncode == 1
     assert "R19 for shop.test" in done.stdout
     assert not re.search("hunter2|R24", done.stdout)
-    (statement,) = json.loads(watchtower("route53", "policy").stdout)["Statement"]
+    (statement,) = json.loads(in_process("route53", "policy").stdout)["Statement"]
     assert {call for call in set(aws.calls()) - before if not call.startswith("dns:")} <= set(
         statement["Action"]
     )
@@ -368,7 +368,7 @@ def test_a_missing_right_is_never_clean(aws: Account, right: str) -> None:
 )
 def test_unusable_credentials(aws: Account, environ: dict[str, str], text: str) -> None:
     """The answer is still JSON, and has the reason but no secret."""
-    done = audit(aws, "--json", **environ)
+    done = audit(aws, "--json", run=partial(watchtower, timeout_s=120), **environ)
     assert (done.returncode, json.loads(done.stdout)["result"]) == (3, "not_judged")
     assert text in done.stdout
     assert "hunter2" not in done.stdout + done.stderr

@@ -1,11 +1,11 @@
-"""The commands that read, as processes against the real web server with a fake cluster."""
+"""The commands that read, against the real web server with a fake cluster."""
 
 from __future__ import annotations
 
 import json
 
 import pytest
-from support.cli.commands import asked, refusing_address, watchtower
+from support.cli.commands import asked, in_process, refusing_address, watchtower
 from support.web.world import READ, World, http_service, world
 
 from watchtower.core.model import Level, Opinion
@@ -75,7 +75,7 @@ def test_incidents_notifications_and_members_are_listed() -> None:
 @pytest.mark.parametrize("verb", [("incidents",), ("notifications",), ("cluster", "members")])
 def test_without_an_answer_a_list_fails(verb: tuple[str, ...]) -> None:
     """Exit code 1, and who was asked."""
-    done = watchtower(*verb, "--url", UNREACHABLE)
+    done = in_process(*verb, "--url", UNREACHABLE)
     assert (done.returncode, done.stdout) == (1, "")
     assert f"no peer answers: {UNREACHABLE}: connection refused" in done.stderr
 

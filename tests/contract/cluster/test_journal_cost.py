@@ -7,6 +7,8 @@ from collections.abc import Callable
 from pathlib import Path
 from statistics import quantiles
 
+import pytest
+
 from watchtower.cluster.storage import Storage, open_folder
 
 BATCHES = 300
@@ -20,6 +22,7 @@ def opened(path: Path) -> tuple[Storage, Callable[[], None]]:
     return storage, folder.close
 
 
+@pytest.mark.timing
 def test_a_batch_with_its_sync_is_cheap_and_a_start_is_quick(
     tmp_path: Path, measured: Callable[[str], None]
 ) -> None:

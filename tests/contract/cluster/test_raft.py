@@ -5,16 +5,16 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
+import threading
 import time
 from pathlib import Path
 
 import msgspec
 import pytest
 from support.ports import free_port, free_ports
-from support.raft.peers import OTHER_SECRET, Peer, Trio, settings_of, until
+from support.raft.peers import OTHER_SECRET, PATIENCE_S, Peer, Trio, settings_of, until
 
 from watchtower.cluster import raft
-from watchtower.cluster.raft import TICK_S
 from watchtower.core.commands import Answer, Entry, Found, Leaving, Ping, encode
 from watchtower.core.model import COMMAND_VERSION
 from watchtower.errors import ClusterError
@@ -31,7 +31,7 @@ def test_three_peers_commit_from_leader_and_follower_and_hold_equal_states(tmp_p
     async def scenario() -> None:
         async with Trio(tmp_path) as trio:
             for number, peer in enumerate([trio.leader, *trio.followers], start=1):
-                answer = await peer.cluster.submit(beat(float(number)))
+                answer = await peer.cluster.submit(beat(float(number)), timeout_s=PATIENCE_S)
                 assert answer == Answer(ok=True)
                 assert peer.cluster.state.heartbeats["job"].at_wall == number
                 assert peer.applied[-1][0] is peer.cluster.state, "told before it was answered"
@@ -50,12 +50,14 @@ def test_entries_carry_the_session_of_this_very_boot(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with Trio(tmp_path) as trio:
             peer = trio.followers[0]
-            refused = await peer.cluster.submit(Leaving(for_s=1.0, at_wall=1.0))
+            refused = await peer.cluster.submit(Leaving(for_s=1.0, at_wall=1.0), timeout_s=PATIENCE_S)
             assert refused is not None
             assert "session 0" in refused.reason
             await peer.join()
             assert peer.cluster.session == 1
-            assert await peer.cluster.submit(Leaving(for_s=1.0, at_wall=1.0)) == Answer(ok=True)
+            assert await peer.cluster.submit(Leaving(for_s=1.0, at_wall=1.0), timeout_s=PATIENCE_S) == Answer(
+                ok=True
+            )
 
     asyncio.run(scenario())
 
@@ -66,7 +68,7 @@ def test_the_state_outlives_a_restart_of_all_peers(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with Trio(tmp_path) as trio:
             for number in range(30):
-                await trio.leader.cluster.submit(beat(1.0, f"job{number}"))
+                await trio.leader.cluster.submit(beat(1.0, f"job{number}"), timeout_s=PATIENCE_S)
             before = trio.leader.cluster.state
             ports = trio.ports
         again = Trio(tmp_path)
@@ -79,7 +81,8 @@ def test_the_state_outlives_a_restart_of_all_peers(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_restarted_peer_is_back_within_three_seconds(tmp_path: Path) -> None:
+@pytest.mark.parametrize("within_s", [PATIENCE_S, pytest.param(3.0, marks=pytest.mark.timing)])
+def test_a_restarted_peer_is_back_without_an_election(tmp_path: Path, within_s: float) -> None:
     """With the other two up it needs no election: it catches up from the leader."""
 
     async def scenario() -> None:
@@ -87,10 +90,10 @@ def test_a_restarted_peer_is_back_within_three_seconds(tmp_path: Path) -> None:
             for follower in trio.followers:
                 term = trio.leader.cluster.status().term
                 await follower.cluster.stop()
-                await trio.leader.cluster.submit(beat(time.time()))
+                await trio.leader.cluster.submit(beat(time.time()), timeout_s=PATIENCE_S)
                 peer = trio.make(follower.name, "boot2")
                 await peer.cluster.start()
-                await until(lambda peer=peer: peer.knows_leader and trio.equal(), within_s=3.0)  # type: ignore[misc] # the default binds the name
+                await until(lambda peer=peer: peer.knows_leader and trio.equal(), within_s)  # type: ignore[misc] # the default binds the name
                 assert trio.leader.cluster.status().term == term, "its return must not cost an election"
 
     asyncio.run(scenario())
@@ -104,7 +107,7 @@ def test_a_peer_that_fell_far_behind_gets_a_snapshot(tmp_path: Path) -> None:
             behind = trio.followers[0]
             await behind.cluster.stop()
             for number in range(50):
-                assert await trio.leader.cluster.submit(beat(1.0, f"job{number}"))
+                assert await trio.leader.cluster.submit(beat(1.0, f"job{number}"), timeout_s=PATIENCE_S)
             for peer in (trio.leader, next(each for each in trio.followers if each is not behind)):
                 peer.raft._engine.compact()
                 log = peer.raft._engine._consensus.inside.log
@@ -121,17 +124,27 @@ def test_a_peer_that_fell_far_behind_gets_a_snapshot(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_leader_that_stops_hands_over_at_once(tmp_path: Path) -> None:
-    """A planned stop costs no election timeout: another leader is there within a second."""
+@pytest.mark.parametrize("within_s", [PATIENCE_S, pytest.param(1.0, marks=pytest.mark.timing)])
+def test_a_leader_that_stops_hands_over_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, within_s: float
+) -> None:
+    """A planned stop costs no election timeout: the next term has begun before the leader is gone."""
+    if within_s == PATIENCE_S:
+        monkeypatch.setattr(raft, "_HAND_OVER_S", PATIENCE_S)
+        monkeypatch.setattr(raft, "_STOP_S", PATIENCE_S)
 
     async def scenario() -> None:
         async with Trio(tmp_path) as trio:
             leader = trio.leader
+            term = leader.cluster.status().term
             await leader.cluster.stop()
+            assert leader.cluster.status().term > term
             del trio.peers[leader.name]
-            await until(trio.agreed, within_s=1.0)
+            await until(
+                lambda: trio.agreed() and any(peer.is_leader for peer in trio.peers.values()), within_s
+            )
             await trio.leader.commit(
-                lambda: trio.leader.cluster.submit(beat(5.0), timeout_s=0.5), within_s=1.0
+                lambda: trio.leader.cluster.submit(beat(5.0), timeout_s=within_s / 2), within_s
             )
 
     asyncio.run(scenario())
@@ -146,34 +159,34 @@ def test_without_a_majority_submit_answers_none_in_time(tmp_path: Path) -> None:
             for peer in trio.followers:
                 await peer.cluster.stop()
                 del trio.peers[peer.name]
-            began = time.monotonic()
-            assert await alone.cluster.submit(beat(9.0), timeout_s=0.3) is None
-            assert time.monotonic() - began < 0.8
-            await until(lambda: not alone.cluster.status().has_quorum, within_s=3.0)
+            submitted = asyncio.create_task(alone.cluster.submit(beat(9.0), timeout_s=0.3))
+            # Timers of one loop fire in their order, however late: that of the call comes before these.
+            for pause_s in (0.0, 0.3, 0.1, 0.1):
+                await asyncio.wait([submitted], timeout=pause_s)
+            assert submitted.done()
+            assert submitted.result() is None
+            await until(lambda: not alone.cluster.status().has_quorum)
             assert await alone.cluster.submit(beat(9.0), timeout_s=0.3) is None
             assert alone.cluster.status().had_quorum
 
     asyncio.run(scenario())
 
 
-def test_one_peer_alone_is_ready_at_once(tmp_path: Path) -> None:
+def test_one_peer_alone_is_ready_at_once(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """A single peer is the same code without partners: it elects itself, opens no port, keeps its state."""
+    monkeypatch.setattr(raft, "TICK_ALONE_S", 600.0)  # whatever waited for the timer would hang
 
     async def scenario() -> None:
         for boot in ("boot1", "boot2"):
             peer = Peer(settings_of("a", {"a": 1}, tmp_path, secrets=()), boot)
-            began = time.monotonic()
             await peer.cluster.start()
             if boot == "boot1":
                 await peer.found()
             await peer.join()
-            assert time.monotonic() - began < 1.0
             assert peer.cluster.state.row("a").boot_id == boot
             assert peer.cluster.status().has_quorum
-            began = time.monotonic()
             for number in range(100):
-                assert await peer.cluster.submit(beat(float(number)))
-            assert time.monotonic() - began < 100 * TICK_S / 2, "each commit waited for the timer"
+                assert await peer.cluster.submit(beat(float(number)), timeout_s=PATIENCE_S)
             await peer.cluster.stop()
         assert peer.cluster.state.row("a").session == 2
 
@@ -221,10 +234,12 @@ def test_a_raft_thread_without_progress_ends_the_peer(
     async def scenario() -> None:
         peer = Peer(settings_of("a", {"a": 1}, tmp_path))
         await peer.cluster.start()
-        peer.raft._loop.call_soon_threadsafe(time.sleep, 2.5)
+        go_on = threading.Event()
+        peer.raft._loop.call_soon_threadsafe(go_on.wait, PATIENCE_S)
         await until(lambda: peer.fatal, what="the watchdog")
         assert "no progress" in peer.fatal[0]
         assert peer.cluster.status().tick_gap_s > 0.9
+        go_on.set()
         await peer.cluster.stop()
 
     asyncio.run(scenario())

@@ -13,7 +13,7 @@ from typing import Any
 import aiohttp
 import pytest
 from support.ports import free_ports
-from support.raft.peers import SECRET, Peer, remember, settings_of, until
+from support.raft.peers import PATIENCE_S, SECRET, Peer, remember, settings_of, until
 
 from watchtower.cluster import frames, links
 from watchtower.cluster.frames import FRAME_BYTES_MAX
@@ -84,7 +84,7 @@ def against(tmp_path: Path, scenario: Callable[[Target], Coroutine[Any, Any, Non
 async def ended(reader: asyncio.StreamReader) -> bytes:
     """Everything the other side still says until it closes."""
     try:
-        return await asyncio.wait_for(reader.read(), 10)
+        return await asyncio.wait_for(reader.read(), PATIENCE_S)
     except (ConnectionError, ssl.SSLError):
         return b""
 
@@ -135,6 +135,7 @@ def test_a_silent_caller_is_cut_off(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         assert await ended(reader) == b""
         writer.close()
         await until(lambda: target.rejected == 1)
+        monkeypatch.setattr(links, "HANDSHAKE_S", PATIENCE_S)  # the next handshake must succeed
         known = Trust(cluster="test", peer="b", secrets=(Secret(SECRET),)).client
         reader, writer = await asyncio.open_connection("127.0.0.1", target.port, ssl=known)
         assert await ended(reader) == b""
@@ -144,13 +145,14 @@ def test_a_silent_caller_is_cut_off(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     against(tmp_path, scenario)
 
 
-def test_idle_connections_keep_no_peer_out(tmp_path: Path) -> None:
+def test_idle_connections_keep_no_peer_out(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """With every place taken by unfinished handshakes, a real peer still gets its link."""
+    monkeypatch.setattr(links, "HANDSHAKE_S", 600.0)  # no place becomes free by itself
 
     async def scenario(target: Target) -> None:
         crowd = [await asyncio.open_connection("127.0.0.1", target.port) for _ in range(90)]
         async with target.call("b"):
-            await until(lambda: target.peer.cluster.status().links["b"], within_s=2.0)
+            await until(lambda: target.peer.cluster.status().links["b"])
         assert target.rejected >= 90 - links.CONNECTIONS_MAX
         for _, writer in crowd:
             writer.close()
@@ -239,9 +241,9 @@ def test_a_newer_link_of_a_peer_replaces_the_older(tmp_path: Path) -> None:
 
     async def scenario(target: Target) -> None:
         async with target.call("b") as older, target.call("b") as newer:
-            message = await asyncio.wait_for(older.receive(), 5)
+            message = await asyncio.wait_for(older.receive(), PATIENCE_S)
             while message.type is aiohttp.WSMsgType.BINARY:
-                message = await asyncio.wait_for(older.receive(), 5)
+                message = await asyncio.wait_for(older.receive(), PATIENCE_S)
             assert target.peer.cluster.status().links["b"]
             assert not newer.closed
 
@@ -255,14 +257,14 @@ def test_votes_and_acknowledgements_of_the_wire_reach_pysyncobj(tmp_path: Path) 
         async with target.call("c") as link:
             vote = {"type": "request_vote", "term": 50, "last_log_index": 9, "last_log_term": 9}
             await link.send_bytes(frames.encode(vote))
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(PATIENCE_S):
                 answer = frames.decode((await link.receive()).data)
                 while answer["type"] != "response_vote":
                     answer = frames.decode((await link.receive()).data)
             assert answer == {"type": "response_vote", "term": 50, "disks": {}}
             stale = {"type": "append_entries", "term": 3, "commit_index": 0}
             await link.send_bytes(frames.encode(stale))
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(PATIENCE_S):
                 reply = frames.decode((await link.receive()).data)
             assert reply["type"] == "request_vote", "a leader of an old term is told the newer one"
             assert reply["term"] == 50

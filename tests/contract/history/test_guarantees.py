@@ -21,7 +21,6 @@ from watchtower.core.model import Opinion
 from watchtower.history.database import HistoryFile
 
 TESTS = Path(__file__).parents[2]
-SERVICES = 1_000
 CHUNK_PROBES = 60
 
 
@@ -54,10 +53,10 @@ def test_a_kill_loses_at_most_the_open_chunk_and_no_transition(tmp_path: Path, l
 
 @pytest.mark.timeout(300)
 def test_a_thousand_services_for_an_hour_take_few_bytes(
-    tmp_path: Path, measured: Callable[[str], None]
+    tmp_path: Path, measured: Callable[[str], None], full: bool
 ) -> None:
-    """360,000 probes at 10 s: at most 6 bytes a sample, and 100 for each sum of five minutes."""
-    names = [f"service-{number:04}" for number in range(SERVICES)]
+    """Probes at 10 s take at most 6 bytes each, a sum of five minutes 100. The short run has a fifth."""
+    names = [f"service-{number:04}" for number in range(1_000 if full else 200)]
     made = Stepped(history_settings(tmp_path, *names))
     taking_s = turning_s = 0.0
     for step in range(360):
@@ -72,7 +71,7 @@ def test_a_thousand_services_for_an_hour_take_few_bytes(
     begun = time.thread_time()
     made.finish()
     turning_s += time.thread_time() - begun
-    probes = SERVICES * 360
+    probes = len(names) * 360
     stats = made.history.stats
     assert (stats.samples_total, stats.dropped_total, stats.trouble) == (probes, 0, "")
     db = sqlite3.connect(file_of(tmp_path))

@@ -49,7 +49,7 @@ class Running:
         """Status and document of a path below the service; 0 while nobody answers."""
         try:
             url = f"http://127.0.0.1:{self._port}/api/v1/services/web/{path}"
-            with urllib.request.urlopen(url, timeout=5) as answer:
+            with urllib.request.urlopen(url, timeout=30) as answer:
                 return answer.status, json.load(answer)
         except urllib.error.HTTPError as refused:
             with refused:

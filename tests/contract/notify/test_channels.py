@@ -135,11 +135,12 @@ def test_a_plugin_that_breaks_is_no_fault_of_the_network(
 @pytest.mark.parametrize("kind", ["webhook", "json"])
 def test_a_hanging_server_is_ambiguous_after_the_read_timeout(http: HttpSink, kind: str) -> None:
     """The request arrived and no response came: it may have been delivered."""
-    http.set_mode("hang")
+    http.late_s = 8.0  # the default timeout would wait for this answer
+    http.set_mode("late")
     began = time.monotonic()
     ending = send(http_urls(http)[kind], timeout_s=2.0)
     assert ending.outcome is Outcome.AMBIGUOUS
-    assert 1.9 < time.monotonic() - began < 6.0
+    assert time.monotonic() - began > 1.9
     assert len(http.received) == 1
 
 
@@ -190,7 +191,7 @@ def test_a_server_that_drips_for_ever_is_abandoned(http: HttpSink) -> None:
     thread.start()
     http.log.wait_for(1)
     assert recorder.abandon().outcome is Outcome.AMBIGUOUS
-    thread.join(5.0)
+    thread.join(30.0)
     assert not thread.is_alive()
 
 
@@ -437,7 +438,7 @@ def test_lines_that_begin_with_a_dot_arrive_as_they_are(
 def test_nobody_else_in_the_process_is_witnessed(http: HttpSink) -> None:
     """The hooks touch only calls under a recorder: other users of requests see what they always saw."""
     http.set_mode("404")
-    response = requests.get(http.url, timeout=5)
+    response = requests.get(http.url, timeout=30)
     assert (response.status_code, response.text) == (404, "no_service")
     assert recorder.current() is None
 

@@ -91,13 +91,13 @@ class Log:
         self.spread()
         return item
 
-    async def until(self, item: Notification, *stages: Stage, within_s: float = 10.0) -> Notification:
+    async def until(self, item: Notification, *stages: Stage, within_s: float = 45.0) -> Notification:
         """Wait until the notification is in one of the stages."""
         await eventually(lambda: self.book.item(item).stage in stages, within_s)
         return self.book.item(item)
 
 
-async def eventually(is_so: Callable[[], bool], within_s: float = 10.0) -> None:
+async def eventually(is_so: Callable[[], bool], within_s: float = 45.0) -> None:
     """Wait for a condition; AssertionError when it does not come true."""
     deadline = time.monotonic() + within_s
     while not is_so():
@@ -145,7 +145,7 @@ def test_the_end_of_an_incident_is_a_reply_to_its_first_message() -> None:
             http.set_mode("ok")
             log.clock.ahead_s += TAKEOVER_S
             log.spread()
-            ended = await log.until(resolved, Stage.DELIVERED, within_s=20.0)
+            ended = await log.until(resolved, Stage.DELIVERED)
         assert http.received[1].json["thread_ts"] == ts
         assert ended.receipt == f"C0123ABCDEF/{http.memory.messages[0]['ts']}"
         assert len(http.received) == 2
@@ -177,19 +177,21 @@ def test_down_and_recovered_arrive_once_and_in_order() -> None:
 
 
 def test_a_hanging_slack_does_not_delay_mail() -> None:
-    """Each channel has threads of its own: mail arrives within a second beside a Slack that hangs."""
+    """Each channel has threads of its own: mail arrives while Slack still hangs."""
 
     async def scenario(http: HttpSink, smtp: MailSink) -> None:
         settings = made.settings(channels(http, smtp))
+        held = replace(settings.channels["chat"], timeout_s=600.0)
+        settings = replace(settings, channels={**settings.channels, "chat": held})
         log = Log(settings)
         async with running(log.dispatcher(settings, "a")):
             chat = log.opened("chat")
             await asyncio.to_thread(http.log.wait_for, 1)
-            began = time.monotonic()
             mail = log.opened("mail", "api")
             await log.until(mail, Stage.DELIVERED)
-            assert time.monotonic() - began < 1.0
-            await log.until(chat, Stage.UNCERTAIN, within_s=15.0)
+            assert log.transport._running["chat"]
+            await asyncio.to_thread(http.hang_up)
+            await log.until(chat, Stage.UNCERTAIN)
         assert log.dispatchers["a"].stats.ambiguous_total == 1
 
     with HttpSink() as http, MailSink() as smtp:
@@ -360,11 +362,11 @@ def test_a_refused_channel_recovers_by_backoff() -> None:
 
 def test_a_send_over_its_budget_is_abandoned_and_its_thread_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     """A server that drips for ever costs one budget; the channel is free again afterwards."""
-    monkeypatch.setattr(claims, "BEGIN_S", 1.0)
+    monkeypatch.setattr(claims, "BEGIN_S", 3.0)
 
     async def scenario(http: HttpSink) -> None:
         settings = made.settings(channels(http))
-        hook = replace(settings.channels["hook"], timeout_s=2.0)
+        hook = replace(settings.channels["hook"], timeout_s=3.0)
         settings = replace(settings, channels={"hook": hook})
         log = Log(settings)
         dispatcher = log.dispatcher(settings, "a")
@@ -396,7 +398,7 @@ def test_a_mail_server_may_greet_late_and_scan_long() -> None:
             settings = made.settings({"mail": url})
             log = Log(settings)
             async with running(log.dispatcher(settings, "a")):
-                settled = await log.until(log.opened("mail"), Stage.DELIVERED, within_s=40.0)
+                settled = await log.until(log.opened("mail"), Stage.DELIVERED)
         assert (settled.attempt, len(smtp.received)) == (1, 1)
 
     with MailSink() as smtp:
@@ -416,7 +418,7 @@ def test_draining_waits_for_what_is_in_progress_and_starts_nothing_new() -> None
             log.dropped = lambda _peer, command: isinstance(command, Settle)
             first = log.opened("hook")
             await asyncio.to_thread(http.log.wait_for, 1)
-            draining = asyncio.create_task(dispatcher.drain(5.0))
+            draining = asyncio.create_task(dispatcher.drain(45.0))
             await asyncio.sleep(0.2)  # noqa: TID251 - it must have had its chance to end too early
             assert not draining.done()
             log.dropped = lambda _peer, _command: False
@@ -478,11 +480,13 @@ def test_a_storm_goes_out_one_by_one_in_the_order_of_the_outbox() -> None:
 
     async def scenario(http: HttpSink) -> None:
         settings = made.settings(channels(http))
+        hook = settings.channels["hook"]
+        settings = replace(settings, channels={"hook": replace(hook, rate=replace(hook.rate, every_s=0.02))})
         log = Log(settings)
         async with running(log.dispatcher(settings, "a")):
             items = [log.opened("hook", f"s{number}") for number in range(30)]
             for item in items:
-                await log.until(item, Stage.DELIVERED, within_s=20.0)
+                await log.until(item, Stage.DELIVERED)
         assert [received.json["delivery"]["id"] for received in http.received] == [item.id for item in items]
 
     with HttpSink() as http:

@@ -258,16 +258,16 @@ def test_a_real_peer_notifies_slack_and_mail_over_tls(slack: Slack, tmp_path: Pa
         command = [sys.executable, "-m", "watchtower", "run", "--config", str(path)]
         with subprocess.Popen(command, env=environ, stderr=subprocess.DEVNULL) as process:
             try:
-                wait_for(lambda: target.hits > 1, 20, "it looks")
+                wait_for(lambda: target.hits > 1, 50, "it looks")
                 target.close()
-                slack.sink.log.wait_for(2, 20)
-                post.log.wait_for(1, 20)
+                slack.sink.log.wait_for(2, 50)
+                post.log.wait_for(1, 50)
                 target.open()
-                posts = slack.sink.log.wait_for(4, 20)
-                post.log.wait_for(2, 20)
+                posts = slack.sink.log.wait_for(4, 50)
+                post.log.wait_for(2, 50)
             finally:
                 process.terminate()
-                assert process.wait(15) == 0
+                assert process.wait(30) == 0
     assert sorted(item.headers["Host"] for item in posts) == ["hooks.slack.com"] * 2 + ["slack.com"] * 2
     assert [mail["Subject"].partition("]")[0] for mail in post.mails] == ["[DOWN", "[RECOVERED"]
     assert set(post.logins) == {(USER, PASSWORD)}

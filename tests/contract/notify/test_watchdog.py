@@ -23,7 +23,7 @@ from watchtower.core.settings import BreakerSettings, WatchdogSettings
 from watchtower.core.status import Snapshot
 from watchtower.notify.watchdog import Watchdog
 
-DEADLINE_S = 15.0
+DEADLINE_S = 30.0
 SECRET = "c0ffee-switch"
 
 

@@ -321,8 +321,9 @@ def test_a_port_in_use_is_reported_with_host_and_port() -> None:
     asyncio.run(main())
 
 
-def test_stop_ends_open_streams_at_once() -> None:
+def test_stop_ends_open_streams_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """A listener does not hold up a shutdown."""
+    monkeypatch.setattr("watchtower.web.server.SHUTDOWN_S", 600.0)
 
     async def main() -> None:
         made = world()
@@ -333,7 +334,7 @@ def test_stop_ends_open_streams_at_once() -> None:
             http.get("/api/v1/events") as stream,
         ):
             await stream.content.readline()
-            async with asyncio.timeout(3):
+            async with asyncio.timeout(30):
                 await server.stop()
             assert await stream.content.read() is not None
 

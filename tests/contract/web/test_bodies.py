@@ -50,7 +50,7 @@ def test_what_cannot_be_read_is_answered_by_400(
             for path in broken(made):
                 reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
                 writer.write(head(path, kind, len(said)) + said)
-                async with asyncio.timeout(5):
+                async with asyncio.timeout(30):
                     first, _, body = (await reader.read()).partition(b"\r\n\r\n")
                 writer.close()
                 assert first.startswith(b"HTTP/1.1 400 "), (path, first)

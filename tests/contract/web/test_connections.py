@@ -87,7 +87,7 @@ def test_busy_connections_are_not_closed() -> None:
                 assert (await beat).status == 200
                 made.judge("shop", Level.DOWN, "2 of 3 peers see it down", down=2, up=1)
                 server.on_verdicts(made.held_verdicts)
-                async with asyncio.timeout(5):
+                async with asyncio.timeout(30):
                     while b"verdict" not in await events.content.readline():
                         pass
 
@@ -158,7 +158,7 @@ def test_a_client_that_reads_nothing_is_disconnected(monkeypatch: pytest.MonkeyP
                 await loop.sock_connect(caller, ("127.0.0.1", server.port))
                 await loop.sock_sendall(caller, b"GET /api/v1/status HTTP/1.1\r\nHost: x\r\n\r\n")
                 await eventually(lambda: server._listener.connections == 1)
-                await eventually(lambda: server._listener.connections == 0, 20)
+                await eventually(lambda: server._listener.connections == 0)
 
     asyncio.run(main())
 
@@ -208,7 +208,7 @@ def test_a_malformed_request_gets_a_json_error(said: bytes, caplog: pytest.LogCa
         async with serving(world()) as (server, _):
             reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
             writer.write(said)
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(30):
                 answer = await reader.read()
             writer.close()
             return answer

@@ -21,7 +21,7 @@ from watchtower.web.server import WebServer
 async def _read(answer: aiohttp.ClientResponse, count: int) -> list[tuple[int, str, dict[str, Any]]]:
     """The next `count` events as (id, kind, data); comments and greetings are left out."""
     events: list[tuple[int, str, dict[str, Any]]] = []
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(30):
         fields: dict[str, str] = {}
         while len(events) < count:
             line = (await answer.content.readline()).decode().rstrip("\n")
@@ -86,7 +86,7 @@ def test_entries_that_change_nothing_cause_no_event() -> None:
                 _apply(server, made, index)
             made.open("shop", 17)
             _apply(server, made, 4722)
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(30):
                 said = await answer.content.readuntil(b"event: incident")
         assert said == b"retry: 2000\nid: 4711\n\nid: 4722\nevent: incident"
 
@@ -128,7 +128,7 @@ def test_an_idle_stream_is_kept_alive(monkeypatch: pytest.MonkeyPatch) -> None:
 
     async def main() -> None:
         async with serving(world()) as (_, http), http.get("/api/v1/events") as answer:
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(30):
                 while not (await answer.content.readline()).startswith(b": "):
                     pass
 
@@ -157,7 +157,7 @@ def test_a_listener_that_reads_nothing_is_cut_off_and_the_others_go_on(
                     server.on_verdicts({**made.held_verdicts, "shop": mark})
                 return b"watchtower_event_listeners_dropped_total 1" in _metrics(server)
 
-            await eventually(flood, within_s=20)
+            await eventually(flood)
             async with http.get("/api/v1/events") as answer:
                 await _listening(server)
                 made.open("shop", 17)

@@ -121,7 +121,7 @@ def test_a_name_is_text(name: str) -> None:
             reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
             head = f"GET {link(made)} HTTP/1.0\r\n{HEADER}: {name}\r\n\r\n"
             writer.write(head.encode(errors="surrogateescape"))
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(30):
                 page = (await reader.read()).decode()
             writer.close()
             return page

@@ -1,9 +1,10 @@
-"""Runs the command line as a process with a clean environment."""
+"""Runs the command line with a clean environment, as a process or in this one."""
 
 from __future__ import annotations
 
 import asyncio
 import atexit
+import contextlib
 import functools
 import os
 import socket
@@ -12,7 +13,10 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+from click.testing import CliRunner
 from support.web.world import World, serving
+
+from watchtower.cli.main import main
 
 Done = subprocess.CompletedProcess[str]
 
@@ -34,13 +38,21 @@ def watchtower(*arguments: str, cwd: Path | None = None, timeout_s: float = 40.0
     )
 
 
+def in_process(*arguments: str, cwd: Path | None = None, **environ: str) -> Done:
+    """As `watchtower`, without the cost of starting Python. Only one may run at a time."""
+    runner = CliRunner(env=dict.fromkeys(FOREIGN) | environ)
+    with contextlib.chdir(cwd or Path.cwd()):
+        done = runner.invoke(main, arguments, prog_name="watchtower", catch_exceptions=False)
+    return Done(arguments, done.exit_code, done.stdout, done.stderr)
+
+
 def asked(made: World, *calls: Callable[[str], tuple[str, ...]]) -> list[Done]:
     """Serve `made`, and run each call with its address."""
 
     async def ask() -> list[Done]:
         async with serving(made) as (server, _):
             url = f"http://127.0.0.1:{server.port}"
-            return [await asyncio.to_thread(watchtower, *call(url)) for call in calls]
+            return [await asyncio.to_thread(in_process, *call(url)) for call in calls]
 
     return asyncio.run(ask())
 

@@ -19,6 +19,8 @@ from watchtower.core.secret import Secret
 from watchtower.core.settings import ClusterSettings, HttpSettings, PeerSettings, Settings
 
 SECRET = "4f1c0a7be2d94d0f8a6b3c5d7e9f1a2b"
+PATIENCE_S = 30.0
+"""Only a guard against hanging."""
 OTHER_SECRET = "ffffffffffffffffffffffffffffffff"
 
 
@@ -104,7 +106,7 @@ class Peer:
         command = Join(boot_id=self.boot_id, version="0", command_version=1, at_wall=1.0)
         await self.commit(lambda: self.cluster.submit(command, timeout_s=1.0))
 
-    async def commit(self, submit: Callable[[], object], within_s: float = 15.0) -> None:
+    async def commit(self, submit: Callable[[], object], within_s: float = PATIENCE_S) -> None:
         """Call `submit` until it is answered: a new leader may have to be found first."""
         deadline = asyncio.get_running_loop().time() + within_s
         while await submit() is None:  # type: ignore[misc] # the default binds the name
@@ -112,7 +114,7 @@ class Peer:
             await asyncio.sleep(0.02)  # noqa: TID251 - polling with a deadline
 
 
-async def until(condition: Callable[[], object], within_s: float = 15.0, what: str = "") -> None:
+async def until(condition: Callable[[], object], within_s: float = PATIENCE_S, what: str = "") -> None:
     """Wait until `condition()` is true; fail after `within_s`."""
     deadline = asyncio.get_running_loop().time() + within_s
     while not condition():

@@ -159,6 +159,10 @@ class HttpSink:
             raise ValueError(f"no search mode {mode!r}; there are {', '.join(SEARCH_MODES)}")
         self.search_mode = mode
 
+    def hang_up(self) -> None:
+        """Close every connection, also one that waits for its answer."""
+        self._call(hung_up(self._transports))
+
     def __enter__(self) -> Self:
         self._thread.start()
         self._call(self._start())

@@ -85,7 +85,8 @@ class MailSink:
 
     def _options(self) -> dict[str, Any]:
         """What aiosmtpd is told of TLS and of the login."""
-        options: dict[str, Any] = {}
+        # Without a name aiosmtpd would look up that of this machine.
+        options: dict[str, Any] = {"server_hostname": "mail.test", "ready_timeout": 30.0}
         if self._tls:
             options["ssl_context" if self._is_implicit else "tls_context"] = self._tls
             options["require_starttls"] = not self._is_implicit

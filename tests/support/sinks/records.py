@@ -43,7 +43,7 @@ class Log:
             self.items.append(item)
             self.changed.notify_all()
 
-    def wait_for(self, count: int, timeout_s: float = 10.0) -> list[Received]:
+    def wait_for(self, count: int, timeout_s: float = 30.0) -> list[Received]:
         """Block until `count` things arrived; AssertionError when they do not."""
         with self.changed:
             arrived = self.changed.wait_for(lambda: len(self.items) >= count, timeout_s)

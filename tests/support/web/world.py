@@ -458,7 +458,7 @@ async def serving(made: World) -> AsyncIterator[tuple[WebServer, aiohttp.ClientS
         await server.stop()
 
 
-async def eventually(holds: Callable[[], bool], within_s: float = 5.0) -> None:
+async def eventually(holds: Callable[[], bool], within_s: float = 30.0) -> None:
     """Wait until `holds()`; AssertionError when it does not in time."""
     async with asyncio.timeout(within_s):
         while not holds():  # noqa: ASYNC110 - a condition of any kind has no event
