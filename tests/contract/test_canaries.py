@@ -309,22 +309,22 @@ def run_verbs(rig: Rig, made: Told, *, full: bool) -> None:
     here = {"WT_HTTP": "127.0.0.1:1", "WT_DISK": "none"}
     file = str(rig.cluster.file("a"))
     calls = [("check", "--config", file, "--peer", "a", *more) for more in ((), ("--connect", "--send"))]
-    asking = [(*verb, "--config", file, *more) for verb in asking_verbs() for more in ((), ("--json",))]
-    calls += [(*verb, "--config", file, "--token", ADMIN_TOKEN) for verb in ACTING]
+    light = [(*verb, "--config", file, *more) for verb in asking_verbs() for more in ((), ("--json",))]
+    light += [(*verb, "--config", file, "--token", ADMIN_TOKEN) for verb in ACTING]
     for number, broken in enumerate(BROKEN):
         path = rig.cluster.folder / f"broken-{number}.yaml"
         path.write_text(broken.format(*(rig.canaries.new(f"checked file {number} {n}") for n in range(3))))
-        calls.append(("check", "--config", str(path)))
+        (light if number else calls).append(("check", "--config", str(path)))
     secret = rig.canaries.new("probe's URL")
     calls.append(("probe", f"http://u:{secret}@127.0.0.1:{rig.late.port}/?token={secret}", "--timeout", "1"))
     with pytest.MonkeyPatch.context() as patch:
         for name, value in here.items():
             patch.setenv(name, value)
         # Only a process shows what libraries log, but starting so many is left to the long run.
-        ends = [(watchtower if full else in_process)(*call) for call in asking]
+        ends = [(watchtower if full else in_process)(*call) for call in light]
         with ThreadPoolExecutor(3) as pool:
             ends += list(pool.map(lambda call: watchtower(*call, timeout_s=120), calls))
-    for number, (call, done) in enumerate(zip(asking + calls, ends, strict=True)):
+    for number, (call, done) in enumerate(zip(light + calls, ends, strict=True)):
         assert "Usage:" not in done.stderr, (call, done.stderr)
         made.verbs[f"{number} {' '.join(call)}"] = (done.stdout + done.stderr).encode()
 

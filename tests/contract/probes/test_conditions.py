@@ -14,12 +14,13 @@ from watchtower.cli.probe import build_service
 from watchtower.core.model import Opinion
 from watchtower.probes.once import probe_once
 
-FIRST_S, REST_S = 0.2, 0.3
+FIRST_S, REST_S = 0.2, 2.0
+"""The second pause is long, because a probe that is late for the first byte finds part of it gone."""
 BODY = b'{"a.b": {"c d": 5}}'
 
 
 class Slow(http.server.BaseHTTPRequestHandler):
-    """Thinks before its first byte, and again in the middle of the body."""
+    """Thinks before its first byte, and for `/long` again in the middle of the body."""
 
     def do_GET(self) -> None:
         """One answer in two pieces."""
@@ -30,7 +31,7 @@ class Slow(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(BODY[:5])
         self.wfile.flush()
-        never.wait(REST_S)
+        never.wait(REST_S if self.path == "/long" else 0)
         self.wfile.write(BODY[5:])
 
     def log_message(self, *_: object) -> None:
@@ -64,10 +65,8 @@ def url() -> Iterator[str]:
 )
 def test_a_condition_on_what_was_really_seen(url: str, line: str, opinion: Opinion) -> None:
     """From the text of the condition to the opinion."""
-    service = build_service(url, expect=[line], warn=[], timeout_s=PATIENCE_S, verify=True)
-    # A probe that is late for the first byte finds part of the second pause gone, so it gets another try.
-    for _ in range(10):
-        result = asyncio.run(probe_once(service))
-        if result.phases_ms["first_byte"] < 1000 * FIRST_S + 40 or "transfer" not in line:
-            break
+    service = build_service(
+        url + "long" * ("transfer" in line), expect=[line], warn=[], timeout_s=PATIENCE_S, verify=True
+    )
+    result = asyncio.run(probe_once(service))
     assert result.opinion is opinion, result.text

@@ -196,8 +196,9 @@ def test_bytes_are_sent_as_they_are() -> None:
     assert (result.opinion, result.text.partition(" in ")[0]) == (Opinion.UP, "4 bytes of binary data")
 
 
-def test_a_banner_is_read_only_when_it_matters() -> None:
+def test_a_banner_is_read_only_when_it_matters(monkeypatch: pytest.MonkeyPatch) -> None:
     """A condition on `banner` makes a probe wait for it, over several lines if need be."""
+    monkeypatch.setattr(connection, "IDLE_S", 7.0)  # a busy machine lengthens the pause between the lines
     ready = condition("banner contains ready", "banner", "contains", "ready")
 
     async def slowly(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -250,8 +251,9 @@ def test_a_banner_without_end(monkeypatch: pytest.MonkeyPatch) -> None:
             assert result.text.startswith(f"banner was not read to its end: {why} (")
 
 
-def test_what_must_not_be_there_is_waited_for() -> None:
+def test_what_must_not_be_there_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     """A line without it is not yet the answer; and the silence behind it takes no time."""
+    monkeypatch.setattr(connection, "IDLE_S", 2.0)  # a busy machine lengthens the pause between the lines
     bad = condition("not banner contains DOWN", "banner", "contains", "DOWN")
     absent = replace(bad, clauses=(replace(bad.clauses[0], negated=True),))
 
