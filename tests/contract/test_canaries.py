@@ -323,7 +323,7 @@ def run_verbs(rig: Rig, made: Told, *, full: bool) -> None:
         # Only a process shows what libraries log, but starting so many is left to the long run.
         ends = [(watchtower if full else in_process)(*call) for call in light]
         with ThreadPoolExecutor(3) as pool:
-            ends += list(pool.map(lambda call: watchtower(*call, timeout_s=120), calls))
+            ends += list(pool.map(lambda call: watchtower(*call), calls))
     for number, (call, done) in enumerate(zip(light + calls, ends, strict=True)):
         assert "Usage:" not in done.stderr, (call, done.stderr)
         made.verbs[f"{number} {' '.join(call)}"] = (done.stdout + done.stderr).encode()

@@ -8,7 +8,6 @@ import json
 import re
 import time
 from collections.abc import Iterator
-from functools import partial
 
 import pytest
 from support.aws.account import Account, stand_in
@@ -138,7 +137,7 @@ def test_it_says_which_failovers_would_not_work(aws: Account, ports) -> None:
     shop.pair("pay", shop.check(SICK, ResourcePath="/healthz?token=hunter2"), to=(SICK, TWO))
     shop.pair("www")
     before = set(aws.calls())
-    done = audit(aws, run=partial(watchtower, timeout_s=120))
+    done = audit(aws, run=watchtower)
     assert done.stdout.splitlines()[:4] == [
         "2 of 3 failovers would not work",
         (
@@ -368,7 +367,7 @@ def test_a_missing_right_is_never_clean(aws: Account, right: str) -> None:
 )
 def test_unusable_credentials(aws: Account, environ: dict[str, str], text: str) -> None:
     """The answer is still JSON, and has the reason but no secret."""
-    done = audit(aws, "--json", run=partial(watchtower, timeout_s=120), **environ)
+    done = audit(aws, "--json", run=watchtower, **environ)
     assert (done.returncode, json.loads(done.stdout)["result"]) == (3, "not_judged")
     assert text in done.stdout
     assert "hunter2" not in done.stdout + done.stderr

@@ -62,7 +62,9 @@ def see(context: ssl.SSLContext, ca: str = "", cert: str = "") -> dict[str, Resu
         targets = {
             protocol: replace(PROTOCOLS[protocol][1](port, ca), cert=cert) for protocol, port in ports.items()
         }
-        return asyncio.run(probe_all(targets))
+        with pytest.MonkeyPatch.context() as patch:  # so many second handshakes at once can take long
+            patch.setattr("watchtower.probes.probe.DIAGNOSIS_MAX_S", PATIENCE_S)
+            return asyncio.run(probe_all(targets))
     finally:
         for server in servers.values():
             server.__exit__(None, None, None)

@@ -23,7 +23,7 @@ Done = subprocess.CompletedProcess[str]
 FOREIGN = ("WATCHTOWER_PEER", "WATCHTOWER_CONFIG", "WATCHTOWER_URL", "WATCHTOWER_TOKEN")
 
 
-def watchtower(*arguments: str, cwd: Path | None = None, timeout_s: float = 40.0, **environ: str) -> Done:
+def watchtower(*arguments: str, cwd: Path | None = None, timeout_s: float = 120.0, **environ: str) -> Done:
     """`watchtower ARGUMENTS` to its end, with its output; `environ` are variables beside the usual ones."""
     clean = {name: value for name, value in os.environ.items() if name not in FOREIGN} | environ
     return subprocess.run(

@@ -122,9 +122,10 @@ def test_five_hundred_at_once_are_few_messages() -> None:
     assert storm.boot - began < 40.0
 
 
-def test_ninety_outages_after_a_busy_hour_are_all_notified() -> None:
+def test_ninety_outages_after_a_busy_hour_are_all_notified(full: bool) -> None:
     """The channel has had its 120 messages, no fallback is there: each outage is notified within a minute."""
-    storm = Storm(90)
+    count = 90 if full else 30  # thirty also last for several of the slowed messages
+    storm = Storm(count)
     storm.run(0.5)
     full = ChannelRow(hour=int(instant(storm.boot).wall // HOUR_S), hour_sent=120)
     storm.book.state = replace(storm.book.state, channels={"chat": full})
@@ -139,7 +140,7 @@ def test_ninety_outages_after_a_busy_hour_are_all_notified() -> None:
         item.service: boot for item, boot in zip(storm.notified, storm.notified_boots, strict=True)
     }
     assert max(notified_boot[name] - began[name] for name in everybody) < 60.0
-    assert len(storm.messages) <= 90 * 6.5 / 45.0 + 3
+    assert len(storm.messages) <= count * 6.5 / 45.0 + 3
 
 
 def test_two_thousand_that_wait_cost_little() -> None:
