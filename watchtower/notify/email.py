@@ -18,6 +18,7 @@ from email.headerregistry import Address
 from email.message import EmailMessage
 from email.policy import SMTP
 from email.utils import formatdate
+from pathlib import Path
 from typing import Any, Final
 
 from jinja2 import Environment
@@ -87,6 +88,7 @@ _MAIL: Final = _ENVIRONMENT.from_string("""\
 </div></body></html>
 """)
 
+HOSTS: Final = Path("/etc/hosts")
 QUIT_TIMEOUT_S: Final = 1.0
 SLOW_S: Final = 5.0
 """If the dialogue took longer than this, a timeout is reported as a slow server."""
@@ -260,11 +262,15 @@ class Mail(NotifyEmail):  # type: ignore[no-untyped-call] # apprise is untyped
         context = ssl.create_default_context()
         where: dict[str, Any] = {"host": self.smtp_host, "port": int(self.port or 0)}
         where["timeout"] = float(self.socket_read_timeout)
+        # Without it smtplib asks the resolver, and no mail leaves while that hangs.
+        where["local_hostname"] = name = own_domain(socket.gethostname(), HOSTS)
         if self.secure_mode == SMTPSecureMode.SSL:
             smtp: smtplib.SMTP = _TlsSession(**where, context=context)
         else:
             smtp = _Session(**where)
         try:
+            if not name and smtp.sock is not None:
+                smtp.local_hostname = _address_literal(smtp.sock.getsockname()[0])
             if self.secure_mode == SMTPSecureMode.STARTTLS:
                 smtp.starttls(context=context)
             if self.user and self.password:
@@ -273,6 +279,22 @@ class Mail(NotifyEmail):  # type: ignore[no-untyped-call] # apprise is untyped
             _quit(smtp)
             raise
         return smtp
+
+
+def own_domain(hostname: str, hosts: Path) -> str:
+    """The fully qualified name of this machine by its host name or its hosts file; "" if they have none."""
+    if "." in hostname:
+        return hostname
+    with contextlib.suppress(OSError), hosts.open(encoding="ascii", errors="ignore") as lines:
+        for line in lines:
+            if hostname in (names := line.partition("#")[0].split()[1:]):
+                return next((name for name in names if "." in name), "")
+    return ""
+
+
+def _address_literal(address: str) -> str:
+    """What EHLO gives in place of a domain (RFC 5321 section 4.1.3)."""
+    return f"[IPv6:{address.partition('%')[0]}]" if ":" in address else f"[{address}]"
 
 
 def _quit(smtp: smtplib.SMTP) -> None:
