@@ -112,7 +112,10 @@ def _cut(name: str, state: State, now: Instant) -> tuple[str, float] | None:
         if attempt.outcome in _UNREACHED and since_wall < attempt.at_wall <= now.wall
     ]
     first_wall = min((attempt.at_wall for attempt in failed), default=now.wall)
-    if now.wall - first_wall < CUT_S or not {attempt.peer for attempt in failed}.issuperset(living):
+    # The ledger keeps only the latest attempts, so their span can shrink while the channel still fails.
+    incident = state.open_incident(f"{CHANNEL_PREFIX}{name}")
+    has_lasted = now.wall - first_wall >= CUT_S or (incident is not None and incident.level is Level.DOWN)
+    if not (failed and has_lasted and {attempt.peer for attempt in failed}.issuperset(living)):
         return None
     latest = max(failed, key=lambda attempt: attempt.at_wall)
     return latest.detail or latest.outcome.value, first_wall

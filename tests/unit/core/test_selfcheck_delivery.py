@@ -10,8 +10,8 @@ from support.core.builders import WALL, Book, instant, service, settings
 from support.web.world import world
 
 from watchtower.core import commands as c
-from watchtower.core.model import ChannelRow, Outcome
-from watchtower.core.selfcheck import FAILING_S, nobody_reached
+from watchtower.core.model import Attempt, ChannelRow, Level, Outcome
+from watchtower.core.selfcheck import CUT_S, FAILING_S, channel_verdicts, nobody_reached
 from watchtower.core.settings import WAN, Settings
 from watchtower.core.status import Snapshot
 from watchtower.core.view import View, listen
@@ -114,3 +114,26 @@ def test_a_peer_that_does_not_know_the_latest_says_nothing_of_others() -> None:
     peer_view = listen(View(me="c", started_boot=0.0), book.state, instant(0.0))
     waiting = replace(world().snap.cluster, quarantine="its data folder is empty")
     assert nobody_reached(seen(book, 60.0, view=peer_view, cluster=waiting)) == ""
+
+
+def test_an_unreachable_channel_stays_down_when_its_first_attempts_are_forgotten() -> None:
+    """The ledger keeps ten attempts. Those that are left may span less time than opened the incident."""
+    book = Book()
+    book.must("a", book.opening("web", ("chat",), at_wall=WALL))
+    (item,) = book.items(book.state.last_incident)
+
+    def level(first_s: float, now_s: float) -> Level | None:
+        attempts = tuple(
+            Attempt(number=n, peer=peer, outcome=Outcome.NOT_SENT, detail="", at_wall=WALL + first_s + n)
+            for n, peer in enumerate("abc")
+        )
+        failed = replace(item, attempts=attempts, failures=len(attempts))
+        state = replace(book.state, notifications={item.id: failed})
+        verdict = dict(channel_verdicts(state, CONFIG, instant(now_s))).get("channel/chat")
+        return verdict and verdict.level
+
+    assert (level(0, CUT_S - 1), level(0, CUT_S)) == (None, Level.DOWN)
+    book.must("a", book.opening("channel/chat", ("mail",), at_wall=WALL + CUT_S))
+    assert level(2, CUT_S + 1) is Level.DOWN
+    book.state = replace(book.state, channels={"chat": ChannelRow(accepted_wall=WALL + CUT_S)})
+    assert level(2, CUT_S + 1) is Level.UP
