@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 import aiohttp
+from requests.utils import get_netrc_auth
+from yarl import URL
 
 from watchtower import __version__
 from watchtower.breaker import Breakers, Purpose
@@ -100,11 +102,13 @@ class Watchdog:
 
 async def _request(session: aiohttp.ClientSession, url: Secret) -> str:
     """Send a ping. Returns "" on success, else a reason that contains no part of the URL."""
-    proxy = proxy_for(url.reveal())
-    if proxy and proxy.startswith("socks"):  # aiohttp has no SOCKS
-        proxy = None
+    proxy = None
     try:
-        async with session.get(url.reveal(), allow_redirects=False, proxy=proxy) as response:
+        proxy = proxy_for(url.reveal())
+        if proxy and proxy.startswith("socks"):  # aiohttp has no SOCKS
+            proxy = None
+        goal, through = _with_login(url.reveal()), _with_login(proxy) if proxy else None
+        async with session.get(goal, allow_redirects=False, proxy=through) as response:
             if response.status < 300:
                 return ""
             why = f"HTTP {response.status}"
@@ -115,3 +119,10 @@ async def _request(session: aiohttp.ClientSession, url: Secret) -> str:
     except (aiohttp.ClientError, ValueError, OSError) as error:
         why = type(error).__name__
     return f"{why}, through {proxy_name(proxy)}" if proxy else why
+
+
+def _with_login(text: str) -> URL:
+    """A URL without a login gets the one that `~/.netrc` has for its host."""
+    url = URL(text)
+    login = None if url.user or url.password else get_netrc_auth(text)
+    return url.with_user(login[0]).with_password(login[1]) if login else url

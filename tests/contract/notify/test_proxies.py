@@ -159,3 +159,17 @@ def test_a_silent_proxy_is_named_when_the_attempt_is_given_up(use_proxy):
         ending = record.abandon()
     sender.join()
     assert ending.detail == f"no connection through the proxy 127.0.0.1:{proxy.port} within the time budget"
+
+
+def test_a_ping_logs_in_by_netrc(use_proxy, tmp_path, monkeypatch):
+    """At the switch and at the proxy."""
+    (tmp_path / "netrc").write_text(
+        "machine switch.test login a password b\nmachine localhost login c password d"
+    )
+    monkeypatch.setenv("NETRC", str(tmp_path / "netrc"))
+    with in_thread(Proxy(status=204)) as proxy:
+        use_proxy(f"http://localhost:{proxy.port}")
+        assert ping("http://switch.test/") == ""
+    assert {"Authorization: Basic YTpi", "Proxy-Authorization: Basic Yzpk"} <= set(
+        proxy.heads[0].splitlines()
+    )
