@@ -1,8 +1,7 @@
 """Tests that run side by side do not get each other's ports."""
 
 import socket
-from concurrent.futures import ProcessPoolExecutor
-from multiprocessing import get_context
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from support import ports
@@ -16,8 +15,8 @@ def own_counter(tmp_path, monkeypatch):
 
 
 def test_no_port_is_given_out_twice():
-    """Four processes get every port once; only then does the first come again."""
-    with ProcessPoolExecutor(4, get_context("fork")) as pool:
+    """Four takers get every port once. Each call opens and locks the counter anew, as a process would."""
+    with ThreadPoolExecutor(4) as pool:
         given = [port for some in pool.map(ports.free_ports, [100] * 4) for port in some]
     assert sorted(given) == sorted(ports.PORTS)
     assert ports.free_port() == ports.PORTS[0]

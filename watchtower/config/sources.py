@@ -6,8 +6,10 @@ defined twice.
 
 from __future__ import annotations
 
+import errno
 import os
 import re
+import stat
 from collections.abc import Callable, Mapping
 from glob import glob
 from pathlib import Path
@@ -161,8 +163,8 @@ class Sources:
         # Path.glob would find hidden files, which editors leave behind.
         matches = sorted(glob(str(whole), recursive=True))  # noqa: PTH207 - as above
         try:
-            found = [whole] if whole.exists() else map(Path, matches)
-            return [path for path in found if path.is_file()]
+            found = [whole] if _mode(whole) else map(Path, matches)
+            return [path for path in found if stat.S_ISREG(_mode(path))]
         except OSError as error:
             raise ConfigError(f"{whole}: cannot be included: {error.strerror}") from None
 
@@ -406,3 +408,15 @@ class Faults:
             if isinstance(find(self._tree, path[:length]), Scalar):
                 return path[:length]
         return path
+
+
+def _mode(path: Path) -> int:
+    """The file's mode, or 0 if there is none. Path.exists hides all errors from Python 3.14 on."""
+    try:
+        return path.stat().st_mode
+    except ValueError:  # a NUL in the name
+        return 0
+    except OSError as error:
+        if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+            return 0
+        raise

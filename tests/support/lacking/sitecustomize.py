@@ -90,6 +90,7 @@ if "syscalls" in LACKING:
     os.pidfd_open = os.memfd_create = resource.prlimit = not_implemented
 if "linux" in LACKING:
     remove(os, "waitid", "sched_getaffinity", "fdatasync", "memfd_create", "O_PATH", "pipe2", "eventfd")
+    os.process_cpu_count = os.cpu_count  # as without sched_getaffinity, from Python 3.13 on
     remove(resource, "prlimit")
     remove(select, "epoll")
     remove(errno, "EUCLEAN")

@@ -99,9 +99,9 @@ def test_bytes_at_random_are_refused_and_never_raise_anything_else(frame: bytes)
 
 
 def test_deep_nesting_is_refused() -> None:
-    """A frame of brackets is refused like any other."""
+    """A frame of brackets is refused like any other. From Python 3.14 on, only the stack limits it."""
     with pytest.raises(FrameError):
-        decode(b'{"x":' + b"[" * 100_000 + b"]" * 100_000 + b',"type":"timeout_now","term":1}')
+        decode(b'{"x":' + b"[" * 2_000_000 + b"]" * 2_000_000 + b',"type":"timeout_now","term":1}')
 
 
 def test_a_full_batch_fits_into_a_frame() -> None:

@@ -135,7 +135,7 @@ def test_without_a_secret_there_is_no_trust() -> None:
 
 def test_the_private_file_is_used_where_memory_cannot_be(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a system without memfd the same identity loads from a private file that is gone afterwards."""
-    monkeypatch.delattr("os.memfd_create")
+    monkeypatch.delattr("os.memfd_create", raising=False)
     paths = []
     with trust_module._as_file(b"content") as path:
         paths.append(Path(path))

@@ -8,6 +8,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import sqlite3
+from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -21,6 +23,17 @@ from watchtower.history import store
 from watchtower.history.store import History, NoHistory
 
 DAMAGED_FILE = "samples.damaged.sqlite3"
+
+
+@pytest.fixture(autouse=True)
+def close_databases(monkeypatch):
+    """Most tests flush by hand and never run the loop that closes the file. Python 3.13 warns of that."""
+    connect = partial(sqlite3.connect, check_same_thread=False)
+    with ExitStack() as opened:
+        monkeypatch.setattr(
+            sqlite3, "connect", lambda *a, **k: opened.enter_context(closing(connect(*a, **k)))
+        )
+        yield
 
 
 def samples(made: Stepped, service: str = "web", limit: int = 1_000) -> SamplePage:
