@@ -1,43 +1,159 @@
-"""What every folder shares: the switch `--full`, and figures that a run measured and prints at its end.
+"""What every folder shares: which tests a run selects, the rules for all tests, and the end of the report.
 
-Without `--full` long rounds run short, and tests marked `full`, which only repeat a short one at length,
-are deselected; pytest counts them in its last line.
+The markers are described in pyproject.toml. Plain `pytest` runs the tests that have none of them. With a
+path or `-m` it runs what that names, but tests marked `full` or `timing` only with `--full`.
 """
 
 from __future__ import annotations
 
+import gc
+import os
+import re
+import signal
+import sys
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
+from support import loopback
 
 # The same examples in every run, so that a test fails for what a change does and for nothing else. Others are
-# tried with --hypothesis-profile=fresh.
-settings.register_profile("same", derandomize=True)
-settings.register_profile("fresh", print_blob=True)
+# tried with --hypothesis-profile=fresh. The limits on time would fail on a busy machine.
+settings.register_profile(
+    "fresh", print_blob=True, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
+settings.register_profile("same", settings.get_profile("fresh"), derandomize=True)
 settings.load_profile("same")
 
-MEASURED: list[str] = []
+SYSTEM_FOLDERS = ("cluster", "compat", "readme", "e2e", "contract")
+"""Their tests are `system` unless they are marked `quick`. Those with the longest tests come first."""
+ALLOWED_SKIP = re.compile(r"\bkernel\b|terraform is missing")
+LEFT_OUT = """\
+Left out: the tests that need servers, a browser or root, and the slow ones. To run them: .ci/run
+Left out: the long runs, the promised times and the planted faults. To run them: .ci/run long"""
+
+sys.addaudithook(loopback.refuse_others)
+# With thousands of collected tests in memory, the default threshold costs a tenth of the time.
+gc.set_threshold(20_000)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add --full."""
-    parser.addoption("--full", action="store_true", help="run the long rounds at full length")
+    parser.addoption("--full", action="store_true", help="add the long tests, and run all at full length")
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Deselect what is marked `full`, unless it is asked for."""
-    if config.getoption("--full"):
-        return
-    long = [item for item in items if item.get_closest_marker("full")]
-    config.hook.pytest_deselected(items=long)
-    items[:] = [item for item in items if item not in long]
+def pytest_configure(config: pytest.Config) -> None:
+    """Free the tests from the user's proxy, and report from the main process."""
+    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
+        del os.environ[name]
+    if not hasattr(config, "workerinput"):
+        config.pluginmanager.register(Report(config))
+        # CI systems cancel with SIGTERM. As after Ctrl-C, pytest then cleans up and prints its summary.
+        signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+def is_quick_run(config: pytest.Config) -> bool:
+    """Whether nothing on the command line chooses tests."""
+    chooses = config.args_source is pytest.Config.ArgsSource.ARGS or config.option.markexpr
+    return not (chooses or config.option.keyword or config.option.full)
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Spare the quick run the imports of files in which it would select nothing."""
+    if not is_quick_run(config) or collection_path.suffix != ".py":
+        return None
+    is_system = collection_path.relative_to(config.rootpath).parts[1] in SYSTEM_FOLDERS
+    return (is_system and b"mark.quick" not in collection_path.read_bytes()) or None
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Iterator[None]:
+    """Mark the system and long tests before `-m` looks at them. Afterwards deselect and sort."""
+    for item in items:
+        if _folder(item) in SYSTEM_FOLDERS and not item.get_closest_marker("quick"):
+            item.add_marker("system")
+        if item.get_closest_marker("full") or "full" in item.fixturenames:
+            item.add_marker("long")
+        if _shares_a_fixture(item):
+            item.add_marker(pytest.mark.xdist_group(f"{item.path.parent.name}-{item.path.stem}"))
+    yield
+    unwanted = set() if config.option.full else {"full", "timing"}
+    unwanted |= {"slow", "system"} if is_quick_run(config) else set()
+    left_out = {item: None for item in items if unwanted & {mark.name for mark in item.iter_markers()}}
+    config.hook.pytest_deselected(items=list(left_out))
+    items[:] = sorted((item for item in items if item not in left_out), key=_place)
+
+
+def _folder(item: pytest.Item) -> str:
+    return item.nodeid.split("/")[1]
+
+
+def _shares_a_fixture(item: pytest.Item) -> bool:
+    """Tests that share a cluster or a server stay in one process, which then starts it once."""
+    definitions = item._fixtureinfo.name2fixturedefs.values()
+    return any(one[-1].scope == "module" for one in definitions)
+
+
+def _place(item: pytest.Item) -> int:
+    return (*SYSTEM_FOLDERS, _folder(item)).index(_folder(item))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
+    """Fail a test that left loopback, or that was skipped for something that can be installed."""
+    report = yield
+    if report.skipped and not hasattr(report, "wasxfail") and not ALLOWED_SKIP.search(report.longrepr[2]):
+        report.outcome, report.longrepr = "failed", f"{report.longrepr[2]}; .ci/run installs what tests need"
+    if loopback.REFUSED and not report.failed:
+        report.outcome, report.longrepr = (
+            "failed",
+            f"left loopback: {', '.join(sorted(set(loopback.REFUSED)))}",
+        )
+    loopback.REFUSED.clear()
+    return report
+
+
+class Report:
+    """Names each failure at once, since a run may be killed; at the end, figures and what was left out."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        self._config = config
+        self._measured: list[str] = []
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        """Print a failure, and keep what a test measured."""
+        if report.failed:
+            self._print(f"\nFAILED {report.nodeid}")
+        if report.when == "teardown":
+            self._measured.extend(f"{name}: {figure}" for name, figure in report.user_properties)
+
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        """Print what was measured."""
+        if self._measured:
+            terminalreporter.section("measured")
+            self._print("\n".join(self._measured))
+
+    def pytest_unconfigure(self) -> None:
+        """Say, below pytest's last line, what a quick run left out."""
+        if is_quick_run(self._config):
+            self._print(LEFT_OUT)
+
+    def _print(self, text: str) -> None:
+        if terminal := self._config.pluginmanager.get_plugin("terminalreporter"):
+            terminal.write(f"{text}\n", flush=True)
 
 
 @pytest.fixture(scope="session")
 def full(request: pytest.FixtureRequest) -> bool:
     """Whether the long rounds run at full length."""
     return bool(request.config.getoption("--full"))
+
+
+@pytest.fixture(params=[False, pytest.param(True, marks=pytest.mark.timing)], ids=["untimed", "timed"])
+def is_timed(request: pytest.FixtureRequest) -> bool:
+    """Runs a test once for its outcome, and in the long run once more, alone, for the times it promises."""
+    return request.param
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -54,17 +170,3 @@ def measured(
 ) -> Callable[[str], None]:
     """Note a figure of this test; the run prints all of them at its end, whichever process it ran in."""
     return lambda figure: record_property(request.node.name, figure)
-
-
-def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    """Keep what a test measured."""
-    if report.when == "teardown":
-        MEASURED.extend(f"{name}: {figure}" for name, figure in report.user_properties)
-
-
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Print what was measured."""
-    if MEASURED:
-        terminalreporter.section("measured")
-        for line in MEASURED:
-            terminalreporter.line(line)

@@ -22,8 +22,8 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 
-from tests.__main__ import ROOT, STAGES
-
+ROOT = Path(__file__).resolve().parent.parent
+GROUPS = ("quick", "rest")
 PROJECT, LOCK = ROOT / "pyproject.toml", ROOT / "requirements.txt"
 EXTRAS = ("amqp", "grpc", "test", "lint")
 BOUND = re.compile(r'"(?P<name>[\w.-]+)~=[^"]+"')
@@ -40,7 +40,7 @@ def main() -> int:
             moved = {name: new for name, new in versions(LOCK.read_text()).items() if old.get(name) != new}
             told = {name: f"{name} {old.get(name, '(new)')} -> {new}" for name, new in moved.items()}
             print("\n".join(told.values()) or "every release is the newest already", flush=True)
-            failed = bench.failed(stage.name for stage in STAGES)
+            failed = bench.failed(GROUPS)
             is_good = not failed
             for name in told if failed else ():
                 put_back(kept)
@@ -70,7 +70,7 @@ class Bench:
         self._run("-m", "pip", "install", "--quiet", "uv")
 
     def move(self, *which: str) -> None:
-        """Lock `which` releases at their newest, the bounds with them, and install what is locked."""
+        """Lock `which` releases at their newest, and the bounds with them; tests/run installs them."""
         project = tomllib.loads(PROJECT.read_text(encoding="utf-8"))["project"]
         (self._folder / "wanted.in").write_text("\n".join(unbounded(project)))
         oldest = project["requires-python"].removeprefix(">=")
@@ -81,21 +81,18 @@ class Bench:
         )
         text, locked = PROJECT.read_text(encoding="utf-8"), versions(LOCK.read_text(encoding="utf-8"))
         PROJECT.write_text(BOUND.sub(lambda found: bound(found, locked), text), encoding="utf-8")
-        self._run("-m", "pip", "install", "--quiet", "--editable", ".[test,lint]", "--constraint", str(LOCK))
 
-    def failed(self, stages: Iterable[str], *, again: bool = False) -> list[str]:
-        """Those of the stages that fail; `again` runs only the tests that failed the first time."""
+    def failed(self, groups: Iterable[str], *, again: bool = False) -> list[str]:
+        """Those groups of tests/run that fail; `again` runs only the tests that failed the first time."""
         cache = self._folder / "cache"
         if again:
             cache = Path(shutil.copytree(cache, self._folder / "again", dirs_exist_ok=True))
         options = f"-o cache_dir={cache}" + (" --last-failed" if again else "")
-        environ = {**os.environ, "PYTEST_ADDOPTS": options}
+        environ = {**os.environ, "PYTEST_ADDOPTS": options, "WATCHTOWER_TEST_ENV": str(self._folder / "venv")}
         return [
-            stage
-            for stage in stages
-            if subprocess.run(
-                [self._python, "-m", "tests", stage], cwd=ROOT, env=environ, check=False
-            ).returncode
+            group
+            for group in groups
+            if subprocess.run([ROOT / "tests" / "run", group], env=environ, check=False).returncode
         ]
 
     def _run(self, *arguments: str) -> None:

@@ -1,6 +1,6 @@
 """Measures what is promised: `python -m tests.benchmarks idle | commits | flood | probes | ... [--help]`.
 
-Each prints a table for docs/performance.md; README.md says what each measures. No stage runs them.
+Each prints a table for docs/performance.md; README.md says what each measures. tests/run does not run them.
 """
 
 from __future__ import annotations

@@ -103,14 +103,21 @@ def test_guarantees_are_numbered_in_order_and_name_tests() -> None:
     assert found
     assert [int(match["number"]) for match in found] == list(range(1, len(found) + 1))
     refuse(
-        (match["number"] for match in found if not re.search(r"`(tests/|sim: )", match["text"])),
-        "guarantees without a test",
+        (match["number"] for match in found if not _names_a_test_of_every_run(match["text"])),
+        "guarantees without a test that .ci/run runs",
     )
+
+
+def _names_a_test_of_every_run(text: str) -> bool:
+    for match in DEFINITION.finditer(text):
+        only_long = rf"@pytest\.mark\.(full|timing)\n(@.*\n)*def {match['name']}\b"
+        if re.search(only_long, text_of(ROOT / match["file"])):
+            text = text.replace(match[0], "")
+    return re.search(r"`(tests/|sim: )", text) is not None
 
 
 def test_ci_runs_the_command_of_the_readme() -> None:
     """The README's test command is the one that .ci/run calls, so what users run is what is checked."""
     script = (ROOT / ".ci" / "run").read_text(encoding="utf-8").splitlines()
-    command = script[-1].removesuffix(' "$@"')
-    assert command.endswith("-m tests"), command
-    assert command in (ROOT / "README.md").read_text(encoding="utf-8").splitlines()
+    assert "tests/run || status=1" in script
+    assert "tests/run" in (ROOT / "README.md").read_text(encoding="utf-8").splitlines()

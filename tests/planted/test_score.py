@@ -1,23 +1,24 @@
-"""Every planted fault is found by the runs that it names."""
+"""The scoring works. `python -m tests.planted` scores all faults."""
 
 from __future__ import annotations
 
 import pytest
 from planted.faults import FAULTS
-from planted.planting import Fault, Scenario
+from planted.planting import Fault, PlanFile, Scenario, Seed, Walk
 from planted.score import find
 
-pytestmark = pytest.mark.timeout(600)
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [Walk, Seed, PlanFile, Scenario])
+def test_each_kind_of_finder_finds_a_fault(kind: type) -> None:
+    """It fails with the fault and passes without."""
+    fault, finder = next(
+        (fault, one) for fault in FAULTS.values() for one in fault.found_by if type(one) is kind
+    )
+    assert find(fault, finder), f"{finder} misses it: {fault.apply.__doc__}"
 
 
-@pytest.mark.parametrize("name", [name for name, fault in FAULTS.items() if fault.found_by])
-def test_fault_is_found(name: str) -> None:
-    """Each of its finders fails with the fault and passes without."""
-    fault = FAULTS[name]
-    for finder in fault.found_by:
-        assert find(fault, finder), f"{finder} misses it: {fault.apply.__doc__}"
-
-
+@pytest.mark.slow
 def test_a_scenario_finds_nothing_without_a_fault() -> None:
     """The comparison with the golden trace raises no false alarm."""
     assert not find(

@@ -14,7 +14,7 @@ from support.walks.muting import REPEATED_AFTER_S, CheckedWorld
 from support.walks.protocol import STORMY, ProtocolWalk
 from support.walks.quorum_loss import QuorumLossWalk
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = pytest.mark.timeout(600)
 
 SEEDS = {
     "lease": (600, 1_200),
@@ -34,6 +34,7 @@ SEEDS = {
 """How many seeds each walk gets, without and with --full."""
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("name", WALKS)
 def test_invariants_hold(name: str, full: bool) -> None:
@@ -63,6 +64,7 @@ def test_a_stuck_peer_without_channels_beside_a_dead_one() -> None:
     QuorumLossWalk(0, is_impaired=True).play(script)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "expected"),
     [

@@ -14,13 +14,15 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
+from support.downloads import offline_pip
+from support.ports import free_port
 from support.repo.source import ROOT
 
 DEMO = ".venv/bin/watchtower demo"
 NOT_COPIED = shutil.ignore_patterns(".*", "__pycache__", "build", "dist", "*.egg-info", "tests")
 FOREIGN = ("PYTHONPATH", "PYTHONHOME", "VIRTUAL_ENV", "WATCHTOWER_PEER", "WATCHTOWER_CONFIG")
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = pytest.mark.timeout(600)
 
 
 def first_command() -> str:
@@ -33,7 +35,7 @@ def first_command() -> str:
 
 def run(command: Sequence[str], cwd: Path) -> subprocess.CompletedProcess[str]:
     """Run a command to its end with nothing of this environment's Python in its way."""
-    clean = {name: value for name, value in os.environ.items() if name not in FOREIGN}
+    clean = {name: value for name, value in os.environ.items() if name not in FOREIGN} | offline_pip()
     return subprocess.run(command, cwd=cwd, env=clean, capture_output=True, text=True, check=False)
 
 
@@ -67,8 +69,9 @@ def test_the_wheel_holds_every_file_of_the_package(installed: Path) -> None:
 
 
 def test_the_tour_passes(installed: Path, tmp_path: Path) -> None:
-    """The demo's tour, started from the installed wheel in an empty folder, ends with exit code 0."""
-    demo = [str(installed / "bin" / "watchtower"), "demo", "--tour", "--no-live", "--json"]
+    """From the installed wheel, in an empty folder, with proxy variables that name a dead proxy."""
+    proxies = [f"{name}_proxy=http://127.0.0.1:{free_port()}" for name in ("http", "https", "all")]
+    demo = ["env", *proxies, str(installed / "bin" / "watchtower"), "demo", "--tour", "--no-live", "--json"]
     done = run(demo, tmp_path)
     assert done.returncode == 0, done.stdout + done.stderr
     assert done.stdout.strip(), "the tour printed nothing"

@@ -8,6 +8,7 @@ import tarfile
 from pathlib import Path
 
 import pytest
+from support.downloads import offline_pip
 
 from tests.release import ROOT, build_packages, run
 
@@ -43,8 +44,10 @@ def test_builds_that_differ_end_the_release(source: Path, tmp_path: Path) -> Non
 
 
 @pytest.mark.full
-def test_wheel_and_sdist_run_the_tour(tmp_path: Path) -> None:
+def test_wheel_and_sdist_run_the_tour(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each in a new environment, without the checkout."""
+    for name, value in offline_pip().items():
+        monkeypatch.setenv(name, value)
     said = run(PYTHON, "-m", "tests.release", "--no-image", "--output", tmp_path / "dist")
     assert said.count("tour: 7 of 7 steps as expected") == 2
     run("sha256sum", "--check", "SHA256SUMS", cwd=tmp_path / "dist")

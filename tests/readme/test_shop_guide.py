@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from support.cluster.processes import wait_for
+from support.downloads import downloads
 from support.ports import free_port, free_ports
 from support.repo.source import ROOT
 from support.servers.daemons import listens
@@ -71,12 +72,11 @@ def test_every_command_prints_what_the_page_shows(shell: Shell, tmp_path: Path) 
     assert count == PAGE.count("\n$ ") > 0
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("start", ["python3 shop.py", "node shop.mjs"])
 def test_the_breaker_opens_while_redis_hangs(shell: Shell, tmp_path: Path, start: str) -> None:
     """The shop answers all the time, also when Redis is gone."""
     if start.startswith("node"):
-        assert "added" in shell("npm install --prefix . --ignore-scripts opossum@10.0.0 redis@5.12.5")
+        (tmp_path / "node_modules").symlink_to(downloads() / "node_modules")
     with redis() as server:
         port = free_port()
         for language, text in blocks(server.port, port):

@@ -16,8 +16,18 @@ from scenarios.world import World
 
 from watchtower.core.model import Arrival, Stage
 
+SLOW_FROM_S = 200
+"""The cost of a script grows with the time that it covers."""
 
-@pytest.mark.parametrize("path", index.SCRIPTS, ids=lambda path: f"{path.parent.name}/{path.stem}")
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        pytest.param(one, marks=[pytest.mark.slow] * (read(one).until_s >= SLOW_FROM_S))
+        for one in index.SCRIPTS
+    ],
+    ids=lambda path: f"{path.parent.name}/{path.stem}",
+)
 def test_scenario(path: Path, full: bool) -> None:
     """The script gives its golden trace and keeps the delivery guarantees; with --full, twice."""
     script = read(path)

@@ -10,6 +10,8 @@ import pytest
 from simulation import recording
 from support.repo.source import ROOT
 
+pytestmark = pytest.mark.slow
+
 
 def trace_of(seed: int, hash_seed: str, *more: str) -> str:
     """The last line of a run in a process of its own: hash of the trace and violations."""
@@ -21,7 +23,10 @@ def trace_of(seed: int, hash_seed: str, *more: str) -> str:
     return lines[-1].split(", CPU")[0]
 
 
-@pytest.mark.parametrize(("seed", "more"), [(3, ()), (4, ("--peers", "5")), (5, ("--ideal", "1"))])
+@pytest.mark.parametrize(
+    ("seed", "more"),
+    [(3, ()), pytest.param(4, ("--peers", "5"), marks=pytest.mark.full), (5, ("--ideal", "1"))],
+)
 def test_a_seed_repeats_itself_in_any_process(seed: int, more: tuple[str, ...]) -> None:
     """Two processes with different hash seeds give the same trace to the last byte."""
     assert trace_of(seed, "1", *more) == trace_of(seed, "424242", *more)

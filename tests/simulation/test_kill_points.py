@@ -236,6 +236,7 @@ def assert_vote(memory: Memory, acked: Acked) -> None:
         assert memory.journal.getVotedForNodeId() == acked.voted_for
 
 
+@pytest.mark.slow
 def test_a_power_cut_at_any_operation_loses_nothing_acknowledged(
     full: bool, measured: Callable[[str], None]
 ) -> None:

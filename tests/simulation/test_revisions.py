@@ -14,6 +14,7 @@ from watchtower.core.model import Opinion, State
 HEAD = "seed 1\npeers 3\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("faults", "stages"),
     [
@@ -45,8 +46,9 @@ def test_a_service_keeps_its_votes_across_the_switch() -> None:
     assert switches == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    "seed", [*range(6), *(pytest.param(n, marks=pytest.mark.full) for n in range(6, 60))]
+    "seed", [*range(3), *(pytest.param(n, marks=pytest.mark.full) for n in range(3, 60))]
 )
 def test_revisions_among_random_faults(seed: int) -> None:
     """One plan in three runs on the real Raft."""

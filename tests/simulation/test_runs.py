@@ -19,6 +19,7 @@ peers 3
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fault", ["12.00 crash alerter for 10.00", "22.00 pause alerter for 12.00", "26.00 power-cut for 2.00"]
 )

@@ -14,7 +14,7 @@ from simulation import outcome, plans
 from simulation.outcome import Outcome
 from simulation.shrink import SEEDS
 
-PLACES = [*range(6), *(pytest.param(place, marks=pytest.mark.full) for place in range(6, 12))]
+PLACES = [0, 1, 2, *(pytest.param(place, marks=pytest.mark.full) for place in range(3, 12))]
 REGRESSIONS = [path for path in sorted(SEEDS.glob("*.txt")) if not plans.load(path).without]
 
 
@@ -31,6 +31,7 @@ def must_be_good(results: list[Outcome], measured: Callable[[str], None]) -> Non
     assert not bad, f"{shown}\nsee tests/simulation/README.md: python -m tests.simulation --seed N --trace"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", PLACES)
 def test_three_peers_on_real_raft(place: int, measured: Callable[[str], None]) -> None:
     """Whatever happens to three peers for a minute, nothing is lost, repeated, false or left out."""
@@ -38,12 +39,14 @@ def test_three_peers_on_real_raft(place: int, measured: Callable[[str], None]) -
     must_be_good([outcome.run(plans.draw_plan(seed, 3)) for seed in seeds], measured)
 
 
-@pytest.mark.parametrize("place", range(4))
+@pytest.mark.slow
+@pytest.mark.parametrize("place", [0, *(pytest.param(place, marks=pytest.mark.full) for place in (1, 2, 3))])
 def test_five_peers_on_real_raft(place: int, measured: Callable[[str], None]) -> None:
     """The same of five."""
     must_be_good([outcome.run(plans.draw_plan(place, 5))], measured)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", PLACES)
 def test_three_peers_on_an_ideal_log(place: int, measured: Callable[[str], None]) -> None:
     """The same on a log that is never wrong, where what is proposed may be late, lost or doubled."""
@@ -51,6 +54,7 @@ def test_three_peers_on_an_ideal_log(place: int, measured: Callable[[str], None]
     must_be_good([outcome.run(plans.draw_plan(seed, 3, "ideal")) for seed in seeds], measured)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", REGRESSIONS, ids=lambda path: path.stem)
 def test_plans_that_once_failed(path: Path) -> None:
     """They pass now. Plans with a planted fault are run by tests/planted."""

@@ -24,6 +24,7 @@ from types import TracebackType
 from typing import Any, Self
 
 import pytest
+from support import loopback
 from support.cluster.processes import Cluster, Target
 from support.ports import free_port
 
@@ -53,6 +54,7 @@ class Networks:
         self._ip("link", "set", self._tag, "up")
         for name in self._names:
             self._add(name)
+        loopback.OWN_ADDRESSES.update((self.gateway, *self.address.values()))
         return self
 
     def _add(self, name: str) -> None:
@@ -77,6 +79,7 @@ class Networks:
             forward.close()
         self._forwards.clear()
         self._cuts.clear()
+        loopback.OWN_ADDRESSES.difference_update((self.gateway, *self.address.values()))
         for name in self._names:
             self._try("netns", "del", self.space(name))
         self._try("link", "del", self._tag)

@@ -1,19 +1,14 @@
-"""Accessibility checks with axe-core, which npm fetches once into its cache."""
+"""Accessibility checks with axe-core."""
 
 from __future__ import annotations
 
-import base64
 import hashlib
-import subprocess
-import tarfile
-import tempfile
 from functools import cache
-from pathlib import Path
 
+from support.downloads import downloads
 from support.web.chromium import Tab
 
-PACKAGE = "axe-core@4.14.1"
-SHA512 = "FHfa+lmNjQZfJz1q8wKqIDwC6DExcHt/pkjNQb09a3NPjCKg2rhu5qb2S4r76ASyFNNtuFooJpZe37OgudVGtQ=="
+SHA256 = "29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c"
 # Without `preload`, which fetches the style sheets again and may run into the Content-Security-Policy.
 _RUN = """axe.run({preload: false, resultTypes: ['violations']}).then(found => found.violations.map(
     one => `${one.impact} ${one.id}: ${one.nodes[0].html.slice(0, 200)} ${one.nodes[0].failureSummary}`))"""
@@ -21,16 +16,9 @@ _RUN = """axe.run({preload: false, resultTypes: ['violations']}).then(found => f
 
 @cache
 def _source() -> str:
-    with tempfile.TemporaryDirectory() as folder:
-        words = ["npm", "pack", "--prefer-offline", "--ignore-scripts", PACKAGE]
-        done = subprocess.run(words, cwd=folder, capture_output=True, text=True, check=False, timeout=120)
-        assert done.returncode == 0, done.stderr
-        (archive,) = Path(folder).glob("*.tgz")
-        assert base64.b64encode(hashlib.sha512(archive.read_bytes()).digest()).decode() == SHA512
-        with tarfile.open(archive) as files:
-            script = files.extractfile("package/axe.min.js")
-            assert script is not None
-            return script.read().decode()
+    script = (downloads() / "node_modules/axe-core/axe.min.js").read_bytes()
+    assert hashlib.sha256(script).hexdigest() == SHA256
+    return script.decode()
 
 
 async def violations(tab: Tab) -> list[str]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import time
 from typing import Final
 
+import pytest
 from msgspec.structs import replace
 from support.core.builders import (
     NEVER_FLAPS,
@@ -122,6 +123,7 @@ def test_five_hundred_at_once_are_few_messages() -> None:
     assert storm.boot - began < 40.0
 
 
+@pytest.mark.slow
 def test_ninety_outages_after_a_busy_hour_are_all_notified(full: bool) -> None:
     """The channel has had its 120 messages, no fallback is there: each outage is notified within a minute."""
     count = 90 if full else 30  # thirty also last for several of the slowed messages
