@@ -1,4 +1,4 @@
-"""The longest run begins first: with several workers the whole stage then takes little longer than that."""
+"""The longest run begins first: with several workers the whole run then takes little longer than that."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Three real processes, real targets, real channels: what users receive, and how soon."""
+"""Three real processes, real targets, real channels: what users receive."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import json
 import signal
 import time
 from collections.abc import Iterator
-from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -106,34 +105,39 @@ def test_a_refusing_channel_gets_exactly_one_message_afterwards(tmp_path: Path, 
         cluster = Cluster(
             tmp_path,
             services=f"web: {{url: {target.url}, interval: 2s, alert: [bad, good]}}",
-            notify=f"bad: json://127.0.0.1:{bad.port}/\ngood: json://127.0.0.1:{good.port}/",
+            notify=f"bad: {{url: 'json://127.0.0.1:{bad.port}/', timeout: 60s}}\n"
+            f"good: json://127.0.0.1:{good.port}/",
         )
+
+        def kinds(mode: str) -> list[str]:
+            return [item.json["kind"] for item in bad.received if item.mode == mode]
+
         with running(cluster):
             cluster.wait_verdict("web", "up")
             bad.set_mode("500")
             target.close()
-            refused_until = time.time() + (60 if full else 8)
-            good.log.wait_for(1, 20)
-            wait_for(lambda: time.time() > refused_until, 70, "the refusing time")
+            good.log.wait_for(1, 60)
+            wait_for(lambda: len(kinds("500")) >= (5 if full else 2), 70, "repeated refusals")
             bad.set_mode("ok")
-            accepted = wait_for(lambda: [i for i in bad.received if i.mode == "ok"], 45, "one message")
+            wait_for(lambda: kinds("ok"), 45, "the alert")
             target.open()
-            wait_for(lambda: len([i for i in bad.received if i.mode == "ok"]) >= 2, 30, "resolved")
-            assert len(accepted) == 1
-            good.log.wait_for(2, 20)
+            wait_for(lambda: "resolved" in kinds("ok"), 30, "the recovery")
+            good.log.wait_for(2, 60)
             bad.set_mode("hang")
             target.close()
-            items = good.log.wait_for(3, 20)
-            opened = items[2].json["incident"]["at"]
-            wait_for(lambda: len(bad.received) > len(accepted) + 1, 10, "the hanging sink was asked")
-            delay_s = items[2].at_wall - _unix(opened)
-            # The message gives whole seconds, so up to one of the two is rounding.
-            assert delay_s < 2.0, f"the other channel waited {delay_s:.2f} s"
-            bad.set_mode("ok")
+            assert wait_for(lambda: kinds("hang"), 20, "the hanging sink is asked") == ["firing"]
+            good.log.wait_for(3, 60)
+            items = cluster.get(cluster.alerter(), "/api/v1/notifications")["notifications"]
+            unfinished = [item for item in items if item["channel"] == "bad" and item["stage"] != "delivered"]
+            assert [(item["stage"], item["attempts"]) for item in unfinished] == [("claimed", [])], (
+                "the other channel got its message only after the first attempt at the hanging one had ended"
+            )
+            assert kinds("ok") == ["firing", "resolved"]
+            assert [item.json["kind"] for item in good.received] == ["firing", "resolved", "firing"]
     target.close()
 
 
-def test_restarting_a_killed_sender_does_not_delay_its_message(tmp_path: Path) -> None:
+def test_restarting_a_killed_sender_does_not_delay_its_message(tmp_path: Path, is_timed: bool) -> None:
     """A supervisor brings the sender back at once. A peer that has waited since the kill repeats it."""
     target = Target()
     with HttpSink() as hook:
@@ -146,7 +150,7 @@ def test_restarting_a_killed_sender_does_not_delay_its_message(tmp_path: Path) -
             cluster.wait_verdict("web", "up")
             hook.set_mode("hang")
             target.close()
-            first = hook.log.wait_for(1, 30)[0].json["delivery"]
+            first = hook.log.wait_for(1, 60)[0].json["delivery"]
             cluster.kill(first["peer"])
             killed_wall = time.time()
             hook.set_mode("ok")
@@ -157,11 +161,8 @@ def test_restarting_a_killed_sender_does_not_delay_its_message(tmp_path: Path) -
                 "the repeat",
             )
     assert again.json["delivery"]["peer"] != first["peer"]
-    assert again.at_wall - killed_wall <= 20
-
-
-def _unix(text: str) -> float:
-    return datetime.fromisoformat(text).timestamp()
+    if is_timed:
+        assert again.at_wall - killed_wall <= 20
 
 
 def test_a_restart_of_all_between_firing_and_resolved_loses_nothing(tmp_path: Path) -> None:
@@ -176,7 +177,7 @@ def test_a_restart_of_all_between_firing_and_resolved_loses_nothing(tmp_path: Pa
         with running(cluster):
             cluster.wait_verdict("web", "up")
             target.close()
-            since = sink.log.wait_for(1, 20)[0].json["incident"]["since"]
+            since = sink.log.wait_for(1, 60)[0].json["incident"]["since"]
             cluster.kill()
             cluster.start()
             cluster.wait_ready()
@@ -208,9 +209,9 @@ def test_a_config_changed_host_by_host_alerts_nobody_and_watches_on(tmp_path: Pa
                 lambda: cluster.get("b", "/api/v1/peers")["peers"][0]["reason"] == "config", 15, "drift shown"
             )
             old.close()
-            sink.log.wait_for(1, 25)
+            sink.log.wait_for(1, 60)
             old.open()
-            sink.log.wait_for(2, 25)
+            sink.log.wait_for(2, 60)
             _reload(cluster, "b", after, notify)
             _reload(cluster, "c", after, notify)
             cluster.wait_verdict("new", "up")

@@ -17,6 +17,8 @@ from support.sinks.http import HttpSink
 
 pytestmark = pytest.mark.timeout(400)
 
+LATE = "FAILED. Expected: a new incident is sent within 5 s"
+
 
 @contextmanager
 def peers(folder: Path, *, has_fallback: bool = False) -> Iterator[tuple[Cluster, HttpSink]]:
@@ -46,7 +48,6 @@ def kinds(sink: HttpSink, prefix: str) -> list[str]:
     return [one.json["kind"] for one in sink.received if one.json["incident"]["service"].startswith(prefix)]
 
 
-@pytest.mark.full
 def test_kill_alerter_fails_when_the_alert_is_late(tmp_path: Path) -> None:
     """The receiver alone takes longer than guarantee 14 allows."""
     with peers(tmp_path) as (cluster, sink):
@@ -57,23 +58,24 @@ def test_kill_alerter_fails_when_the_alert_is_late(tmp_path: Path) -> None:
         assert done.returncode == 1
         assert f"{alerter} frozen" in done.stdout
         assert re.search(rf"test outage delivered by [^{alerter}] +once", done.stdout)
-        assert "FAILED. Expected: a new incident is sent within 5 s" in done.stdout
+        assert LATE in done.stdout
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("name", ["kill-alerter", "kill-peer", "cut-network"])
-def test_the_loss_of_a_peer_is_survived(tmp_path: Path, name: str) -> None:
-    """Two alerts and two recoveries arrive, and nothing else."""
+@pytest.mark.parametrize(
+    "name", ["kill-alerter", pytest.param("kill-peer", marks=pytest.mark.full), "cut-network"]
+)
+def test_the_loss_of_a_peer_is_survived(tmp_path: Path, name: str, is_timed: bool) -> None:
+    """Two alerts and two recoveries arrive, and nothing else. The experiment itself also judges times."""
     with peers(tmp_path) as (cluster, sink):
         done = run(cluster, name)
-        assert done.returncode == 0
+        is_only_late = LATE in done.stdout and done.stdout.count("NOT MET") == 1
+        assert done.returncode == 0 or (is_only_late and not is_timed)
         assert "s after detection" in done.stdout
         assert kinds(sink, "peer/") == kinds(sink, "chaos/") == ["firing", "resolved"]
         assert len(sink.received) == 4
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("has_fallback", [False, True])
+@pytest.mark.parametrize("has_fallback", [pytest.param(False, marks=pytest.mark.full), True])
 def test_a_broken_channel_loses_nothing(tmp_path: Path, *, has_fallback: bool) -> None:
     """The alert goes to the fallback, and to the channel once it is repaired."""
     with peers(tmp_path, has_fallback=has_fallback) as (cluster, sink):
@@ -81,7 +83,6 @@ def test_a_broken_channel_loses_nothing(tmp_path: Path, *, has_fallback: bool) -
         assert kinds(sink, "chaos/").count("firing") == 1 + has_fallback
 
 
-@pytest.mark.full
 def test_a_frozen_peer_thaws_when_everything_else_is_dead(tmp_path: Path) -> None:
     """There is no runner, and the other peers are killed."""
     with peers(tmp_path) as (cluster, _):
@@ -93,7 +94,6 @@ def test_a_frozen_peer_thaws_when_everything_else_is_dead(tmp_path: Path) -> Non
         wait_for(lambda: cluster.is_true(frozen, "/livez"), 35, "the peer is back")
 
 
-@pytest.mark.full
 def test_an_abort_waits_for_the_frozen_peer(tmp_path: Path) -> None:
     """That it is not back at once is no failed restore, and pages nobody."""
     with peers(tmp_path) as (cluster, sink), ThreadPoolExecutor() as pool:

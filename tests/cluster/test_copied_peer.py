@@ -12,7 +12,7 @@ from support.cluster.processes import TESTS, Cluster, Target, running, wait_for
 from support.ports import free_ports
 from support.sinks.http import HttpSink
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = pytest.mark.timeout(600)
 
 
 @pytest.mark.parametrize("name", ["a", "c"])

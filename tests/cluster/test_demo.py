@@ -98,7 +98,6 @@ def test_the_pair_fails_over_and_back(demo: Callable[..., Done]) -> None:
     assert json.loads(demo("repair", "--json").stdout)["text"] == "nothing is broken"
 
 
-@pytest.mark.full
 def test_every_part_can_be_broken(demo: Callable[..., Done]) -> None:
     """Each is noticed, and one `repair` ends it all."""
     for part in ("shop", "database", "www", "nightly-backup"):

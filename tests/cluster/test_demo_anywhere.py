@@ -27,7 +27,7 @@ needs_proc = pytest.mark.skipif(not Path("/proc/self/task").is_dir(), reason="fi
 @pytest.mark.parametrize(
     "features",
     [
-        pytest.param(FEATURES, id="all"),
+        pytest.param(FEATURES, id="all", marks=pytest.mark.quick),
         *(pytest.param((one,), id=one, marks=pytest.mark.full) for one in FEATURES),
     ],
 )

@@ -29,12 +29,13 @@ APART_S = 1.3
 WORST_S = 12.0
 
 
-def test_detection_is_fast(tmp_path: Path, full: bool, measured: Callable[[str], None]) -> None:
+@pytest.mark.timing
+def test_detection_is_fast(tmp_path: Path, measured: Callable[[str], None]) -> None:
     """At an interval of 10 s a refusal, and its end, is notified in 4 s by median and 12 s at worst.
 
     What hangs is notified within the time that `watchtower check` has printed for it.
     """
-    rounds, each = (10, 5) if full else (1, 3)
+    rounds, each = 10, 5
     targets = {f"{failure}-{n}": Target() for n in range(each) for failure in FAILURES}
     lines = "\n".join(f"{n}: {{url: {t.url}, interval: 10s, timeout: 2s}}" for n, t in targets.items())
     failures: dict[str, list[float]] = {name: [] for name in targets}
@@ -55,8 +56,7 @@ def test_detection_is_fast(tmp_path: Path, full: bool, measured: Callable[[str],
             measured(f"{failure}, {what} to message: {_shown(_of(found, failure))}")
     for found in (failures, recoveries):
         fast = _of(found, "refused") + _of(found, "error")
-        # Few samples of a wait that is spread evenly over 3.3 s have a median that is spread as well.
-        assert statistics.median(fast) < (4.0 if full else 5.0), _shown(fast)
+        assert statistics.median(fast) < 4.0, _shown(fast)
         assert max(fast) < WORST_S, _shown(fast)
     late = {n: max(s) for n, s in failures.items() if n.startswith("hanging") and max(s) > bound_s[n]}
     assert not late, f"later than the bound of {bound_s['hanging-0']} s: {late}"

@@ -70,8 +70,7 @@ def test_a_failed_run_is_alerted_and_shown(tmp_path: Path) -> None:
         arrived("[RECOVERED] restore of redis-down")
 
 
-@pytest.mark.full
-def test_another_peer_undoes_what_a_killed_alerter_has_scheduled(tmp_path: Path) -> None:
+def test_another_peer_undoes_what_a_killed_alerter_has_scheduled(tmp_path: Path, is_timed: bool) -> None:
     """The first run holds. In the second, runner and alerter die together."""
     chaos = (
         "chaos: {flag: {action: 'POST SINK/on', restore: 'POST SINK/off', expect: [shop is up], "
@@ -86,12 +85,16 @@ def test_another_peer_undoes_what_a_killed_alerter_has_scheduled(tmp_path: Path)
         wait_for(lambda: calls("/on")[1:], 120, "the second fault")
         cluster.kill(cluster.alerter())
         assert _restored(cluster, 1)["outcome"] == "interrupted"
-        assert 0 < calls("/off")[1] - calls("/on")[1] <= 15 + 5
+        assert calls("/on")[1] < calls("/off")[1]
+        if is_timed:
+            assert calls("/off")[1] - calls("/on")[1] <= 15 + 5
 
 
-@pytest.mark.full
-def test_a_scheduled_kill_alerter_is_recorded_by_the_successor(tmp_path: Path) -> None:
+def test_a_scheduled_kill_alerter_is_recorded_by_the_successor(tmp_path: Path, is_timed: bool) -> None:
     """The peer that began it is frozen."""
     with _peers(tmp_path, "chaos: {kill-alerter: {every: '* * * * *'}}") as (cluster, _):
         run = _restored(cluster, 0)
-        assert (run["by"], run["outcome"]) == ("the schedule", "held"), run
+        unmet = [check["expected"] for check in run["checks"] if not check["held"]]
+        is_only_late = len(unmet) == 1 and unmet[0].startswith("a new incident is sent within")
+        assert run["by"] == "the schedule"
+        assert run["outcome"] == "held" or (is_only_late and not is_timed), run

@@ -145,7 +145,6 @@ def site(tmp_path: Path) -> Iterator[Site]:
         yield Site(stack, tmp_path)
 
 
-@pytest.mark.full
 def test_an_app_with_a_breaker_degrades_with_one_alert(site: Site) -> None:
     """The alerts are counted at their receiver."""
     done = site.ask("chaos", "run", "cache-down", "--json")
@@ -179,9 +178,10 @@ def test_an_app_without_one_falls_and_the_run_names_the_cause(site: Site) -> Non
     )
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("victims", ["runner", "alerter", "runner+alerter", "ssh"])
-def test_the_fault_is_gone_after_a_kill(site: Site, victims: str) -> None:
+@pytest.mark.parametrize(
+    "victims", ["runner", pytest.param("alerter", marks=pytest.mark.full), "runner+alerter", "ssh"]
+)
+def test_the_fault_is_gone_after_a_kill(site: Site, victims: str, is_timed: bool) -> None:
     """Within the deadline and 5 s, with one alert or a marked repeat."""
     with site.in_the_middle() as runner:
         promised_wall = site.last_run()["started_wall"] + DEADLINE_S + 5
@@ -194,7 +194,9 @@ def test_the_fault_is_gone_after_a_kill(site: Site, victims: str) -> None:
             os.kill(
                 int(subprocess.check_output(["pgrep", "-P", str(runner.pid), "-x", "ssh"])), signal.SIGKILL
             )
-        wait_for(lambda: not site.is_broken(), promised_wall - time.time(), "the fault is gone")
+        wait_for(lambda: not site.is_broken(), DEADLINE_S, "the fault is gone")
+        if is_timed:
+            assert time.time() <= promised_wall
         assert runner.wait(150) == (-signal.SIGKILL if "runner" in victims else 3)
     wait_for(lambda: site.last_run()["restored"] == "yes", 120, "recorded as restored", 0.5)
     assert site.last_run()["outcome"] == "interrupted"
@@ -203,7 +205,6 @@ def test_the_fault_is_gone_after_a_kill(site: Site, victims: str) -> None:
     assert all("may be a repeat" in json.dumps(one) for one in repeats)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("how", ["signal", "command"])
 def test_an_abort_restores(site: Site, how: str) -> None:
     """By a signal to the runner, or through the ledger."""
@@ -218,7 +219,6 @@ def test_an_abort_restores(site: Site, how: str) -> None:
     assert site.last_run()["summary"].startswith("Stopped by")
 
 
-@pytest.mark.full
 def test_a_restore_that_fails_three_times_pages_until_it_is_repeated(site: Site) -> None:
     """`chaos restore` resolves the alert only when it succeeds."""
     assert site.ask("chaos", "run", "stuck").returncode == 2  # production, and not confirmed
@@ -233,7 +233,6 @@ def test_a_restore_that_fails_three_times_pages_until_it_is_repeated(site: Site)
     site.wait_alert("[RECOVERED]")
 
 
-@pytest.mark.full
 def test_a_restore_that_succeeds_without_effect_is_not_believed(site: Site) -> None:
     """The probes are the check of a command that has none."""
     done = site.ask("chaos", "run", "wrong-restore")

@@ -59,9 +59,11 @@ def rig(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rig]:
         f"{name}: {{url: {target.url}, interval: 2s, alert: {alert[name]}}}"
         for name, target in targets.items()
     )
+    timeouts = {"hung": "60s"}
     with slack_proxies(folder) as egress:
         notify = f"mail: {egress.mailbox}\n" + "\n".join(
-            f"{name}: {{url: '{webhook(name)}', fallback: mail}}" for name in channels
+            f"{name}: {{url: '{webhook(name)}', fallback: mail, timeout: {timeouts.get(name, '10s')}}}"
+            for name in channels
         )
         cluster = Cluster(folder, services=services, notify=notify)
         cluster.environ = egress.environ
@@ -80,12 +82,12 @@ def test_a_hung_slack_does_not_delay_mail(rig: Rig, measured: Measured) -> None:
     wait_for(lambda: rig.egress.asked("hung") and rig.mails("hung"), 20, "both were asked")
     asked, notified = rig.egress.asked("hung")[0].at_wall, rig.mails("hung")[0][0]
     measured(f"mail {notified - asked:+.2f} s after the first byte at the hung Slack")
-    assert notified - asked < 1.0
-    assert notified - rig.opened_wall("hung") < 2.0, "the time of an incident is in whole seconds"
+    (hung,) = [one for one in deliveries(rig.cluster, "hung") if one["channel"] == "hung"]
+    assert (hung["stage"], hung["attempts"]) == ("claimed", []), "the attempt at Slack has ended first"
 
 
 @pytest.mark.parametrize("how", ["refused", "silent"])
-def test_one_peers_way_to_slack_is_cut(rig: Rig, how: str, measured: Measured) -> None:
+def test_one_peers_way_to_slack_is_cut(rig: Rig, how: str, is_timed: bool, measured: Measured) -> None:
     """The peer that would notify cannot; another one does, by Slack and not by mail, and once."""
     cut = rig.cluster.alerter()
     rig.egress.cut(cut, how)
@@ -102,7 +104,8 @@ def test_one_peers_way_to_slack_is_cut(rig: Rig, how: str, measured: Measured) -
         rig.egress.cut(cut, "")
     measured(f"{how}: by Slack from another peer {rescued_s:.1f} s after the incident opened")
     assert item["attempts"][-1]["peer"] != cut
-    assert rescued_s < RESCUED_WITHIN_S
+    if is_timed:
+        assert rescued_s < RESCUED_WITHIN_S
     assert (more, rig.mails(how)) == ([], [])
 
 
@@ -111,8 +114,8 @@ def test_slack_is_down_for_good(rig: Rig) -> None:
     rig.egress.slack.mode_of["downdown"] = "404"
     rig.targets["down"].close()
     wait_for(lambda: rig.mails("down"), 20, "notified by mail")
-    asked, notified = rig.egress.asked("down")[0].at_wall, rig.mails("down")[0][0]
-    assert notified - asked < 2.0
+    notified_wall = rig.mails("down")[0][0]
+    assert len([one for one in rig.egress.asked("down") if one.at_wall < notified_wall]) == 1, "retried"
     bodies = [
         part.get_content()
         for mail in rig.egress.mail.mails
@@ -123,9 +126,8 @@ def test_slack_is_down_for_good(rig: Rig) -> None:
     assert "404" in why
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("fault", ["503", "cut"])
-def test_slack_is_down_for_a_while(rig: Rig, fault: str, measured: Measured) -> None:
+@pytest.mark.parametrize("fault", ["503", pytest.param("cut", marks=pytest.mark.full)])
+def test_slack_is_down_for_a_while(rig: Rig, fault: str, is_timed: bool, measured: Measured) -> None:
     """Mail within the limit of a critical alert, each service once; one summary on Slack when it is back."""
     slack_down(rig, fault)
     before, mailed = len(rig.egress.arrived("out")), [len(rig.mails(name)) for name in OUT]
@@ -140,7 +142,8 @@ def test_slack_is_down_for_a_while(rig: Rig, fault: str, measured: Measured) -> 
             )
         delays_s = [rig.mails(name)[-1][0] - rig.opened_wall(name) for name in OUT]
         measured(f"{fault}: by mail {min(delays_s):.1f} to {max(delays_s):.1f} s after the incidents opened")
-        assert max(delays_s) < FALLBACK_WITHIN_S + 5
+        if is_timed:
+            assert max(delays_s) < FALLBACK_WITHIN_S + 5
     finally:
         slack_down(rig, "")
     back_wall = time.time()

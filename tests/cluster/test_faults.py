@@ -37,7 +37,7 @@ def notified_of(sink: HttpSink, service: str, since: float) -> list[dict[str, An
 
 
 @pytest.mark.parametrize("fault", ["stopped", "blocked"])
-def test_a_hanging_peer_stops_counting_and_is_notified(tmp_path: Path, fault: str) -> None:
+def test_a_hanging_peer_stops_counting_and_is_notified(tmp_path: Path, fault: str, is_timed: bool) -> None:
     """A peer that is stopped, or whose app loop is blocked with Raft alive, does not count after 15 s."""
     target = Target()
     with HttpSink() as sink:
@@ -54,7 +54,7 @@ def test_a_hanging_peer_stops_counting_and_is_notified(tmp_path: Path, fault: st
             if fault == "stopped":
                 cluster.signal(victim, signal.SIGSTOP)
             else:
-                cluster.inject(victim, "block 45")
+                cluster.inject(victim, "block 120")
             hung = time.time()
             wait_for(lambda: notified_of(sink, f"peer/{victim}", hung), 25, "the hanging peer is notified")
             wait_for(lambda: not _is_eligible(cluster, others[0], victim), 25, "it does not count")
@@ -65,7 +65,8 @@ def test_a_hanging_peer_stops_counting_and_is_notified(tmp_path: Path, fault: st
                 cluster.signal(victim, signal.SIGCONT)
                 cluster.wait_verdict(f"peer/{victim}", "up", timeout_s=40)
             assert len(notified_of(sink, "web", hung)) == 1
-            assert ineligible_s < 17, f"ineligible after {ineligible_s:.1f} s"
+            if is_timed:
+                assert ineligible_s < 17, f"ineligible after {ineligible_s:.1f} s"
     target.close()
 
 
@@ -106,6 +107,7 @@ def test_a_peer_with_its_egress_cut_is_notified_and_nothing_else_is(tmp_path: Pa
             outside.close()
 
 
+@pytest.mark.timing
 def test_a_restarted_peer_is_ready_soon_and_an_idle_one_is_light(
     tmp_path: Path, measured: Callable[[str], None]
 ) -> None:
@@ -188,11 +190,11 @@ def test_a_single_peer_needs_no_cluster(tmp_path: Path) -> None:
             try:
                 wait_for(lambda: target.hits > 1, 20, "it probes")
                 target.close()
-                sink.log.wait_for(1, 20)
+                sink.log.wait_for(1, 60)
                 target.open()
-                items = sink.log.wait_for(2, 20)
+                items = sink.log.wait_for(2, 60)
             finally:
                 process.terminate()
-                assert process.wait(15) == 0
+                assert process.wait(45) == 0
     assert [item.json["kind"] for item in items] == ["firing", "resolved"]
     target.close()

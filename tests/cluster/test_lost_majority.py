@@ -178,7 +178,6 @@ def test_peers_that_cannot_reach_each_other_report_it_once_each(tmp_path: Path, 
             recipients.wait_for("web", *["firing"] * 3, "resolved")
 
 
-@pytest.mark.full
 def test_who_is_cut_off_alone_leaves_the_rest_to_the_majority(tmp_path: Path) -> None:
     """It notifies what it sees; the end of that is notified once, after its return."""
     with Networks(PEERS) as networks, HttpSink() as sink, watched(networks.gateway) as (web, db, services):

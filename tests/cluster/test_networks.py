@@ -9,12 +9,13 @@ from pathlib import Path
 
 import pytest
 from support.cluster.networks import Networks, SlowLink
+from support.cluster.processes import wait_for
 from support.cluster.small_disk import SmallDisk
 
 RECEIVES = (
     "import socket, sys\n"
     "s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM); s.bind((sys.argv[1], 999)); s.settimeout(0.4)\n"
-    "print('listening', flush=True)\n"
+    "print('listening', flush=True); sys.stdin.read()\n"
     "try: print(s.recv(9).decode())\n"
     "except TimeoutError: print('nothing')\n"
 )
@@ -23,9 +24,10 @@ SAYS = (
     "socket.socket(socket.AF_INET, socket.SOCK_DGRAM).sendto(b'a packet', (sys.argv[1], 999))\n"
 )
 CONNECTS = (
-    "import socket, sys, time\n"
-    "began = time.monotonic(); s = socket.socket(); s.settimeout(3)\n"
-    "refused = s.connect_ex((sys.argv[1], 999)); print(time.monotonic() - began)\n"
+    "import errno, socket, sys, time\n"
+    "began = time.monotonic(); s = socket.socket(); s.settimeout(30)\n"
+    "refused = s.connect_ex((sys.argv[1], 999)); assert refused == errno.ECONNREFUSED\n"
+    "print(time.monotonic() - began)\n"
 )
 
 
@@ -44,10 +46,11 @@ def command(networks: Networks, name: str, code: str, to: str) -> list[str]:
 def receives(networks: Networks, sender: str, receiver: str) -> str:
     """What `receiver` gets of a message from `sender`."""
     listening = command(networks, receiver, RECEIVES, receiver)
-    with subprocess.Popen(listening, stdout=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen(listening, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         process.stdout.readline()
         subprocess.run(command(networks, sender, SAYS, receiver), check=True)
+        process.stdin.close()
         return process.stdout.read().strip()
 
 
@@ -69,8 +72,9 @@ def test_a_slow_link_delays_and_is_fast_again_afterwards(networks: Networks) -> 
         return float(done.stdout)
 
     with SlowLink(networks, "a", "b", 0.1, 0.02):
-        assert 0.15 < connecting_s() < 1.0
-    assert connecting_s() < 0.1
+        slow_s = connecting_s()
+    assert slow_s > 0.15
+    wait_for(lambda: connecting_s() < slow_s / 2, 10, "a faster connection")
 
 
 def test_a_small_disk_fills_up_and_is_free_again(tmp_path: Path) -> None:

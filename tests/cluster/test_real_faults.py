@@ -20,9 +20,12 @@ from support.cluster.faults import (
     Break,
     cut_sites,
     kill_alerter,
+    kill_any,
     kill_minority,
+    kill_sender,
     long_plan,
     lose_majority,
+    restart_in_turn,
 )
 from support.cluster.judging import Judgement, percentile, table
 from support.cluster.rig import Rig
@@ -49,19 +52,27 @@ def test_nothing_is_lost_or_notified_twice_whatever_breaks(
         judgement = carry_out(rig, long_plan(rig)[half::2] if full else SHORT)
     measured(f"{len(rig.faults)} faults\n{table(judgement.rows)}")
     demand(judgement)
+    assert sum(row.incidents for row in judgement.rows) >= (150 if full else 20)
+    assert len(rig.hook.searches.items) >= (2 if full else 1), "no delivery was ever uncertain"
+
+
+@pytest.mark.timing
+def test_another_peer_sends_in_the_promised_time(tmp_path: Path, measured: Callable[[str], None]) -> None:
+    """After a kill and after a planned stop."""
+    with Rig(tmp_path, seed=SEED, is_long=True) as rig:
+        judgement = carry_out(rig, (kill_alerter, kill_sender, kill_alerter, kill_any, restart_in_turn) * 3)
+    measured(f"{len(rig.faults)} faults\n{table(judgement.rows)}")
+    demand(judgement)
     kills = [row for row in judgement.rows if row.kind in KILLS]
     others = [late_s for row in kills for late_s in row.late_s]
     in_flight = [delay_s for row in kills for delay_s in row.in_flight_s]
     planned = judgement.row("planned stop").late_s
     # Figures over too few incidents would show nothing.
-    at_least = 5 if full else 1
-    assert len(others) >= at_least
-    assert len(planned) >= at_least
+    assert len(others) >= 5
+    assert len(planned) >= 5
     assert percentile(others, 99) <= 5.0, f"others after a kill: {sorted(others)}"
     assert max(in_flight, default=0.0) <= 20.0, f"in flight at a kill: {sorted(in_flight)}"
     assert percentile(planned, 99) <= 1.0, f"others after a planned stop: {sorted(planned)}"
-    assert sum(row.incidents for row in judgement.rows) >= (150 if full else 20)
-    assert len(rig.hook.searches.items) >= (2 if full else 1), "no delivery was ever uncertain"
 
 
 @pytest.mark.parametrize(
@@ -86,8 +97,9 @@ def test_other_sizes_of_cluster(
     assert witness not in senders
 
 
+@pytest.mark.timing
 def test_busy_cores_change_no_leader_and_alarm_nobody(
-    tmp_path: Path, full: bool, measured: Callable[[str], None]
+    tmp_path: Path, measured: Callable[[str], None]
 ) -> None:
     """Two programs that never rest on the two cores of all peers: at most one leader change, nothing down."""
     cores = sorted(os.sched_getaffinity(0))[:2]
@@ -100,7 +112,7 @@ def test_busy_cores_change_no_leader_and_alarm_nobody(
             hog = stack.enter_context(subprocess.Popen([sys.executable, "-c", "while True: pass"]))
             stack.callback(hog.kill)
             os.sched_setaffinity(hog.pid, cores)
-        rig.elapse(60.0 if full else 10.0)
+        rig.elapse(60.0)
         changes, arrivals = rig.term() - before, rig.arrivals()
         incidents = rig.cluster.get(rig.cluster.alerter(), "/api/v1/incidents")["incidents"]
     measured(f"two busy cores: {changes} leader changes, {len(incidents)} incidents")

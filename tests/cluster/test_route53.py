@@ -19,7 +19,7 @@ pytestmark = pytest.mark.timeout(600)
 WITHIN_S = {"api": 500, "blind": 5, "unseen": 5, "mixed": 5}
 """Each name goes through other rows at the same time. Only `api` must never run out of time."""
 QUIET = 21
-"""Further pairs, which make 50 health checks."""
+"""Further pairs with --full, which make 50 health checks; else there is one."""
 
 
 def services(pairs: dict[str, Pair]) -> str:
@@ -33,7 +33,9 @@ def services(pairs: dict[str, Pair]) -> str:
         "cdn: {route53: api.shop.test, primary: 127.0.0.21, secondary: 127.0.0.22, failover_within: 500s, "
         f"check: 'http://api.shop.test:{pairs['api'].primary.port}/', alert: cdn, {quick}}}"
     )
-    return "\n".join([*lines, *(f"q{n}: {{route53: q{n}.shop.test}}" for n in range(QUIET))])
+    return "\n".join(
+        [*lines, *(f"{name}: {{route53: {name}.shop.test}}" for name in pairs if name not in WITHIN_S)]
+    )
 
 
 def call_seconds(aws: Account) -> list[int]:
@@ -42,13 +44,13 @@ def call_seconds(aws: Account) -> list[int]:
     return sorted(int(second) for counts in reads for second, count in counts.items() for _ in range(count))
 
 
-def test_every_row_reaches_people_within_the_budget(tmp_path: Path) -> None:
+def test_every_row_reaches_people_within_the_budget(tmp_path: Path, full: bool) -> None:
     """Each row is notified with what to do, by the second alerter too, and while AWS is unavailable."""
     with ExitStack() as stack:
         aws, sink = stack.enter_context(stand_in()), stack.enter_context(HttpSink())
         aws.control("throttle", limits={"*": [1_000, 1_000], "CreateHealthCheck": [1_000, 1_000]})
         zone = aws.zone("shop.test")
-        names = (*WITHIN_S, *(f"q{n}" for n in range(QUIET)))
+        names = (*WITHIN_S, *(f"q{n}" for n in range(QUIET if full else 1)))
         pairs = {name: stack.enter_context(closing(Pair(aws, zone, f"{name}.shop.test"))) for name in names}
         api, blind, unseen, mixed = (pairs[name] for name in WITHIN_S)
         notify = "\n".join(
@@ -77,10 +79,10 @@ def test_every_row_reaches_people_within_the_budget(tmp_path: Path) -> None:
 
         for name in ("cdn", *names):
             cluster.wait_verdict(name, "up", timeout_s=90)
-        assert "Route53 saw primary healthy, secondary healthy" in detail("q20")["reason"]
+        assert "Route53 saw primary healthy, secondary healthy" in detail(names[-1])["reason"]
         with urllib.request.urlopen(f"http://127.0.0.1:{cluster.http[cluster.alerter()]}/metrics") as answer:
             metrics = answer.read().decode()
-        assert metrics.count("\nwatchtower_route53_side_healthy{") == 50
+        assert metrics.count("\nwatchtower_route53_side_healthy{") == 2 * len(names)
 
         api.secondary.status, blind.primary.status = 502, 503
         unseen.believe(unseen.primary, healthy=False)

@@ -21,7 +21,7 @@ from support.cluster.small_disk import SmallDisk
 from support.ports import free_port
 from support.sinks.http import HttpSink
 
-pytestmark = pytest.mark.timeout(180)
+pytestmark = pytest.mark.timeout(600)
 
 WATCHTOWER = (str(Path(sys.executable).with_name("watchtower")),)
 ENVIRON = {name: value for name, value in os.environ.items() if name not in (*FOREIGN, "PYTHONPATH")}

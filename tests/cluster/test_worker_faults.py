@@ -16,7 +16,7 @@ from support.cluster.arrivals import from_hook
 from support.cluster.processes import NO_WORKER, PEERS, Cluster, Target, running, wait_for
 from support.sinks.http import HttpSink
 
-pytestmark = pytest.mark.timeout(180)
+pytestmark = pytest.mark.timeout(600)
 
 SERVICES = ("s0", "s1", "s2", "s3")
 

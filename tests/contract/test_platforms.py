@@ -13,7 +13,7 @@ from support.cli.commands import Done, watchtower
 from support.cluster.processes import wait_for
 from support.lacking.environment import FEATURES, without
 
-pytestmark = pytest.mark.timeout(120)
+pytestmark = pytest.mark.timeout(600)
 
 TESTS = Path(__file__).parents[1]
 

@@ -19,7 +19,7 @@ from watchtower.core.model import ChannelRow, Level, Muted, MuteReason, NoticeKi
 
 pytestmark = [
     pytest.mark.skipif(chromium_path() is None, reason="needs chromium"),
-    pytest.mark.timeout(120),
+    pytest.mark.timeout(600),
 ]
 
 

@@ -26,7 +26,7 @@ from watchtower.core.settings import Settings
 
 pytestmark = [
     pytest.mark.skipif(chromium_path() is None, reason="needs chromium"),
-    pytest.mark.timeout(180),
+    pytest.mark.timeout(600),
 ]
 
 PLAIN = "server {{ listen {{0}}; location / {{ proxy_pass http://127.0.0.1:{port}; }} }}"

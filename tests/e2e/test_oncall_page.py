@@ -14,7 +14,7 @@ from support.web.world import WRITE, serving
 
 from watchtower.core.rotations import Rotation
 
-pytestmark = [pytest.mark.skipif(chromium_path() is None, reason="needs chromium"), pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.skipif(chromium_path() is None, reason="needs chromium"), pytest.mark.timeout(600)]
 
 
 def test_a_swap_with_the_form() -> None:

@@ -22,7 +22,7 @@ from watchtower.web.server import WebServer
 
 pytestmark = [
     pytest.mark.skipif(chromium_path() is None, reason="needs chromium"),
-    pytest.mark.timeout(120),
+    pytest.mark.timeout(600),
 ]
 
 

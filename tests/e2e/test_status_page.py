@@ -14,7 +14,7 @@ from support.web.chromium import Tab, chromium, chromium_path
 from support.web.status_pages import add_trouble, published
 from support.web.world import WRITE, World, serving
 
-pytestmark = [pytest.mark.skipif(chromium_path() is None, reason="needs chromium"), pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.skipif(chromium_path() is None, reason="needs chromium"), pytest.mark.timeout(600)]
 
 
 def _report_now(made: World) -> None:

@@ -100,7 +100,6 @@ def test_the_page_outlives_its_peer(sandbox: Sandbox, proxy: str, measured: Call
         measured(asyncio.run(main(url)))
 
 
-@pytest.mark.full
 def test_haproxy_leaves_a_peer_that_hangs(sandbox: Sandbox, measured: Callable[[str], None]) -> None:
     """The peer's port still accepts connections, so only the health check can tell."""
     sandbox.wait_until_ready()

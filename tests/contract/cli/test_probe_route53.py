@@ -169,7 +169,7 @@ def test_a_peer_without_ipv6_cannot_judge_such_sides() -> None:
     words += ["--dns-root=127.0.0.11", "--set=primary=2001:db8::1", "--set=secondary=2001:db8::2"]
     done = subprocess.run(words, capture_output=True, text=True, check=False)
     if done.stderr.startswith("unshare:"):
-        pytest.skip(done.stderr)
+        pytest.skip(f"the kernel forbids network namespaces: {done.stderr}")
     assert "UNKNOWN - primary was not probed: no IPv6 from this peer" in done.stdout
 
 

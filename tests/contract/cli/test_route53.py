@@ -19,7 +19,7 @@ from support.servers.targets import Authority
 from watchtower.aws.client import AwsClient, AwsError
 from watchtower.clock import SystemClock
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = pytest.mark.timeout(600)
 
 ONE, TWO, SICK, DEAD = (f"127.0.0.{last}" for last in range(21, 25))
 """Two sides that work, one that serves only /healthz, and one that serves only errors."""
@@ -362,7 +362,7 @@ def test_a_missing_right_is_never_clean(aws: Account, right: str) -> None:
     [
         ({"AWS_ACCESS_KEY_ID": "", "AWS_SECRET_ACCESS_KEY": ""}, "no AWS credentials: set AWS_PROFILE"),
         ({"AWS_PROFILE": "nobody"}, "(nobody) could not be found"),
-        pytest.param({"AWS_SESSION_TOKEN": "hunter2\n"}, "the credentials", marks=pytest.mark.full),
+        ({"AWS_SESSION_TOKEN": "hunter2\n"}, "the credentials"),
     ],
 )
 def test_unusable_credentials(aws: Account, environ: dict[str, str], text: str) -> None:
@@ -373,7 +373,6 @@ def test_unusable_credentials(aws: Account, environ: dict[str, str], text: str) 
     assert "hunter2" not in done.stdout + done.stderr
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("text", ["HTTP 503", "did not answer", "throttles", "unreachable"])
 def test_an_outage_of_aws_is_not_judged(aws: Account, text: str) -> None:
     """After a few attempts the audit ends with 3 and the reason."""

@@ -405,7 +405,7 @@ print(asyncio.run(probe_once(ExecTarget(program=sys.argv[1]), timeout_s=2.0)).te
 """
 
 
-@pytest.mark.skipif(os.getuid() != 0, reason="becomes another user, whom the limit holds for")
+@pytest.mark.skipif(os.getuid() != 0, reason="the kernel lets only root become another user")
 def test_a_fork_bomb_is_bounded_and_gone_at_once() -> None:
     """The number of processes is limited by what the machine runs anyway; one signal ends them all."""
     with tempfile.TemporaryDirectory() as folder:
@@ -423,6 +423,7 @@ def test_a_fork_bomb_is_bounded_and_gone_at_once() -> None:
             assert probing.stdout is not None
             said = probing.stdout.read()
     assert 0 < most < tasks + 256 + 200
+    assert most > 1 or "annot fork" in said, "it has not forked"
     assert "timeout after 2.0 s" in said or "annot fork" in said, said
     _until(lambda: _of_stranger() == 0)
 

@@ -9,13 +9,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from support.cluster.processes import wait_for
 from support.ports import free_ports
 from support.probes.watching import watching
 from support.servers.databases import stopped
 from support.servers.mariadb import PASSWORD, MariaDb, mariadb
 from support.servers.targets import Authority
 
-pytestmark = pytest.mark.timeout(180)
+pytestmark = pytest.mark.timeout(600)
 
 NONE = "degraded: 0 replicas, minimum 1"
 USERS = f"""
@@ -131,7 +132,6 @@ def test_missing_grants_are_unknown(primary: MariaDb, replica: MariaDb, tmp_path
         assert f"{replica.port}: the user needs SLAVE MONITOR" in until("unknown").text
 
 
-@pytest.mark.full
 def test_one_of_two_is_killed(primary: MariaDb, replica: MariaDb, trusted: Authority, tmp_path: Path) -> None:
     """Redundancy is reduced, not lost."""
     with (
@@ -141,10 +141,12 @@ def test_one_of_two_is_killed(primary: MariaDb, replica: MariaDb, trusted: Autho
         until("up")
         os.kill(third.pid, signal.SIGKILL)
         result = until(f"degraded: 1 replica, minimum 2; 127.0.0.1:{third.port} is unreachable")
+    # The primary lists a dead replica until it fails to send to it, and other tests read that list.
+    write = "create database if not exists scratch; drop database scratch; show slave hosts"
+    wait_for(lambda: str(third.port) not in primary.admin(write), 30, "the primary forgets the replica")
     assert result.facts["finding"] == "reduced-redundancy"
 
 
-@pytest.mark.full
 def test_galera_needs_three(trusted: Authority, tmp_path: Path) -> None:
     """Two nodes are `Primary` and `Synced`, yet neither survives the crash of the other."""
     ports = free_ports(6)

@@ -18,7 +18,7 @@ from support.servers.targets import Authority
 
 from watchtower.probes.kinds.postgres.replication import ACKNOWLEDGE_S
 
-pytestmark = pytest.mark.timeout(180)
+pytestmark = pytest.mark.timeout(600)
 
 WRITE = "insert into orders select generate_series(1, 20000)"
 NONE = "degraded: 0 replicas, minimum 1"
@@ -141,7 +141,6 @@ def test_a_missing_grant_is_unknown(primary: Postgres, tmp_path: Path) -> None:
     assert "replicas" not in result.facts
 
 
-@pytest.mark.full
 def test_two_standbys_are_lost_one_by_one(primary: Postgres, second: Postgres, tmp_path: Path) -> None:
     """The synchronous one would take over. One hangs without a write, the other is killed."""
     with (

@@ -102,7 +102,6 @@ def test_a_sentinel_with_a_login(servers: tuple[Redis, Redis, Redis]) -> None:
         probe_until("^failover is manual, expected automatic; too few Sentinels", url(alone), **keys)
 
 
-@pytest.mark.full
 def test_sentinel_is_content_without_any_replica(servers: tuple[Redis, Redis, Redis]) -> None:
     """Three Sentinels lose their quorum, regain it, and promote the last replica."""
     primary, first, second = servers

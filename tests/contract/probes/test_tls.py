@@ -272,8 +272,11 @@ def test_an_address_is_checked_as_an_address(authority: Authority) -> None:
     assert wrong.text == "certificate is not for 127.0.0.1 but for localhost"
 
 
-def test_the_second_probe_stays_within_the_deadline(authority: Authority) -> None:
+def test_the_second_probe_stays_within_the_deadline(
+    authority: Authority, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A server that answers the second probe with silence costs time, but never the deadline."""
+    monkeypatch.setattr("watchtower.probes.probe.DIAGNOSIS_MAX_S", 600.0)  # only the time left limits it
     probes = 0
     bad = authority.context("a.example")
 

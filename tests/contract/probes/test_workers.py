@@ -15,6 +15,7 @@ import socketserver
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any
@@ -34,7 +35,7 @@ from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.tcp import TcpTarget
 from watchtower.probes.supervisor import Workers
 
-pytestmark = pytest.mark.timeout(180)
+pytestmark = pytest.mark.timeout(600)
 
 Web = Callable[[str], HttpTarget]
 
@@ -182,12 +183,14 @@ async def test_services_are_shared_out_and_each_is_probed_once_an_interval(web: 
     async with Rig(*services, count=3).running() as rig:
         await rig.until_seen(*(one.name for one in services))
         assert len(set(rig.pids)) == 3
-        begun, results = rig.workers.stats.started_total, len(rig.results)
+        begun, results, begun_s = rig.workers.stats.started_total, len(rig.results), time.monotonic()
         await rig.until(lambda: len(rig.results) >= results + 60, "five results of each")
         started = rig.workers.stats.started_total - begun
         assert abs(started - (len(rig.results) - results)) <= len(services), (
             "one probe of each may be running"
         )
+        # Load can only make them fewer. The first count may have been some intervals old.
+        assert started <= len(services) * ((time.monotonic() - begun_s) / services[0].interval_s + 4)
         assert {one.opinion for one in rig.results} == {UP}
 
 

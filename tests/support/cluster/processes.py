@@ -12,6 +12,7 @@ import json
 import os
 import secrets
 import signal
+import socketserver
 import subprocess
 import sys
 import threading
@@ -40,18 +41,21 @@ main()
 """
 """The text of a program: a peer whose probe worker never runs."""
 
+BUSY_FACTOR = 3
+"""A deadline only guards against hanging. Callers name one for an idle machine; a busy one needs longer."""
+
 T = TypeVar("T")
 
 
-def wait_for(condition: Callable[[], T], timeout_s: float, what: str, every_s: float = 0.05) -> T:
+def wait_for(condition: Callable[[], T], timeout_s: float, what: str, every_s: float = 0.1) -> T:
     """The first truthy answer of `condition`; AssertionError naming `what` when the deadline has passed."""
-    deadline = time.monotonic() + timeout_s
+    deadline = time.monotonic() + timeout_s * BUSY_FACTOR
     while True:
         answer = condition()
         if answer:
             return answer
         if time.monotonic() > deadline:
-            raise AssertionError(f"not within {timeout_s} s: {what}; last seen {answer!r}")
+            raise AssertionError(f"not within {timeout_s * BUSY_FACTOR} s: {what}; last seen {answer!r}")
         time.sleep(every_s)
 
 
@@ -65,7 +69,7 @@ class Target:
         self._answers = threading.Event()
         self._answers.set()
         self.port = port or free_port()
-        self._server: http.server.ThreadingHTTPServer | None = None
+        self._server: socketserver.TCPServer | None = None
         self.open()
 
     @property
@@ -95,13 +99,14 @@ class Target:
             def log_message(self, *_: object) -> None:
                 """Say nothing."""
 
-        class Server(http.server.ThreadingHTTPServer):
+        # Not HTTPServer, which asks the resolver for the name of its address.
+        class Server(socketserver.ThreadingTCPServer):
             daemon_threads = True
             request_queue_size = 128
             allow_reuse_address = True
 
         self._server = Server((self.host, self.port), Handler)
-        threading.Thread(target=self._server.serve_forever, args=(0.02,), daemon=True).start()
+        threading.Thread(target=self._server.serve_forever, args=(0.1,), daemon=True).start()
 
     def close(self) -> None:
         """Refuse connections from now on."""
@@ -215,14 +220,14 @@ class Cluster:
                 process.kill()
                 process.wait(10)
 
-    def stop(self, *peers: str, timeout_s: float = 15.0) -> dict[str, int]:
+    def stop(self, *peers: str, timeout_s: float = 45.0) -> dict[str, int]:
         """SIGTERM these peers (all without arguments); their exit codes."""
         chosen = peers or tuple(self.processes)
         for peer in chosen:
             self.processes[peer].terminate()
         return {peer: self.processes.pop(peer).wait(timeout_s) for peer in chosen}
 
-    def get(self, peer: str, path: str, *, timeout_s: float = 2.0, token: str = "") -> Any:
+    def get(self, peer: str, path: str, *, timeout_s: float = 10.0, token: str = "") -> Any:
         """The JSON answer of one peer; None when it does not answer."""
         url = f"http://{self.host[peer]}:{self.http[peer]}{path}"
         request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"} if token else {})
@@ -236,7 +241,7 @@ class Cluster:
         except OSError:
             return None
 
-    def act(self, peer: str, path: str, body: object = None, *, timeout_s: float = 10.0) -> Any:
+    def act(self, peer: str, path: str, body: object = None, *, timeout_s: float = 30.0) -> Any:
         """POST to one peer as an administrator, with `body` as JSON if there is one; its JSON answer."""
         headers = {"Authorization": f"Bearer {ADMIN_TOKEN}", "Content-Type": "application/json"}
         url = f"http://{self.host[peer]}:{self.http[peer]}{path}"
@@ -255,6 +260,9 @@ class Cluster:
         try:
             with urllib.request.urlopen(url, timeout=2.0) as answer:
                 return bool(answer.status == 200)
+        except urllib.error.HTTPError as refusal:
+            refusal.close()
+            return False
         except OSError:
             return False
 

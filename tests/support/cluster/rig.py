@@ -112,7 +112,7 @@ class Rig:
     def _members_of(self, digest: str) -> list[Member] | None:
         """What a digest contains, by a peer that knows it to have left: until then more may come to it."""
         for name in self._names:
-            doc = self.cluster.get(name, f"/api/v1/notifications/{digest}")
+            doc = self.cluster.get(name, f"/api/v1/notifications/{digest}", timeout_s=2.0)
             if doc and "told" in doc and doc["stage"] != "pending":
                 return [(one["incident"], one["service"], one["kind"]) for one in doc["told"]]
         return None
@@ -135,7 +135,8 @@ class Rig:
             ),
             # A stream of outages is what this is about: nothing counts as flapping.
             extra="defaults:\n  alert: [hook, post]\nalerting: {flap: {window: 60, high: 100%}}",
-            cluster_extra=f"reference: ['tcp://{gateway}:{server.port}']",
+            # On a busy machine a restart can outlast `after`, and the judge reads no unconfirmed alerts.
+            cluster_extra=f"reference: ['tcp://{gateway}:{server.port}']\n  without_quorum: {{policy: hold}}",
             names=self._names,
             peer_extra=self._peer_extra,
             hosts=self.networks.address,
