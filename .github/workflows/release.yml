@@ -11,20 +11,7 @@ permissions:
 
 jobs:
   test:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    # The tests use the servers of Debian 12, and network namespaces.
-    container:
-      image: python:3.11-bookworm
-      options: --privileged --init
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          # tests/compat runs the last release.
-          fetch-depth: 0
-          persist-credentials: false
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+    uses: ./.github/workflows/test.yml
 
   build:
     runs-on: ubuntu-24.04
