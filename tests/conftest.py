@@ -28,6 +28,7 @@ settings.load_profile("same")
 
 SYSTEM_FOLDERS = ("cluster", "compat", "readme", "e2e", "contract")
 """Their tests are `system` unless they are marked `quick`. Those with the longest tests come first."""
+LONG_TIMEOUT_S = 3 * 3_600
 ALLOWED_SKIP = re.compile(r"\bkernel\b|terraform is missing")
 LEFT_OUT = """\
 Left out: the tests that need servers, a browser or root, and the slow ones. To run them: .ci/run
@@ -75,6 +76,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker("system")
         if item.get_closest_marker("full") or "full" in item.fixturenames:
             item.add_marker("long")
+            if config.option.full:
+                item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S), append=False)
         if _shares_a_fixture(item):
             item.add_marker(pytest.mark.xdist_group(f"{item.path.parent.name}-{item.path.stem}"))
     yield

@@ -30,7 +30,7 @@ from support.cluster.faults import (
 from support.cluster.judging import Judgement, percentile, table
 from support.cluster.rig import Rig
 
-pytestmark = pytest.mark.timeout(3 * 3600)
+pytestmark = pytest.mark.timeout(1800)
 
 log = logging.getLogger(__name__)
 
