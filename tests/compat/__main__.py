@@ -38,7 +38,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as temporary:
         home, folder = Path(temporary) / "source", Path(temporary) / goal.name
         with tarfile.open(fileobj=io.BytesIO(git("archive", commit))) as archive:
-            archive.extractall(home, filter="data")
+            archive.extractall(home)  # noqa: S202 - our own archive
         shutil.rmtree(home / "tests" / "compat")  # or its modules would hide those of this folder
         folder.mkdir()
         release = Release(folder)

@@ -201,5 +201,7 @@ def _tls(error: ssl.SSLError, run: ProbeRun) -> str:
         if refused:
             return f"TLS failed: {refused}"
     reason = reason_of(error)
+    if not reason and isinstance(error, ssl.SSLZeroReturnError):  # how Python 3.11.2 reports it
+        reason = "UNEXPECTED_EOF_WHILE_READING"
     known = _TLS.get(reason)
     return f"TLS failed: {known} ({reason})" if known else f"TLS failed: {reason or error.strerror or error}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import re
 import threading
@@ -55,7 +56,8 @@ async def hung_up(transports: set[asyncio.BaseTransport]) -> None:
     """Abort the connections and give the loop the turns it needs to let go of them."""
     for transport in transports:
         if isinstance(transport, asyncio.WriteTransport):
-            transport.abort()
+            with contextlib.suppress(AttributeError):  # Python 3.11.2, for a TLS connection that has ended
+                transport.abort()
     transports.clear()
     await turns()
 
