@@ -7,6 +7,7 @@ expectation stands here.
 from __future__ import annotations
 
 import contextlib
+import os
 import signal
 import socket
 import subprocess
@@ -41,6 +42,8 @@ def stopped(process: subprocess.Popen[bytes]) -> Iterator[None]:
     """The process stands still: its port is there, and nobody answers."""
     process.send_signal(signal.SIGSTOP)
     try:
+        # On a busy machine its other threads go on answering until one of them has taken the signal.
+        os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         yield
     finally:
         process.send_signal(signal.SIGCONT)
