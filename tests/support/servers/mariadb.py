@@ -52,15 +52,17 @@ def mariadb(authority: Authority, *options: str, is_empty: bool = False) -> Iter
     """A server with the users and the table of this file; its certificate is good for localhost."""
     with folder_of(USER) as folder:
         data, port = folder / "data", free_port()
+        # A server that starts deletes every temporary table in its tmpdir, also those of other servers.
+        paths = ("--no-defaults", f"--datadir={data}", f"--tmpdir={folder}")
         made = [
-            "mariadb-install-db", "--no-defaults", f"--datadir={data}", f"--user={USER}", "--skip-test-db",
+            "mariadb-install-db", *paths, f"--user={USER}", "--skip-test-db",
             "--auth-root-authentication-method=normal", "--skip-name-resolve",
         ]  # fmt: skip
-        subprocess.run(made, check=True, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, cwd=folder)
+        subprocess.run(made, check=True, cwd=folder)
         pem = Path(shutil.copy(authority.pem("localhost"), folder / "server.pem"))
         own(pem, USER, 0o600)
         command = as_user(
-            USER, shutil.which("mariadbd") or "/usr/sbin/mariadbd", "--no-defaults", f"--datadir={data}",
+            USER, shutil.which("mariadbd") or "/usr/sbin/mariadbd", *paths,
             f"--socket={folder / 'socket'}", f"--port={port}", "--bind-address=127.0.0.1",
             "--skip-name-resolve",
             f"--ssl-cert={pem}", f"--ssl-key={pem}", "--innodb-buffer-pool-size=8M",
