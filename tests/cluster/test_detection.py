@@ -41,7 +41,9 @@ def test_detection_is_fast(tmp_path: Path, measured: Callable[[str], None]) -> N
     failures: dict[str, list[float]] = {name: [] for name in targets}
     recoveries: dict[str, list[float]] = {name: [] for name in targets}
     with HttpSink() as sink:
-        cluster = Cluster(tmp_path, services=lines, notify=f"hook: json://127.0.0.1:{sink.port}/")
+        # So many outages in a row would count as flapping, and would reach the channel's hourly limit.
+        notify = f"hook: {{url: 'json://127.0.0.1:{sink.port}/', rate: {{hour: 1000}}}}"
+        cluster = Cluster(tmp_path, services=lines, notify=notify, extra="alerting: {flap: {high: 100%}}")
         bound_s = _printed_bounds(cluster)
         with running(cluster):
             for name in targets:
