@@ -99,6 +99,8 @@ def _shares_a_fixture(item: pytest.Item) -> bool:
 
 
 def _place(item: pytest.Item) -> int:
+    if item.get_closest_marker("early"):
+        return -1
     return (*SYSTEM_FOLDERS, _folder(item)).index(_folder(item))
 
 

@@ -40,6 +40,7 @@ IDLE_S = (1.0, 4.0)
 """Between the end of one fault and the next."""
 
 
+@pytest.mark.early
 @pytest.mark.parametrize("half", [0, pytest.param(1, marks=pytest.mark.full)])
 def test_nothing_is_lost_or_notified_twice_whatever_breaks(
     tmp_path: Path, full: bool, half: int, measured: Callable[[str], None]

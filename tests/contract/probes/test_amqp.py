@@ -278,6 +278,7 @@ def test_trouble_with_the_management_api_is_unknown(broker: RabbitMq) -> None:
     assert monitored(broker, "management API: .*refused", management=closed).opinion is Opinion.UNKNOWN
 
 
+@pytest.mark.early
 @pytest.mark.timeout(600)
 def test_a_cluster_loses_a_node(trusted: Authority) -> None:
     """Two of three members work, but would not survive another failure. Two mirrored copies would."""
