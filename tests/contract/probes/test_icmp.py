@@ -217,7 +217,7 @@ def test_an_unused_address_on_the_local_network(networks: Networks, raw: bool) -
 
 
 def ask_again_after_ms(networks: Networks, name: str, pause_ms: int) -> None:
-    """How timed the kernel asks again who has an address; after the third time it gives up."""
+    """How soon the kernel asks again who has an address; after the third time it gives up."""
     payload = f"echo {pause_ms} > /proc/sys/net/ipv4/neigh/eth0/retrans_time_ms"
     subprocess.run([*networks.prefix()[name], "sh", "-ec", payload], check=True)
 
