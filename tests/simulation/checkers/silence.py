@@ -48,6 +48,8 @@ def check(history: History, replay: Replay) -> Iterator[str]:
 def _is_left_alone(replay: Replay, item: Item) -> bool:
     """Whether it still waits for a channel that had refused for good, which is tried again after minutes."""
     row, channel = replay.state.notifications.get(item.id), replay.state.channels.get(item.channel)
+    if row and row.stage is Stage.DIGESTED:
+        row = replay.state.notifications.get(row.digest)
     return bool(row and not row.stage.finished and channel and channel.trouble)
 
 
