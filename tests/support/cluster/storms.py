@@ -23,7 +23,9 @@ from support.ports import free_port
 from support.sinks.records import Received
 
 LINK = re.compile(r"http://127\.0\.0\.1:\d+[^\s|<>\"'\\)]*")
-ONWARD = re.compile(r"/incidents/\d+$")
+INCIDENT_PAGE = re.compile(r"/incidents/\d+$")
+TO_INCIDENTS = re.compile(r'href="(/incidents[/?][^"#]+)"')
+TO_THE_REST = re.compile(r'href="([^"]+)">and \d+ more<')
 PER_NET = 250
 
 
@@ -113,7 +115,7 @@ def links_in(messages: Iterable[Received]) -> list[str]:
 
 
 def followed(links: Iterable[str], cluster: Cluster) -> Iterator[str]:
-    """What stands behind links to living peers, and behind those that lead on to incidents."""
+    """The pages behind links to living peers, their incidents, and the rest of a list that is cut short."""
     alive = tuple(f"http://127.0.0.1:{cluster.http[peer]}" for peer in cluster.processes)
     waiting, seen = [link.partition("#")[0] for link in links if link.startswith(alive)], set[str]()
     while waiting:
@@ -124,11 +126,8 @@ def followed(links: Iterable[str], cluster: Cluster) -> Iterator[str]:
         with contextlib.suppress(OSError), urllib.request.urlopen(link, timeout=10) as page:  # noqa: S310 - it begins with http
             text = page.read().decode("utf-8", "replace")
             yield text
-            if ONWARD.search(link) is None:
-                base = link[: link.index("/", 8)]
-                waiting += [
-                    base + unescape(found) for found in re.findall(r'href="(/incidents[/?][^"#]+)"', text)
-                ]
+            onward = TO_THE_REST if INCIDENT_PAGE.search(link) else TO_INCIDENTS
+            waiting += [link[: link.index("/", 8)] + unescape(found) for found in onward.findall(text)]
 
 
 def owed(cluster: Cluster) -> int:
