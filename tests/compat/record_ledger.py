@@ -93,7 +93,7 @@ class Collector:
         """Apply the entry, and append it to the log that led to `state`, or to a new one."""
         self._applied += 1
         if self._applied > ENTRIES_MAX:
-            pytest.skip("the rest is not recorded")
+            pytest.xfail("the rest is not recorded")
         after, answer = self._apply(state, entry)
         if not self.logs or self.logs[-1].last is not state:
             self.logs.append(Log(self._test, state))
