@@ -69,6 +69,15 @@ def pause(seconds: float) -> None:
     wait_for(lambda: time.monotonic() > until, seconds + 5, "the end of the pause")
 
 
+def leave_alone(cluster: Cluster, peer: str) -> None:
+    """Kill the others, once `peer` has noticed the majority.
+
+    It looks once a second. If it missed the majority, it would rely on what the others answered during it.
+    """
+    wait_for(lambda: (cluster.get(peer, "/quorum") or {}).get("can_speak"), 20, f"{peer} can notify")
+    cluster.kill(*(one for one in cluster.names if one != peer))
+
+
 @contextmanager
 def watched(host: str = "127.0.0.1") -> Iterator[tuple[Target, Target, str]]:
     """Two services, and their lines in the file."""
@@ -91,7 +100,7 @@ def test_the_last_peer_reports_outages_and_recoveries(tmp_path: Path) -> None:
         cluster = Cluster(tmp_path, services=services, notify=notify, cluster_extra=SOON)
         with running(cluster):
             cluster.wait_verdict("db", "up")
-            cluster.kill("b", "c")
+            leave_alone(cluster, "a")
             wait_for(
                 lambda: recipients.count("BLIND: no majority, peer a cannot reach b and c"), 25, "the notice"
             )
@@ -133,7 +142,7 @@ def test_with_hold_users_learn_only_that_there_is_no_majority(tmp_path: Path) ->
         cluster = Cluster(tmp_path, services=services, notify=notify, cluster_extra=extra)
         with running(cluster):
             cluster.wait_verdict("web", "up")
-            cluster.kill("a", "b")
+            leave_alone(cluster, "c")
             recipients = Recipients(mail)
             wait_for(lambda: recipients.count("BLIND"), 25, "the notice")
             web.close()
