@@ -61,6 +61,11 @@ class Running:
         """What was found, oldest first."""
         return [one["after"] for one in reversed(self.get("transitions")[1].get("transitions", []))]
 
+    def samples(self) -> int:
+        """How many results the sums of the last hour count; 0 while nobody answers."""
+        status, doc = self.get("uptime?window=1h")
+        return doc["windows"][0]["samples"] if status == 200 else 0
+
 
 @contextmanager
 def running(folder: Path, target: Target, *options: str) -> Iterator[Running]:
@@ -89,12 +94,12 @@ def test_what_a_peer_saw_outlives_it(tmp_path: Path, target: Target) -> None:
         peer.process.kill()
         peer.process.wait()
     with running(tmp_path, target) as peer:
-        wait_for(lambda: peer.get("results")[1].get("results"), 30, "a look after the restart")
+        counted = wait_for(peer.samples, 30, "a result in the sums, which the kill may have emptied")
         assert peer.changes()[:2] == ["up", "down"]
     assert file_of(tmp_path / "data").exists()
     with running(tmp_path, target) as peer:
         wait_for(lambda: peer.get("uptime?window=1h")[0] == 200, 30, "an answer")
-        assert peer.get("uptime?window=1h")[1]["windows"][0]["samples"] >= 1
+        assert peer.samples() >= counted
 
 
 def test_no_history_leaves_no_file_and_says_so(tmp_path: Path, target: Target) -> None:
