@@ -56,6 +56,7 @@ class _RunningProbe(Struct, frozen=True):
     task: asyncio.Task[None]
     number: int
     host: str
+    is_extra: bool
 
 
 class Scheduler:
@@ -160,7 +161,7 @@ class Scheduler:
             if service is None:
                 continue
             if due.name in self._in_flight:
-                self.stats.skipped_total += 1
+                self._skip(due)
             elif due.name in self._lookups:
                 self.stats.stale_total += not due.is_extra
             elif self._needs_lookup(service):
@@ -168,6 +169,11 @@ class Scheduler:
             else:
                 self._admit(due, service)
         self._start_admitted()
+
+    def _skip(self, due: Due) -> None:
+        """Leave out a probe while another of its service runs. An extra one on either side is no overload."""
+        running = self._in_flight.get(due.name)
+        self.stats.skipped_total += running is not None and not running.is_extra and not due.is_extra
 
     def _admit(self, due: Due, service: Service) -> None:
         # A queued probe keeps its position, so overload slows all services equally.
@@ -180,13 +186,13 @@ class Scheduler:
             due, host = admitted
             service = self._schedule.service(due.name)
             if service is None or due.name in self._in_flight:
-                self.stats.skipped_total += service is not None
+                self._skip(due)
                 self._admission.end(due.number, host)
                 continue
             self.stats.started_total += 1
             self.stats.lag_s = max(0.0, now_boot - due.at_boot)
             task = asyncio.create_task(self._run_probe(service, due.number, host))
-            self._in_flight[due.name] = _RunningProbe(task, due.number, host)
+            self._in_flight[due.name] = _RunningProbe(task, due.number, host, due.is_extra)
             self._recent.append((now_boot, due.name, due.number))
         self.stats.in_flight = len(self._in_flight)
         self.stats.waiting = self._admission.waiting

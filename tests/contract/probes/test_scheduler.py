@@ -241,6 +241,24 @@ def test_a_probe_still_in_flight_is_skipped_and_counted() -> None:
     run_virtually(run())
 
 
+def test_rechecks_of_a_hanging_service_are_no_overload() -> None:
+    """A recheck and a regular probe stand in for each other, so an idle peer counts nothing as skipped."""
+
+    async def run() -> None:
+        async def fake_probe(probed: Service) -> Result:
+            await asyncio.sleep(3.0)  # noqa: TID251 - a probe takes its time
+            return result(probed.name, UP)
+
+        async with Rig(fake_probe, service("slow", interval_s=10.0)).running() as rig:
+            for _ in range(60):
+                rig.scheduler.probe_now(("slow",))
+                await asyncio.sleep(1.0)  # noqa: TID251 - the pace of rechecks, in virtual time
+            assert len(rig.results) > 10
+            assert rig.scheduler.stats.skipped_total == rig.scheduler.stats.stale_total == 0
+
+    run_virtually(run())
+
+
 def test_what_cannot_start_in_time_is_stale_and_never_down() -> None:
     """With every slot taken for longer than an interval, probes are given up, counted, and say nothing."""
 
@@ -380,7 +398,8 @@ def test_a_void_probe_that_lingers_is_not_mistaken_for_the_new_one() -> None:
             tidy.set()
             await rig.until(lambda: rig.at_once == 1)
             rig.scheduler.probe_now(("web",))
-            await rig.until(lambda: rig.scheduler.stats.skipped_total == 1)
+            began_s = now_s()
+            await rig.until(lambda: now_s() > began_s + 0.5)
             assert len(rig.probes) == 2
             gate.set()
             await rig.until(lambda: len(rig.results) == 1)
