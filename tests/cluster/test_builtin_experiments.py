@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -29,7 +30,15 @@ def peers(folder: Path, *, has_fallback: bool = False) -> Iterator[tuple[Cluster
         with running(Cluster(folder, services=f"db: tcp://127.0.0.1:{sink.port}", notify=notify)) as cluster:
             for name in cluster.names:
                 cluster.wait_verdict(f"peer/{name}", "up")
+                # Two votes make a verdict, but an experiment starts only when all three peers have reported.
+                wait_for(partial(may_start, cluster, name), 20, f"{name} would start an experiment")
             yield cluster, sink
+
+
+def may_start(cluster: Cluster, peer: str) -> bool:
+    """Whether the peer would let any of the three be frozen."""
+    plans = (cluster.get(peer, f"/api/v1/chaos/builtin/kill-peer?target={name}") for name in cluster.names)
+    return all(plan and plan.get("refusal") == "" for plan in plans)
 
 
 def run(cluster: Cluster, name: str) -> Done:

@@ -165,13 +165,19 @@ def often(name: str, target: HttpTarget | TcpTarget, **fields: Any) -> Service:
 
 @on_a_loop
 async def test_a_probe_that_waits_long_is_reported_while_it_waits() -> None:
-    """Who does not answer is named a second after the probe began, not when it has failed."""
+    """Who does not answer is named a second after the probe began, not when it has failed.
+
+    A worker that was itself late in that second names nobody. A changed service then begins a new probe.
+    """
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        url = f"http://127.0.0.1:{silent.getsockname()[1]}/"
-        async with Rig(
-            often("hanging", HttpTarget(url=url), interval_s=120.0, timeout_s=120.0)
-        ).running() as rig:
-            await rig.until(lambda: rig.unanswered, "the first word of it")
+        target = HttpTarget(url=f"http://127.0.0.1:{silent.getsockname()[1]}/")
+        versions = [often("hanging", target, interval_s=600.0, timeout_s=300.0 + n) for n in range(20)]
+        async with Rig(versions[0]).running() as rig:
+            for version in versions:
+                rig.workers.reload(rig.settings(version))
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(rig.until(lambda: rig.unanswered, "the first word of it"), 5)
+                    break
             assert rig.unanswered == ["hanging"]
             assert "hanging" not in {one.service for one in rig.results}
 
