@@ -113,7 +113,7 @@ def test_haproxy_leaves_a_peer_that_hangs(sandbox: Sandbox, measured: Callable[[
 
     with documented_proxy("haproxy", sandbox.folder, list(sandbox.proxy.ports.values())) as url:
         victim = asyncio.run(serving(url))
-        with stopped(sandbox.processes[victim]):
+        with stopped(sandbox.processes[victim].pid):
             start = time.monotonic()
             assert asyncio.run(serving(url)) != victim
             measured(f"another peer after {time.monotonic() - start:.0f} s")

@@ -16,8 +16,7 @@ from support.cluster.processes import wait_for
 from support.downloads import downloads
 from support.ports import free_port, free_ports
 from support.repo.source import ROOT
-from support.servers.daemons import listens
-from support.servers.databases import stopped
+from support.servers.daemons import listens, stopped
 from support.servers.redis import redis
 
 pytestmark = pytest.mark.timeout(300)

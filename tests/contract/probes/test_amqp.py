@@ -19,7 +19,7 @@ from support.probes.probing import (
     probe_server,
     probe_until,
 )
-from support.servers.databases import stopped
+from support.servers.daemons import stopped
 from support.servers.rabbitmq import PASSWORD, RabbitMq, rabbitmq
 from support.servers.targets import Authority, Handler, after_words, endless, hang_up, say
 

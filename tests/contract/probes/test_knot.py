@@ -127,7 +127,7 @@ def test_a_server_that_stands_still_or_is_gone(tmp_path: Path) -> None:
     """Silence is a timeout that names the server, a closed port is refused at once."""
     with knotd(tmp_path, {"example": ZONE}) as (address, process):
         assert see((address, process), "www.example").opinion is Opinion.UP
-        with stopped(process):
+        with stopped(process.pid):
             silent = at_deadline(
                 lambda timeout_s: see((address, process), "www.example", timeout_s=timeout_s),
                 "timeout after N s, no answer .*",

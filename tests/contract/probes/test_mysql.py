@@ -13,7 +13,8 @@ from typing import Any
 
 import pytest
 from support.probes.probing import PATIENCE_S, assert_timeout, condition, probe_once, probe_server
-from support.servers.databases import TOO_MUCH, stopped
+from support.servers.daemons import stopped
+from support.servers.databases import TOO_MUCH
 from support.servers.mariadb import PASSWORD, MariaDb, mariadb
 from support.servers.targets import Authority, Handler, endless, hang_up, say
 

@@ -12,7 +12,7 @@ import pytest
 from support.cluster.processes import wait_for
 from support.ports import free_ports
 from support.probes.watching import watching
-from support.servers.databases import stopped
+from support.servers.daemons import stopped
 from support.servers.mariadb import PASSWORD, MariaDb, mariadb
 from support.servers.targets import Authority
 

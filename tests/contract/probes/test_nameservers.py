@@ -159,7 +159,7 @@ def test_truncated_with_tcp_blocked(see: See, world: Hierarchy) -> None:
 
 def test_a_silent_server(see: See, world: Hierarchy) -> None:
     """The wait for it is not the response time."""
-    with stopped(world.processes[ADDRESSES[1]]):
+    with stopped(world.processes[ADDRESSES[1]].pid):
         text = see(f"dns: www.good.test, {ALL}, expect: time < 2900ms")
     assert text == "degraded: 1 of 3 nameservers fails: ns1.good.test (127.0.53.1): no answer"
 
@@ -178,7 +178,7 @@ def test_without_the_way_to_the_zone(see: See, world: Hierarchy) -> None:
     assert_like(see("dns_zone: good.test", roots=dead), "unknown: cannot ask the root servers *")
     assert_like(see("dns_zone: good.test, servers: 127.0.53.1", roots=dead), "up: *delegation not checked*")
     see(f"dns: www.good.test, {ALL}")
-    with stopped(world.processes[PARENT]):
+    with stopped(world.processes[PARENT].pid):
         assert_like(see(f"dns: www.good.test, {ALL}"), "up: * from 3 nameservers")
 
 

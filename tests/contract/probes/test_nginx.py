@@ -99,7 +99,7 @@ def test_what_nginx_answers(tmp_path: Path) -> None:
             "connection closed while waiting for the answer",
         )
         assert_timeout("waiting for the answer", within(HttpTarget(url=f"{url}/slow")))
-        with stopped(process):
+        with stopped(process.pid):
             assert_timeout("waiting for the answer", within(HttpTarget(url=f"{url}/ok")))
         process.kill()
         process.wait(5)
@@ -178,7 +178,7 @@ def test_what_nginx_shows_over_tls(authority: Authority, tmp_path: Path, kind: s
         no_http2 = see(GrpcTarget(host="localhost", port=ports[0], tls=True))
         assert no_http2.kind is ResultKind.TLS
         assert no_http2.text.startswith("TLS failed: the server speaks none of the protocols that we offer")
-        with stopped(process):
+        with stopped(process.pid):
             assert_timeout("in the TLS handshake", within(TlsTarget(host="localhost", port=ports[0])))
 
 

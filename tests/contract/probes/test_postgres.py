@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from support.probes.probing import PATIENCE_S, assert_timeout, condition, probe_once, probe_server, traced
-from support.servers.databases import stopped
+from support.servers.daemons import stopped
 from support.servers.postgres import PASSWORD, Postgres, postgres, standby
 from support.servers.targets import (
     Authority,

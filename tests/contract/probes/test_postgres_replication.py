@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 from support.cluster.processes import wait_for
 from support.probes.watching import DEADLINE_S, watching
-from support.servers.databases import folder_of, running, stopped
+from support.servers.daemons import stopped
+from support.servers.databases import folder_of, running
 from support.servers.postgres import PASSWORD, USER, Postgres, postgres, standby
 from support.servers.targets import Authority
 

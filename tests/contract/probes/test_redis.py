@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 from support.ports import free_port
 from support.probes.probing import PATIENCE_S, assert_timeout, condition, probe_once, probe_server
-from support.servers.databases import TOO_MUCH, stopped
+from support.servers.daemons import stopped
+from support.servers.databases import TOO_MUCH
 from support.servers.redis import PASSWORD, Redis, dump_of, redis
 from support.servers.targets import Authority, Handler, after_words, endless, hang_up, reset, say
 

@@ -13,7 +13,7 @@ import pytest
 from support.cluster.processes import wait_for
 from support.ports import free_port
 from support.probes.probing import probe_server, probe_until, probe_url
-from support.servers.databases import stopped
+from support.servers.daemons import stopped
 from support.servers.redis import PASSWORD, Redis, redis, sentinel
 from support.servers.targets import after_words, say
 

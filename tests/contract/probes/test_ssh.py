@@ -51,7 +51,7 @@ def test_an_sshd_that_has_no_room_or_stands_still(tmp_path: Path) -> None:
         full = see(port, PATIENCE_S)
         assert (full.opinion, full.kind) == (Opinion.DOWN, ResultKind.PROTOCOL)
         assert full.text == 'not SSH: "Exceeded MaxStartups", then closed'
-        with stopped(process):
+        with stopped(process.pid):
             assert_timeout("waiting for the answer", partial(see, port))
 
 

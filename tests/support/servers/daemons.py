@@ -38,15 +38,15 @@ def listens(port: int, host: str = "127.0.0.1") -> bool:
 
 
 @contextlib.contextmanager
-def stopped(process: subprocess.Popen[bytes]) -> Iterator[None]:
-    """The process stands still: its port is there, and nobody answers."""
-    process.send_signal(signal.SIGSTOP)
+def stopped(pid: int) -> Iterator[None]:
+    """The process stands still: its port takes connections, and nobody answers."""
+    os.kill(pid, signal.SIGSTOP)
     try:
         # On a busy machine its other threads go on answering until one of them has taken the signal.
-        os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        wait_for(lambda: "\nState:\tT" in Path(f"/proc/{pid}/status").read_text(), 20, f"{pid} stops", 0.01)
         yield
     finally:
-        process.send_signal(signal.SIGCONT)
+        os.kill(pid, signal.SIGCONT)
 
 
 @contextlib.contextmanager

@@ -67,16 +67,6 @@ def running(command: list[str], folder: Path, stop: signal.Signals = signal.SIGT
                 process.kill()
 
 
-@contextlib.contextmanager
-def stopped(pid: int) -> Iterator[None]:
-    """The process stands still: its port takes connections, nobody answers."""
-    os.kill(pid, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        os.kill(pid, signal.SIGCONT)
-
-
 def wait_for_port(port: int, pid: int) -> None:
     """Until something listens there, while the process lives."""
 
