@@ -199,7 +199,10 @@ class Links:
             compress=False,
             timeout=_REDIAL_S,
         )
-        await answer.prepare(request)
+        try:
+            await answer.prepare(request)
+        except ConnectionError:  # the caller has given up, as it does while this peer is frozen
+            return web.Response(status=408)
         self._listener.welcome(transport)
         self._duplicates.called(peer, process, str(request.remote), now_s)
         await self._run(peer, answer)

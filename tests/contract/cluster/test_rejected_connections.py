@@ -145,6 +145,26 @@ def test_a_silent_caller_is_cut_off(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     against(tmp_path, scenario)
 
 
+def test_a_caller_that_has_given_up_is_no_error(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """A peer that was frozen finds the request and the end of its connection together."""
+
+    async def scenario(target: Target) -> None:
+        known = Trust(cluster="test", peer="b", secrets=(Secret(SECRET),)).client
+        _, writer = await asyncio.open_connection("127.0.0.1", target.port, ssl=known)
+        writer.write(
+            f"GET {PATH} HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
+            f"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {'A' * 22}==\r\n"
+            f"Sec-WebSocket-Protocol: {PROTOCOL}\r\n\r\n".encode()
+        )
+        writer.close()
+        await until(lambda: target.requests == 1)
+        async with target.call("b"):
+            await until(lambda: target.peer.cluster.status().links["b"])
+
+    against(tmp_path, scenario)
+    assert [record.message for record in caplog.records if record.levelno >= logging.ERROR] == []
+
+
 def test_idle_connections_keep_no_peer_out(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """With every place taken by unfinished handshakes, a real peer still gets its link."""
     monkeypatch.setattr(links, "HANDSHAKE_S", 600.0)  # no place becomes free by itself
