@@ -27,8 +27,11 @@ def running(words: list[str], port: int, host: str = "127.0.0.1") -> Iterator[su
             yield process
         finally:
             process.send_signal(signal.SIGCONT)
-            process.terminate()
-            process.wait(10)
+            # Asked until it ends: nginx misses a signal that comes just before it waits for events.
+            try:
+                wait_for(lambda: process.terminate() or process.poll() is not None, 10, f"{words[0]} ends")
+            finally:
+                process.kill()
 
 
 def listens(port: int, host: str = "127.0.0.1") -> bool:
