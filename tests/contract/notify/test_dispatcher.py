@@ -390,8 +390,10 @@ def test_a_mail_server_may_greet_late_and_scan_long() -> None:
         async def late(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             await asyncio.sleep(5.0)  # noqa: TID251 - the lateness itself is what is tried
             there, here = await asyncio.open_connection("127.0.0.1", smtp.port)
-            await asyncio.gather(pump(reader, here), pump(there, writer))
-            here.close()
+            try:
+                await asyncio.gather(pump(reader, here), pump(there, writer))
+            finally:
+                here.transport.abort()
 
         async with Listener(late) as greeter:
             url = f"mailto://127.0.0.1:{greeter.port}?from=w@example.com&to=ops@example.com"
