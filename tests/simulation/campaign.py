@@ -11,11 +11,11 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
+from itertools import combinations
 
 from msgspec import Struct
-from simulation import outcome
+from simulation import outcome, plans, together
 from simulation.outcome import Outcome
-from simulation.plans import draw_plan
 
 CHUNK = 4
 SHARES = (0.5, 0.9, 0.99)
@@ -52,6 +52,9 @@ class Campaign(Struct, kw_only=True):
         if gaps:
             shares = ", ".join(f"{share:.0%} {gaps[int(share * (len(gaps) - 1))]:.1f} s" for share in SHARES)
             yield f"  without an alerter between two, whatever the fault: {shares}"
+        met = Counter(pair for one in self.outcomes for pair in one.pairs)
+        for one, other in combinations(together.FEATURES, 2) if met else ():
+            yield f"  {one} + {other}: met in {met[f'{one} + {other}']} seeds"
         counts = Counter(checker for one in self.bad for checker in one.checkers)
         for checker, count in counts.most_common():
             yield f"  VIOLATED {checker}: {count} seeds"
@@ -60,16 +63,19 @@ class Campaign(Struct, kw_only=True):
             yield f"  seed {one.plan.seed}: {first.checker}: {first.text}"
 
 
-def run(level: str, peers: int, seeds: Sequence[int], jobs: int) -> Campaign:
+def run(
+    level: str, peers: int, seeds: Sequence[int], jobs: int, *, has_all_features: bool = False
+) -> Campaign:
     """Run the plan of every seed, in `jobs` processes."""
     name = f"{'ideal log' if level == 'ideal' else 'real Raft'}, {peers} peers"
-    plans = [draw_plan(seed, peers, level) for seed in seeds]
+    name += ", all features" * has_all_features
+    drawn = [(together if has_all_features else plans).draw_plan(seed, peers, level) for seed in seeds]
     began = time.monotonic()
     if jobs == 1:
-        outcomes = [outcome.run(plan) for plan in plans]
+        outcomes = [outcome.run(plan) for plan in drawn]
     else:
         with ProcessPoolExecutor(jobs) as pool:
-            outcomes = list(pool.map(outcome.run, plans, chunksize=CHUNK))
+            outcomes = list(pool.map(outcome.run, drawn, chunksize=CHUNK))
     return Campaign(name=name, outcomes=outcomes, took_s=time.monotonic() - began)
 
 

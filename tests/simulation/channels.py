@@ -3,7 +3,7 @@
 A channel accepts, refuses, hangs, loses its answer, limits the rate, drops packets or cannot be reached, for
 everybody or for some senders; it may be searchable, or make one of what carries the same key. It remembers
 every message it accepted: when, from which process of which peer, under which delivery id, and whether it
-said that it may be a repeat. The transport asks the real fence at the moment the first byte leaves.
+said that it may be a repeat. Its receiver (receivers.py) gets the rendered text. The transport asks the real fence at the moment the first byte leaves.
 """
 
 from __future__ import annotations
@@ -11,16 +11,25 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Iterable
+from functools import cache
 from random import Random
 from typing import Final, Protocol
 
+from apprise.common import NotifyType
+from apprise.plugins.base import NotifyBase
 from msgspec import Struct
+from msgspec.structs import replace
 from simulation.loop import PeerLoop, Timeline
+from simulation.receivers import Delivery
 
-from watchtower.core.model import NoticeKind
+from watchtower.core.model import NoticeKind, State
+from watchtower.core.secret import Secret
 from watchtower.core.settings import CLUSTER_SUBJECT, Channel
-from watchtower.notify.message import Message
+from watchtower.notify import channels, pagers
+from watchtower.notify.email import mail_parts
+from watchtower.notify.message import Message, plain
 from watchtower.notify.recorder import Ending, Exchange, Fenced, Found, Recorder, Trace
+from watchtower.notify.transport import fit
 
 SENDS_MAX: Final = 2
 
@@ -54,6 +63,8 @@ class SimChannel:
         self.mode = "accepts"
         self.mode_peers: tuple[str, ...] = ()
         self.wait_s = 0.0
+        self.slow_s = 0.0
+        self.tried: set[str] = set()
         self.received: list[Receipt] = []
         self.refused = 0
 
@@ -82,6 +93,14 @@ class Claims(Protocol):
     def received(self, receipt: Receipt) -> None:
         """A message of this process was accepted."""
 
+    @property
+    def state(self) -> State:
+        """The state it has applied."""
+        ...
+
+    def delivered(self, delivery: Delivery) -> None:
+        """A request of this process has reached its receiver."""
+
     def let_go(self, channel: str, message: Message) -> None:
         """The first byte of a message is leaving."""
 
@@ -90,6 +109,17 @@ class Claims(Protocol):
 
     def asked(self, delivery_id: str, wait_s: float) -> None:
         """A channel asked to wait."""
+
+
+class _Attempt(Struct):
+    """One message on its way. `requests` are those not answered yet: a pager may get several."""
+
+    channel: SimChannel
+    message: Message
+    recorder: Recorder
+    future: asyncio.Future[Ending]
+    requests: list[Delivery]
+    is_first_request: bool = True
 
 
 class SimTransport:
@@ -117,7 +147,10 @@ class SimTransport:
         wait_s = self._random.choice((0.01, 0.03, 0.1, 0.4))
         if self._sender.is_troubled and self._random.random() < 0.15:
             wait_s = self._random.uniform(1.0, 4.0)
-        self._sender.loop.call_later(wait_s, self._connected, channel.name, message, recorder, future)
+        attempt = _Attempt(
+            self._channels[channel.name], message, recorder, future, self._requests(channel, message)
+        )
+        self._sender.loop.call_later(wait_s, self._connected, attempt)
         return future
 
     def search(
@@ -150,17 +183,40 @@ class SimTransport:
             trace = Trace.PRESENT if channel.has(delivery_id) else Trace.ABSENT
             future.set_result(Found(trace=trace))
 
-    def _connected(
-        self, name: str, message: Message, recorder: Recorder, future: asyncio.Future[Ending]
-    ) -> None:
+    def _requests(self, channel: Channel, message: Message) -> list[Delivery]:
+        """What the receiver gets, rendered by the product's own formats."""
+        tried = self._channels[channel.name].tried
+        request = Delivery(
+            at=0.0,
+            posted_at=self._time.now,
+            channel=channel.name,
+            process=self._sender.id,
+            id=message.delivery_id,
+            entries=self._sender.state.entries,
+            is_first=message.attempt <= 1 and message.delivery_id not in tried and not message.is_repeat,
+            is_confirmed=message.attempt > 0,
+            subject=message.subject,
+            text=mail_parts(message).text if channel.schema == "mailto" else plain(message),
+            everything=tuple(one.service for one in message.members),
+        )
+        tried.add(message.delivery_id)
+        if self._channels[channel.name].way != "merging":
+            return [request]
+        page = fit(_pager(), message)
+        request = replace(request, subject=page.title, text=page.body)
+        first = replace(request, key=message.thread, closes=pagers.event_of(message) is NotifyType.SUCCESS)
+        return [first, *(replace(request, key=key, closes=True) for key in message.ended)]
+
+    def _connected(self, attempt: _Attempt) -> None:
+        recorder, future = attempt.recorder, attempt.future
         if future.done():
             return
-        mode = self._channels[name].mode_for(self._sender.name)
+        mode = attempt.channel.mode_for(self._sender.name)
+        exchange = recorder.begin()
         if mode == "is away":
-            recorder.begin().error = "connection refused"
+            exchange.error = "connection refused"
             future.set_result(recorder.ending(is_accepted=False))
             return
-        exchange = recorder.begin()
         if mode == "drops packets":
             return
         try:
@@ -168,27 +224,21 @@ class SimTransport:
         except Fenced:
             future.set_result(recorder.ending(is_accepted=False))
             return
-        self._sender.let_go(name, message)
-        wait_s = self._random.uniform(0.002, 0.05)
-        self._time.after(wait_s, self._arrived, name, message, recorder, exchange, future)
+        self._sender.let_go(attempt.channel.name, attempt.message)
+        self._time.after(self._random.uniform(0.002, 0.05), self._arrived, attempt, exchange)
 
-    def _arrived(
-        self,
-        name: str,
-        message: Message,
-        recorder: Recorder,
-        exchange: Exchange,
-        future: asyncio.Future[Ending],
-    ) -> None:
+    def _arrived(self, attempt: _Attempt, exchange: Exchange) -> None:
         """At the channel; whatever has become of the sender since."""
-        channel = self._channels[name]
+        channel, message = attempt.channel, attempt.message
         mode = channel.mode_for(self._sender.name)
-        if mode in ("accepts", "hangs", "loses answers", "is away"):
-            receipt = self._receipt(name, message, mode)
-            channel.received.append(receipt)
-            self._sender.received(receipt)
-        else:
+        if mode not in ("accepts", "hangs", "loses answers", "is away"):
             channel.refused += 1
+        else:
+            self._sender.delivered(replace(attempt.requests[0], at=self._time.now))
+            if attempt.is_first_request:
+                receipt = self._receipt(channel.name, message, mode)
+                channel.received.append(receipt)
+                self._sender.received(receipt)
         if mode in ("hangs", "swallows", "drops packets"):
             return
         if mode == "limits":
@@ -201,31 +251,22 @@ class SimTransport:
         if mode in ("loses answers", "is away"):
             exchange.error = "the connection was reset"
             status = 0
-        wait_s = self._random.choice((0.002, 0.02, 0.1, 0.5))
-        self._time.after(wait_s, self._answer, status, retry_after_s, recorder, exchange, future)
+        wait_s = self._random.choice((0.002, 0.02, 0.1, 0.5)) + channel.slow_s
+        self._time.after(wait_s, self._answer, attempt, exchange, status, retry_after_s)
 
-    def _answer(
-        self,
-        status: int,
-        retry_after_s: float,
-        recorder: Recorder,
-        exchange: Exchange,
-        future: asyncio.Future[Ending],
-    ) -> None:
+    def _answer(self, attempt: _Attempt, exchange: Exchange, status: int, retry_after_s: float) -> None:
         if not self._sender.is_dead:
-            self._sender.loop.call_soon(self._answered, status, retry_after_s, recorder, exchange, future)
+            self._sender.loop.call_soon(self._answered, attempt, exchange, status, retry_after_s)
 
-    @staticmethod
-    def _answered(
-        status: int,
-        retry_after_s: float,
-        recorder: Recorder,
-        exchange: Exchange,
-        future: asyncio.Future[Ending],
-    ) -> None:
-        if not future.done():
-            exchange.status, exchange.retry_after_s = status, retry_after_s
-            future.set_result(recorder.ending(is_accepted=status == 200))
+    def _answered(self, attempt: _Attempt, exchange: Exchange, status: int, retry_after_s: float) -> None:
+        if attempt.future.done():
+            return
+        exchange.status, exchange.retry_after_s = status, retry_after_s
+        attempt.requests, attempt.is_first_request = attempt.requests[1:], False
+        if status == 200 and attempt.requests:
+            self._connected(attempt)
+        else:
+            attempt.future.set_result(attempt.recorder.ending(is_accepted=status == 200))
 
     def _receipt(self, name: str, message: Message, mode: str) -> Receipt:
         return Receipt(
@@ -242,6 +283,13 @@ class SimTransport:
             mode=mode,
             about=_about(message),
         )
+
+
+@cache
+def _pager() -> NotifyBase:
+    """A plugin that is asked for its limits, and sends nothing."""
+    url = "goalert://pager.example/00000000-0000-0000-0000-000000000000"
+    return channels.build(Channel(name="pager", url=Secret(url), schema="goalert"))
 
 
 def _about(message: Message) -> tuple[tuple[str, str], ...]:

@@ -9,10 +9,11 @@ import argparse
 import secrets
 import sys
 from collections.abc import Iterable, Iterator
+from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
-from simulation import campaign, outcome, plans, recording, shrink
+from simulation import campaign, outcome, plans, recording, shrink, together
 from simulation.campaign import Campaign
 from simulation.coverage import Coverage
 from simulation.plans import Plan
@@ -26,6 +27,7 @@ def main(parser: argparse.ArgumentParser) -> int:
     parser.add_argument("--seeds", type=int, default=0, help="so many seeds on the real Raft")
     parser.add_argument("--peers", type=int, default=3, choices=(3, 5))
     parser.add_argument("--ideal", type=int, default=0, help="so many seeds on an ideal log")
+    parser.add_argument("--together", action="store_true", help="plans in which all features meet")
     parser.add_argument("--base", type=int, default=0, help="the first seed")
     parser.add_argument("--fresh", action="store_true", help="begin at a seed that nobody has chosen")
     parser.add_argument("--full", action="store_true", help="all of it, with the coverage floors")
@@ -50,7 +52,8 @@ def main(parser: argparse.ArgumentParser) -> int:
 def _plan(arguments: argparse.Namespace) -> Plan:
     if arguments.plan is not None:
         return plans.load(arguments.plan)
-    plan = plans.draw_plan(arguments.seed, arguments.peers, "ideal" if arguments.ideal else "raft")
+    drawing = together if arguments.together else plans
+    plan = drawing.draw_plan(arguments.seed, arguments.peers, "ideal" if arguments.ideal else "raft")
     return replace(plan, without=tuple(arguments.without))
 
 
@@ -82,16 +85,19 @@ def _many(arguments: argparse.Namespace) -> int:
 
 def _campaigns(arguments: argparse.Namespace) -> Iterator[Campaign]:
     """Each as soon as it is over, said at once."""
-    base, jobs = arguments.base, arguments.jobs
+    base, run = (
+        arguments.base,
+        partial(campaign.run, jobs=arguments.jobs, has_all_features=arguments.together),
+    )
     if arguments.full or (arguments.seeds and arguments.peers == 3):
         count = FULL["three"] if arguments.full else arguments.seeds
-        yield _printed(campaign.run("raft", 3, range(base, base + count), jobs))
+        yield _printed(run("raft", 3, range(base, base + count)))
     if arguments.full or (arguments.seeds and arguments.peers == 5):
         count = FULL["five"] if arguments.full else arguments.seeds
-        yield _printed(campaign.run("raft", 5, range(base, base + count), jobs))
+        yield _printed(run("raft", 5, range(base, base + count)))
     if arguments.full or arguments.ideal:
         count = FULL["ideal"] if arguments.full else arguments.ideal
-        yield _printed(campaign.run("ideal", 3, range(base, base + count), jobs))
+        yield _printed(run("ideal", 3, range(base, base + count)))
 
 
 def _printed(one: Campaign) -> Campaign:

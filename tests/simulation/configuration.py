@@ -10,9 +10,13 @@ from __future__ import annotations
 from typing import Final
 
 from msgspec.structs import replace
-from simulation.plans import Shape, names
+from simulation.plans import NODES, Shape, names
 from support.core.builders import NEVER_FLAPS
 
+from watchtower.core.model import Matcher
+from watchtower.core.parts import Need
+from watchtower.core.prometheus import PrometheusSettings
+from watchtower.core.rotations import Rotation
 from watchtower.core.secret import Secret
 from watchtower.core.settings import (
     CLUSTER_SUBJECT,
@@ -23,10 +27,12 @@ from watchtower.core.settings import (
     Channel,
     ClusterSettings,
     Confirm,
+    EscalationStep,
     HttpSettings,
     PeerSettings,
     Rate,
     Recover,
+    Route,
     Service,
     Settings,
     WithoutQuorum,
@@ -37,9 +43,17 @@ from watchtower.probes.kinds.tcp import TcpTarget
 CLUSTER: Final = "simulated"
 PING_EVERY_S: Final = 4.0
 BEATS: Final = HeartbeatTarget(period_s=PING_EVERY_S * 2, grace_s=4.0)
-CHANNEL_KINDS: Final = {"chat": "plain", "hook": "searchable", "mail": "plain", "pager": "merging"}
-"""The channels, and what can be asked of each."""
-SCHEMAS: Final = {"chat": "discord", "hook": "json", "mail": "mailto", "pager": "pagerduty"}
+CHANNEL_KINDS: Final = {
+    "chat": "plain", "hook": "searchable", "mail": "plain", "pager": "merging", "standby": "merging",
+    "boss": "plain",
+}  # fmt: skip
+"""The channels, and what can be asked of each. The last two exist only with `features all`."""
+SCHEMAS: Final = {
+    "chat": "discord", "hook": "json", "mail": "mailto", "pager": "goalert", "standby": "goalert",
+    "boss": "mailto",
+}  # fmt: skip
+FIRST_CHANNEL: Final = "chat"
+ROTATION: Final = "on-call"
 FALLBACKS: Final = {"mail": "pager"}
 VERSIONS: Final = ("v1", "v2")
 MOVED_CHANNEL: Final = "hook"
@@ -82,8 +96,41 @@ def shared(version: str) -> str:
     return version.partition("-")[0]
 
 
+def channels(shape: Shape) -> tuple[str, ...]:
+    """The channels of the file."""
+    return tuple(CHANNEL_KINDS)[: None if shape.features else -2]
+
+
 def settings(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Settings:
     """What `me` reads from its file."""
+    plain = _plain(me, peers, version, shape)
+    return _with_all_features(plain) if shape.features else plain
+
+
+def _with_all_features(plain: Settings) -> Settings:
+    """Two services need db. One needs cache, which notifies nobody. Most services and all alerts page."""
+    web = replace(plain.services["web"], interval_s=6.0, alert=("pager", "chat"))
+    added = (
+        replace(web, name="shop", needs=(Need(names=("db",)),), alert=("duty",)),
+        replace(web, name="login", needs=(Need(names=("db",)),)),
+        replace(web, name="cart", needs=(Need(names=("cache",)),)),
+        replace(plain.services["cache"], alert=()),
+        replace(plain.services["nightly"], alert=("hook", "pager")),
+        *(replace(web, name=name) for name in NODES),
+    )
+    steps = (EscalationStep(after_s=0.0, notify=(ROTATION,)), EscalationStep(after_s=20.0, notify=("boss",)))
+    return replace(
+        plain,
+        services={**plain.services, **{one.name: one for one in added}},
+        alerting=replace(plain.alerting, suppress_s=20.0),
+        prometheus=PrometheusSettings(labels=("pod",)),
+        routes=(Route(match=(Matcher(label="pod", patterns=("*",)),), notify=("pager", "hook")),),
+        escalations={"duty": steps},
+        rotations={ROTATION: Rotation(people=("pager", "standby"), weekday=0, minute=0, timezone="UTC")},
+    )
+
+
+def _plain(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Settings:
     voters = tuple(name for name in peers if name != shape.witness)
     heartbeat = shape.heartbeat if shared(version) != VERSIONS[0] else ""
     paths = {MOVED_CHANNEL: "/moved"} if is_moved(version) else {}
@@ -105,7 +152,7 @@ def settings(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Set
                 for name in peers
             ),
             timing=PROFILES[shape.profile],
-            without_quorum=WithoutQuorum(after_s=WITHOUT_QUORUM_AFTER_S, notify="chat"),
+            without_quorum=WithoutQuorum(after_s=WITHOUT_QUORUM_AFTER_S, notify=FIRST_CHANNEL),
         ),
         http=HttpSettings(),
         channels={
@@ -116,7 +163,7 @@ def settings(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Set
                 fallback=FALLBACKS.get(name, ""),
                 rate=Rate(hour=shape.hourly) if shape.hourly else Rate(),
             )
-            for name in CHANNEL_KINDS
+            for name in channels(shape)
         },
         alerting=Alerting(flap=NEVER_FLAPS, repeat_s=shape.repeat or Alerting().repeat_s),
         breakers=TOUCHY,
@@ -130,7 +177,7 @@ def settings(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Set
 def listeners(service: str) -> frozenset[str]:
     """The channels of a service, or of the cluster, and their fallbacks."""
     if service == CLUSTER_SUBJECT:
-        return frozenset(CHANNEL_KINDS)
+        return frozenset(channels(Shape()))
     watched = (*_watched((), VERSIONS[-1], 0), *_peers(names(5), ()))
     alert = next(one.alert or () for one in watched if one.name == service)
     return frozenset((*alert, *(FALLBACKS[name] for name in alert if name in FALLBACKS)))

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from msgspec import Struct
 from simulation.channels import Receipt
 from simulation.plans import Shape
+from simulation.receivers import Delivery
 
 from watchtower.core.commands import Answer, Entry
 from watchtower.core.ledger import state_machine as ledger_apply
@@ -90,6 +91,30 @@ class Outage(Struct, frozen=True, kw_only=True):
     untroubled: tuple[str, ...] = ()
 
 
+class Second(Struct, frozen=True, kw_only=True):
+    """One second of the world.
+
+    `down`: what every probe finds down, or should be alerted by its job or Prometheus. `failing`: also what
+    is slow, or looks broken to some peer. `accepting`: the channels that take what any peer sends.
+    `senders`: the peers that see the services and may judge them; `needed`: how many of them can end any
+    incident. `is_steady`: all that run are such peers, and have been for a while, with or without a majority.
+    """
+
+    at: float
+    down: frozenset[str]
+    failing: frozenset[str]
+    accepting: frozenset[str]
+    has_majority: bool
+    senders: tuple[str, ...]
+    needed: int
+    is_steady: bool
+
+    @property
+    def watchers(self) -> int:
+        """How many peers see the services."""
+        return len(self.senders)
+
+
 class Spell(Struct, kw_only=True):
     """Something that lasted: a fault, a pause, a time without quorum. `until` is infinite while it lasts."""
 
@@ -97,6 +122,7 @@ class Spell(Struct, kw_only=True):
     who: str
     since: float
     until: float = float("inf")
+    id: str = ""
 
 
 class LifeSpan(Struct, kw_only=True):
@@ -121,6 +147,10 @@ class History:
         self.proposals: list[Proposal] = []
         self.tenures: list[Tenure] = []
         self.receipts: list[Receipt] = []
+        self.deliveries: list[Delivery] = []
+        self.seconds: list[Second] = []
+        self.hindered_at = float("inf")
+        """When the first fault struck a peer, a wire or a channel."""
         self.lets: list[Let] = []
         self.spells: list[Spell] = []
         self.outages: list[Outage] = []
@@ -194,6 +224,25 @@ class History:
     def of(self, what: str, who: str) -> list[Spell]:
         """All spells of one kind of one peer."""
         return [spell for spell in self.spells if (spell.what, spell.who) == (what, who)]
+
+    def mutes(self, service: str) -> list[Spell]:
+        """The silences and maintenance that were asked for, whether or not they reached the log."""
+        return [*self.of("silence", service), *self.of("maintenance", service)]
+
+    def failures(self, service: str) -> list[tuple[float, float]]:
+        """From when to when the service was not well."""
+        spans: list[tuple[float, float]] = []
+        for at, condition in ((at, condition) for at, name, condition in self.truth if name == service):
+            is_failing = bool(spans) and spans[-1][1] == float("inf")
+            if is_failing and condition == "well":
+                spans[-1] = spans[-1][0], at
+            elif not is_failing and condition != "well":
+                spans.append((at, float("inf")))
+        return spans
+
+    def is_hindered(self, at: float) -> bool:
+        """Whether anything but the services had failed by then."""
+        return self.hindered_at <= at
 
     def applier(self, process: str) -> Callable[[State, Entry], tuple[State, Answer]]:
         """The ledger's apply for one process: it applies, and notes what was applied where."""

@@ -12,16 +12,18 @@ from typing import TYPE_CHECKING, Final
 
 from simulation import configuration
 from simulation.channels import SimChannel
+from simulation.history import Spell
 from simulation.network import Way
-from simulation.plans import Fault
+from simulation.plans import PODS, TARGET_KINDS, Fault
 from simulation.process import Host, Process
 from simulation.texts import Stored
 
 from watchtower.core.chaos.runs import Run
-from watchtower.core.commands import ProposeRevision, Resize, SetSilence, StartRun
+from watchtower.core.commands import Acknowledge, AddSwap, ProposeRevision, Resize, SetSilence, StartRun
 from watchtower.core.ledger.revisions import proposal_refusal
-from watchtower.core.model import Matcher, Silence, SilenceKind
+from watchtower.core.model import Acknowledgement, Matcher, Silence, SilenceKind
 from watchtower.core.revisions import base_of
+from watchtower.core.rotations import Swap
 
 if TYPE_CHECKING:
     from simulation.world import World
@@ -33,6 +35,10 @@ LATE_S: Final = 10.0
 """So long after the healing a proposal from before may still be applied."""
 REBOOTS: Final = 0.3
 """So often a crash is one of the whole machine, and its boot clock begins anew."""
+HARMLESS: Final = (
+    *TARGET_KINDS, "no-beat", "no-prometheus", "slow", "silence", "maintenance", "acknowledge", "swap",
+)  # fmt: skip
+"""What excuses no delay."""
 MODE_OF: Final = {
     "refuse": "refuses",
     "forbid": "forbids",
@@ -68,6 +74,8 @@ class Injector:
             world.history.refused_faults[fault.kind] += 1
         else:
             world.history.faults[fault.kind] += 1
+            if fault.kind not in HARMLESS:
+                world.history.hindered_at = min(world.history.hindered_at, world.time.now)
 
     def heal(self) -> None:
         """The end of all faults: whole network, good disks, right clocks, living peers, willing channels."""
@@ -92,6 +100,7 @@ class Injector:
             world.start(host)
         for channel in world.channels.values():
             channel.mode, channel.mode_peers = "accepts", ()
+        world.prometheus.is_dead = False
         for service in world.targets.names:
             for peer in world.peers:
                 world.targets.mislead(peer, service, "")
@@ -331,25 +340,72 @@ class Injector:
         host.process.drain(fault.for_s)
         return ""
 
-    def silence(self, fault: Fault, who: tuple[str, ...]) -> str:
-        """A service is silenced for a while."""
+    def _desk(self) -> Process | None:
+        """The peer that people turn to: the newest, if it answers and its clock is right."""
         process = self._world.newest()
-        if process is None or process.is_paused:
+        if process is None or process.is_paused or self._world.history.of("clock", process.name):
+            return None
+        return process
+
+    def silence(self, fault: Fault, who: tuple[str, ...]) -> str:
+        """A service or a pod is silenced, or in maintenance, at most until the healing."""
+        world, process = self._world, self._desk()
+        if process is None:
             return "nobody is there to take it"
-        now_wall = process.host.clock.now().wall
+        now_wall, for_s = process.host.clock.now().wall, min(fault.for_s, world.faults_s - world.time.now)
         wanted = Silence(
-            id=f"silence-{fault.at}",
-            kind=SilenceKind.SILENCE,
-            matchers=(Matcher(label="service", patterns=who),),
+            id=f"{fault.kind}-{who[0]}-{fault.at}",
+            kind=SilenceKind(fault.kind),
+            matchers=(Matcher(label="pod" if who[0] in PODS else "service", patterns=who),),
             author="ops",
             reason="it is being worked on",
             starts_wall=now_wall,
-            ends_wall=now_wall + fault.for_s,
+            ends_wall=now_wall + for_s,
             created_wall=now_wall,
         )
         process.propose(SetSilence(silence=wanted))
-        self._world.history.begin("silenced", who[0])
-        self._world.time.after(fault.for_s, self._world.history.end, "silenced", who[0])
+        self._spell(fault.kind, who[0], for_s, wanted.id)
+        return ""
+
+    maintenance = silence
+
+    def acknowledge(self, fault: Fault, who: tuple[str, ...]) -> str:
+        """The open incident of a service or a pod is acknowledged."""
+        process = self._desk()
+        opened = [one for one in process.state.incidents.values() if one.is_open] if process else []
+        meant = [one for one in opened if (one.alert.labels["pod"] if one.alert else one.service) == who[0]]
+        if process is None or not meant:
+            return "there is nothing to acknowledge"
+        now_wall = process.host.clock.now().wall
+        ack = Acknowledgement(by="ops", note="", at_wall=now_wall)
+        process.propose(Acknowledge(incident=meant[0].number, ack=ack, by="ops", at_wall=now_wall))
+        self._world.history.begin("acknowledged", who[0])
+        self._end_acknowledgement(meant[0].number, who[0])
+        return ""
+
+    def _end_acknowledgement(self, number: int, name: str) -> None:
+        newest = self._world.newest()
+        incident = newest.state.incidents.get(number) if newest else None
+        if incident is not None and not incident.is_open:
+            self._world.history.end("acknowledged", name)
+        else:
+            self._world.time.after(1.0, self._end_acknowledgement, number, name)
+
+    def swap(self, fault: Fault, who: tuple[str, ...]) -> str:
+        """A pager is on call for a while, whoever's turn it is."""
+        process = self._desk()
+        if process is None:
+            return "nobody is there to take it"
+        now_wall = process.host.clock.now().wall
+        swap = Swap(
+            id=f"swap-{fault.at}",
+            rotation=configuration.ROTATION,
+            person=who[0],
+            starts_wall=now_wall,
+            ends_wall=now_wall + fault.for_s,
+        )
+        process.propose(AddSwap(swap=swap, at_wall=now_wall))
+        self._spell("swap", who[0], fault.for_s)
         return ""
 
     def experiment(self, fault: Fault, who: tuple[str, ...]) -> str:
@@ -365,6 +421,7 @@ class Injector:
             started_wall=process.host.clock.now().wall,
         )
         process.propose(StartRun(run=run))
+        self._spell("experiment", who[0], fault.for_s)
         return ""
 
     def transfer(self, fault: Fault, who: tuple[str, ...]) -> str:
@@ -485,11 +542,7 @@ class Injector:
     def _wipe_outsider(self, host: Host) -> None:
         """A peer that is no member promises nothing: its disk may go."""
         if not self._is_healed and host.name not in self._members():
-            self._kill(host, "is set up anew")
-            host.disk.wipe()
-            host.stored = Stored()
-            host.alert_file.content = b""
-            host.is_without_memory = True
+            self._wipe(host, "is set up anew")
             self._world.time.after(1.0, self._world.start, host)
 
     def _take_back(self, host: Host) -> None:
@@ -540,13 +593,21 @@ class Injector:
         host = self._host(who)
         if refusal := self._would_forget(host):
             return refusal
-        self._kill(host, "loses its disk")
+        self._wipe(host, "loses its disk")
+        self._later(fault, self._world.start, host)
+        return ""
+
+    def _wipe(self, host: Host, how: str) -> None:
+        self._kill(host, how)
         host.disk.wipe()
         host.stored = Stored()
         host.alert_file.content = b""
         host.is_without_memory = True
-        self._later(fault, self._world.start, host)
-        return ""
+        self._spell("wiped", host.name, 0.0)
+
+    def _spell(self, what: str, who: str, for_s: float, id_: str = "") -> None:
+        now = self._world.time.now
+        self._world.history.spells.append(Spell(what=what, who=who, since=now, until=now + for_s, id=id_))
 
     def damage(self, fault: Fault, who: tuple[str, ...]) -> str:
         """The process is killed, and when it starts again one bit of one of its files is another.
@@ -605,6 +666,7 @@ class Injector:
     def _mode(self, fault: Fault, who: tuple[str, ...]) -> str:
         channel = self._world.channels[who[0]]
         channel.mode, channel.mode_peers, channel.wait_s = MODE_OF[fault.kind], who[1:], fault.much
+        self._spell(channel.mode, channel.name, fault.for_s)
         self._later(fault, self._willing, channel)
         return ""
 
@@ -613,7 +675,20 @@ class Injector:
     def _willing(self, channel: SimChannel) -> None:
         channel.mode, channel.mode_peers = "accepts", ()
 
+    def slow(self, fault: Fault, who: tuple[str, ...]) -> str:
+        """A channel takes `much` seconds for each request."""
+        channel = self._world.channels[who[0]]
+        channel.slow_s = fault.much
+        self._later(fault, setattr, channel, "slow_s", 0.0)
+        return ""
+
     # ---- what is watched
+
+    def no_prometheus(self, fault: Fault, who: tuple[str, ...]) -> str:
+        """Prometheus sends nothing."""
+        self._world.prometheus.is_dead = True
+        self._later(fault, setattr, self._world.prometheus, "is_dead", False)
+        return ""
 
     def fail(self, fault: Fault, who: tuple[str, ...]) -> str:
         """A service fails."""

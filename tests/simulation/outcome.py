@@ -15,6 +15,7 @@ from typing import Final
 
 from msgspec import Struct
 from planted.faults import FAULTS
+from simulation import together
 from simulation.checkers import (
     acknowledged,
     agreement,
@@ -24,8 +25,11 @@ from simulation.checkers import (
     detection,
     ends,
     lease,
+    mentions,
     order,
     outages,
+    pages,
+    quiet,
     repeats,
     resources,
     restore,
@@ -54,6 +58,9 @@ CHECKERS: Final[dict[str, Checker]] = {
     "rights": rights.check,
     "repeats": repeats.check,
     "order": order.check,
+    "pages": pages.check,
+    "mentions": mentions.check,
+    "quiet": quiet.check,
     "silence": silence.check,
     "outages": outages.check,
     "ends": ends.check,
@@ -110,6 +117,8 @@ class Outcome(Struct, kw_only=True):
     repeats: int = 0
     gaps_s: list[float] = []
     """For each change of the alerter, how long there was none."""
+    pairs: list[str] = []
+    """The pairs of features that met."""
     trace: list[str] = []
 
     @property
@@ -171,5 +180,6 @@ def _outcome(plan: Plan, history: History, replay: Replay) -> Outcome:
         messages=len(history.receipts),
         repeats=sum(count - 1 for count in heard.values()),
         gaps_s=_gaps(history.tenures),
+        pairs=together.pairs(history) if plan.shape.features else [],
         trace=history.trace or [],
     )

@@ -26,6 +26,9 @@ FIRST_S: Final = 5.0
 ROLES: Final = ("alerter", "alerter", "leader", "follower", "sender")
 SERVICES: Final = ("web", "api", "db", "cache")
 CHANNELS: Final = ("chat", "hook", "mail")
+NODES: Final = tuple(f"node{number}" for number in range(1, 8))
+PODS: Final = tuple(f"pod{number}" for number in range(1, 7))
+"""With `features all`: services that are alike, and what Prometheus watches."""
 
 
 class Fault(Struct, frozen=True, kw_only=True):
@@ -55,6 +58,7 @@ class Shape(Struct, frozen=True, kw_only=True):
     `partial`: so long a minority must see a service fail until that is notified. `older`: this peer runs the
     release before, until the fault `upgrade` strikes it. `repeat`: so often users are reminded; 0: as ever.
     `heartbeat`: this service is one in the file that the fault `config` rolls out, and is probed before.
+    `features`: with `all` the file has dependencies, pagers, an escalation, a rotation and Prometheus too.
     """
 
     witness: str = ""
@@ -65,6 +69,7 @@ class Shape(Struct, frozen=True, kw_only=True):
     older: str = ""
     repeat: int = 0
     heartbeat: str = ""
+    features: str = ""
 
 
 class Plan(Struct, frozen=True, kw_only=True):
@@ -229,7 +234,7 @@ KINDS: Final[dict[str, Callable[[Draw], Fault]]] = {
     "no-beat": lambda d: _on((), d.span(5, 30)),
 }
 """Every kind of fault, and how one of it is drawn. `upgrade` comes with a peer of an older release alone,
-`silence` and `experiment` in plans that are kept in files, revisions by `with_revisions`."""
+revisions by `with_revisions`, and what else people do by together.py."""
 
 WITNESSES: Final = 0.15
 FAR_APART: Final = 0.08

@@ -21,6 +21,7 @@ from simulation.loop import PeerLoop, Timeline
 from simulation.network import Network
 from simulation.plans import Plan
 from simulation.raft import RaftTime, SimRaft
+from simulation.receivers import Delivery
 from simulation.stubs import HostFile, NoWeb, SimOtherPeers, SimReference, WatchedLease
 from simulation.targets import Targets
 from simulation.texts import SimTexts, Stored
@@ -278,6 +279,12 @@ class Process:
             f"tells {receipt.channel}: {receipt.kind} {receipt.service} #{receipt.incident} "
             f"{receipt.delivery_id}{marked} ({receipt.mode})"
         )
+
+    def delivered(self, delivery: Delivery) -> None:
+        """A request of ours has reached its receiver."""
+        self._world.history.deliveries.append(delivery)
+        page = f" {'closes' if delivery.closes else 'opens'} {delivery.key}:" if delivery.key else ""
+        self.note(f"to {delivery.channel}:{page} {delivery.subject}")
 
     def _is_after_tenure(self) -> bool:
         """Its lease has expired, and it has not released it."""

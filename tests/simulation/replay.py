@@ -16,10 +16,14 @@ from watchtower.core.model import Level, NoticeKind, Opinion, Outcome, State
 
 
 class Opened(Struct, frozen=True, kw_only=True):
-    """An incident was opened by `by`. `votes` counts the opinions that the ledger held just then."""
+    """An incident was opened by `by`. `votes` counts the opinions that the ledger held just then.
+
+    `name`: the service, or the pod of an alert from Prometheus.
+    """
 
     number: int
     service: str
+    name: str
     level: Level
     at: float
     by: str
@@ -81,6 +85,8 @@ class Replay:
         self.gaps: list[int] = []
         self.opened: dict[int, Opened] = {}
         self.closed: dict[int, Closed] = {}
+        self.shifts: list[tuple[float, str]] = []
+        """When the incident of which service changed its level."""
         self.items: dict[str, Item] = {}
         self.digest_of: dict[str, str] = {}
         """Which digest contains a notification, by ids."""
@@ -111,6 +117,8 @@ class Replay:
             self._open(before, command, applied)
         elif isinstance(command, c.Close):
             self._close(before, command, applied)
+        elif isinstance(command, c.Shift):
+            self.shifts.append((applied.at, command.service))
         elif isinstance(command, c.Claim):
             self._claim(command, applied)
         elif isinstance(command, c.Settle):
@@ -129,7 +137,7 @@ class Replay:
 
     def _check_session(self, before: State, applied: Applied) -> None:
         entry, command = applied.entry, applied.entry.command
-        is_free = isinstance(command, c.Found | c.Join | c.Ping)
+        is_free = isinstance(command, c.Found | c.Join | c.Ping | c.SetSilence | c.Acknowledge)
         is_free = is_free or (isinstance(command, c.Settle) and command.outcome is Outcome.ACCEPTED)
         row = before.row(entry.by)
         if not is_free and (row.boot_id, row.session) != (entry.boot, entry.session):
@@ -140,9 +148,11 @@ class Replay:
     def _open(self, before: State, command: c.Open, applied: Applied) -> None:
         number = self.state.last_incident
         voters = self._voters(before)
+        alert = self.state.incidents[number].alert
         self.opened[number] = Opened(
             number=number,
             service=command.service,
+            name=alert.labels["pod"] if alert else command.service,
             level=command.level,
             at=applied.at,
             by=applied.entry.by,

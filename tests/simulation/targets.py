@@ -67,6 +67,11 @@ class Targets:
         return service != "nightly" and CONDITIONS[self._true[service]][0] is Opinion.DOWN
 
     @property
+    def doubted(self) -> set[str]:
+        """The services that some peer sees wrongly now."""
+        return {service for _, service in self._seen}
+
+    @property
     def names(self) -> tuple[str, ...]:
         """All services."""
         return tuple(self._true)

@@ -16,15 +16,16 @@ from typing import Final
 from msgspec.structs import replace
 from simulation import configuration, signs
 from simulation.channels import SimChannel
-from simulation.clocks import HostClock
-from simulation.history import History, Outage, cell
+from simulation.clocks import WALL_S, HostClock
+from simulation.history import History, Outage, Second, cell
 from simulation.injector import Injector
 from simulation.loop import Timeline
 from simulation.network import Network
-from simulation.plans import FAULTS_S, HEALING_S, Plan, names
+from simulation.plans import FAULTS_S, HEALING_S, PODS, Plan, names
 from simulation.process import Host, Process
+from simulation.prometheus import SEND_EVERY_S, Prometheus
 from simulation.raft import Running, SimRaft
-from simulation.targets import Targets
+from simulation.targets import CONDITIONS, Targets
 from support.raft.sim_disk import SimCrash, SimDisk
 
 from watchtower.cluster import library
@@ -42,6 +43,9 @@ RESTART_S: Final = 1.0
 POLL_S: Final = 1.0
 PART_BYTES: Final = 700
 BOOT_S: Final = 5_000.0
+WATCHED_HEALING_S: Final = 85.0
+"""With all features, so that what a receiver has wrong at the healing outlasts the promised time."""
+STEADY_S: Final = 15.0
 
 
 class SeededRandom:
@@ -66,6 +70,8 @@ class World:
     def __init__(self, plan: Plan, *, keeps_trace: bool = False) -> None:
         self.plan = plan
         self.faults_s = plan.lasts or self.faults_s
+        if plan.shape.features:
+            self.healing_s = WATCHED_HEALING_S + configuration.SLOWED_S * bool(plan.shape.hourly)
         self.seed = plan.seed
         self.peers = names(plan.peers)
         self.time = Timeline()
@@ -74,10 +80,14 @@ class World:
         self.history.shape = plan.shape
         self.history.pause_s = configuration.SLOWED_S if plan.shape.hourly else 0.0
         self.network = Network(self.time, self._random("network"), self.peers)
-        self.channels = {name: SimChannel(name, way) for name, way in configuration.CHANNEL_KINDS.items()}
+        self.channels = {
+            name: SimChannel(name, configuration.CHANNEL_KINDS[name])
+            for name in configuration.channels(plan.shape)
+        }
         services = configuration.settings("a", self.peers, configuration.VERSIONS[-1], plan.shape).services
         watched = tuple(name for name in services if "/" not in name)
-        self.targets = Targets(self.time, watched, self._probe_peer)
+        self.targets = Targets(self.time, watched + PODS * bool(plan.shape.features), self._probe_peer)
+        self.prometheus = Prometheus(self)
         clocks = self._random("clocks")
         self.hosts = {name: self._host(name, clocks) for name in self.peers}
         self.injector = Injector(self, self._random("acts"))
@@ -93,6 +103,11 @@ class World:
         host = Host(name, clock, SimDisk())
         host.is_older = name == self.plan.shape.older
         return host
+
+    @property
+    def true_wall(self) -> float:
+        """What a right clock shows."""
+        return WALL_S + self.time.now
 
     def run(self) -> History:
         """All of it."""
@@ -134,6 +149,8 @@ class World:
         self.time.at(self.faults_s + self.calm_s, self._fail_in_calm)
         self.time.after(POLL_S, self._sample)
         self.time.after(configuration.PING_EVERY_S, self._ping)
+        if self.plan.shape.features:
+            self.time.after(SEND_EVERY_S, self.prometheus.send)
 
     def _heal(self) -> None:
         """Faults end; whether what was failing fails on is the seed's choice."""
@@ -254,14 +271,10 @@ class World:
         """Sizes and outages, once a second; and who has got its memory back."""
         self.time.after(POLL_S, self._sample)
         history = self.history
-        down = [name for name in self.targets.names if self.targets.is_down(name)]
         has_majority = any(process.raft.status.has_quorum for process in self.living)
-        blind = () if has_majority or not history.log else (CLUSTER_SUBJECT,)
-        history.outages += map(self._outage, (*down, *blind, *self._with_another_file()))
-        if has_majority:
-            well = (name for name in self.targets.names if self.targets.true(name) == "well")
-            believed = [name for name in well if name in self._believed()]
-            history.unended += map(self._unended, believed)
+        history.seconds.append(self._second(has_majority=has_majority))
+        if not self.plan.shape.features:
+            self._sample_outages(has_majority=has_majority)
         history.peak("frames in flight", self.network.in_flight_max)
         for process in self.living:
             timers, tasks = process.loop.load
@@ -276,6 +289,38 @@ class World:
             elif process.host.is_without_memory and process.raft.ticks > 5:
                 process.host.is_without_memory = False
                 process.note("remembers again")
+
+    def _second(self, *, has_majority: bool) -> Second:
+        targets, now, watchers = self.targets, self.time.now, self._watchers()
+        failing = {name for name in targets.names if targets.true(name) != "well"}
+        down = {name for name in failing if CONDITIONS[targets.true(name)][0] is Opinion.DOWN}
+        voters = [process for process in self.living if process.name != self.plan.shape.witness]
+        # A peer whose wall clock has jumped distrusts its probes for a while.
+        jumps = [
+            one for one in self.history.spells if one.what == "clock" and now < one.until + STEP_REMEMBERED_S
+        ]
+        senders = tuple(one.name for one in watchers if all(jump.who != one.name for jump in jumps))
+        is_settled = all(now - one.span.born > min(STEADY_S, now - 1.0) for one in voters)
+        return Second(
+            at=now,
+            down=frozenset(down.difference(PODS * self.prometheus.is_dead)),
+            failing=frozenset(failing | targets.doubted | set(PODS * self.prometheus.is_dead)),
+            accepting=frozenset(name for name, one in self.channels.items() if one.mode == "accepts"),
+            has_majority=has_majority,
+            senders=senders,
+            needed=(len(self.peers) - bool(self.plan.shape.witness)) // 2 + 1 if has_majority else 1,
+            is_steady=is_settled and len(senders) == len(voters) > 0 and not targets.doubted,
+        )
+
+    def _sample_outages(self, *, has_majority: bool) -> None:
+        history = self.history
+        down = [name for name in self.targets.names if self.targets.is_down(name)]
+        blind = () if has_majority or not history.log else (CLUSTER_SUBJECT,)
+        history.outages += map(self._outage, (*down, *blind, *self._with_another_file()))
+        if has_majority:
+            well = (name for name in self.targets.names if self.targets.true(name) == "well")
+            believed = [name for name in well if name in self._believed()]
+            history.unended += map(self._unended, believed)
 
     def _with_another_file(self) -> Iterator[str]:
         """Peers that run another file than the alerter."""

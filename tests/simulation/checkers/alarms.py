@@ -14,14 +14,15 @@ from simulation.configuration import WITHOUT_QUORUM_AFTER_S
 from simulation.history import History
 from simulation.replay import Closed, Opened, Replay
 
+from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
 from watchtower.core.model import Level, NoticeKind, Opinion
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.probes.health import STEP_REMEMBERED_S
 
 OLD_VOTE_S: Final = 22.0
 CALM_AFTER_S: Final = 20.0
-SILENCING_S: Final = 3.0
-"""So long it may take until all peers know of a silence."""
+OF_RUNS: Final = (EXPERIMENT_PREFIX, RESTORE_PREFIX)
+"""What an experiment has left undone is alerted when its time is up."""
 UNHEALTHY_S: Final = 10.0
 """A lasting outage may be detected this long after a peer trusts its clock again."""
 
@@ -40,14 +41,14 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         calm_at = max(
             history.healed_at + CALM_AFTER_S, history.clock_set_at + STEP_REMEMBERED_S + UNHEALTHY_S
         )
-        if opened.at > calm_at and opened.service != history.calm_service:
+        is_expected = opened.service == history.calm_service or opened.service.startswith(OF_RUNS)
+        if opened.at > calm_at and not is_expected:
             yield f"#{opened.number} {opened.service} opens at {opened.at:.2f}, in perfect calm"
     for closed in replay.closed.values():
         # Nobody votes on what the file has made a heartbeat.
         if closed.service in services and closed.service != history.shape.heartbeat:
             yield from _too_soon(closed)
     yield from _late_reminders(history)
-    yield from _silenced(history)
 
 
 def _late_reminders(history: History) -> Iterator[str]:
@@ -59,15 +60,6 @@ def _late_reminders(history: History) -> Iterator[str]:
         at, _, condition = changes[-1] if changes else (receipt.at, "", "")
         if condition == "well" and receipt.at - at > OLD_VOTE_S:
             yield f"{receipt.channel} is reminded at {receipt.at:.2f}: {receipt.service} is well"
-
-
-def _silenced(history: History) -> Iterator[str]:
-    """Notifications for what is silenced."""
-    for receipt in history.receipts:
-        spells = history.of("silenced", receipt.service)
-        is_silenced = any(spell.since + SILENCING_S < receipt.at < spell.until for spell in spells)
-        if receipt.kind == NoticeKind.FIRING and is_silenced:
-            yield f"{receipt.channel} is notified of {receipt.service} at {receipt.at:.2f}, which is silenced"
 
 
 def _was_away(history: History, opened: Opened) -> bool:

@@ -8,9 +8,10 @@ from typing import Final
 
 from simulation.configuration import FALLBACKS
 from simulation.history import History
+from simulation.plans import PODS
 from simulation.replay import Replay
 
-from watchtower.core.model import ChannelRow, Level, State
+from watchtower.core.model import ChannelRow, Level, Severity, State
 from watchtower.core.verdicts.evaluate import CRASH_LOOP_STARTS
 
 SETTLED_S: Final = 8.0
@@ -53,6 +54,8 @@ def _unfinished(state: State, history: History) -> Iterator[str]:
         row = state.channels.get(item.channel, ChannelRow())
         if row.trouble and item.channel in FALLBACKS:
             continue  # not tried for minutes, while its fallback is used
+        if history.pause_s and item.notice.severity is not Severity.CRITICAL:
+            continue  # slowed down for five minutes
         if not item.stage.finished and newest_wall - item.created_wall > SETTLED_S + history.pause_s:
             yield (
                 f"{item.kind.value} #{item.incident} of {item.service} on {item.channel} is "
@@ -65,7 +68,7 @@ def _untrue(state: State, history: History) -> Iterator[str]:
     for service, condition in history.final_conditions.items():
         incident = state.open_incident(service)
         level = incident.level if incident is not None else None
-        if service == "nightly" or history.ended_at - changed[service] < SETTLED_S * 2:
+        if service in ("nightly", *PODS) or history.ended_at - changed[service] < SETTLED_S * 2:
             continue
         if level not in LEVELS[condition]:
             shown = level.value if level is not None else "no incident"

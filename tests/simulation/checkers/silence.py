@@ -25,6 +25,8 @@ NEWS_S: Final = 10.0
 
 def check(history: History, replay: Replay) -> Iterator[str]:
     """Every incident whose alert or resolution is missing."""
+    if history.shape.features:
+        return  # muting and shared pages are judged at the receivers
     arrived = {(receipt.channel, receipt.delivery_id) for receipt in history.receipts}
     received = arrived | set(_within_digests(history, replay))
     known = received | set(_known_before(history, replay))

@@ -1,0 +1,102 @@
+"""Every outage is mentioned at least once, however short, and nothing that lasts is called recovered.
+
+An outage counts if a majority confirmed it, or if the peer that reported the loss of the majority watched it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from simulation import audience, configuration
+from simulation.audience import Promise
+from simulation.history import History
+from simulation.receivers import Word, read
+from simulation.replay import Replay
+
+SUMMARY_S: Final = 65.0
+"""After its end, or after the healing, an outage is in a summary within this time."""
+WATCHED_S: Final = 8.0
+"""A peer without a majority notices an outage that lasts this much longer than it takes to find."""
+EARLY_S: Final = 25.0
+"""Votes may be this old when an incident opens."""
+JOB: Final = "nightly"
+LOSS_S: Final = 10
+
+
+def check(history: History, replay: Replay) -> Iterator[str]:
+    """Every outage that no message names, and every false word."""
+    words = [
+        (one, name, word) for one in history.deliveries if not one.closes for name, word in read(one).items()
+    ]
+    promises = {one.service: one for one in audience.promises(history) if not one.is_step}
+    for promise, since, until in (*_confirmed(replay, promises), *_watched(history, promises)):
+        name = promise.service
+        is_due = max(until, history.healed_at) + SUMMARY_S + history.pause_s < history.ended_at
+        if not is_due or _may_be_muted(history, promise, since, until) or _may_wait(history, promise):
+            continue
+        began = min((at for at, end in history.failures(name) if end > since - EARLY_S), default=since)
+        if not any(named == name and one.at > min(began, since) for one, named, _ in words):
+            yield f"{name} was down from {since:.0f} to {until:.0f}, and no message names it"
+    for one, name, word in words:
+        if word is Word.UP and name in promises and _never_recovered(history, name, one.at):
+            yield f"{one.at:.2f} {one.channel} is told that {name} has recovered: {one.subject!r}"
+    yield from _blamed(history, replay)
+
+
+def _confirmed(replay: Replay, promises: dict[str, Promise]) -> Iterator[tuple[Promise, float, float]]:
+    for number, closed in replay.closed.items():
+        opened = replay.opened[number]
+        if opened.name in promises:
+            yield promises[opened.name], opened.at, closed.at
+
+
+def _watched(history: History, promises: dict[str, Promise]) -> Iterator[tuple[Promise, float, float]]:
+    """Outages that began and ended without a majority, before the eyes of a peer that said so and lives on."""
+    for notice in history.deliveries:
+        process = history.processes[notice.process]
+        if "MONITORING IS BLIND" not in notice.subject or process.died < history.ended_at:
+            continue
+        for promise in (one for one in promises.values() if one.is_probed):
+            for since, until in history.failures(promise.service):
+                seconds = [one for one in history.seconds if notice.at < one.at < until + WATCHED_S]
+                is_alone = all(one.senders == (process.peer,) and not one.has_majority for one in seconds)
+                down_s = sum(since < one.at < until and promise.service in one.down for one in seconds)
+                if is_alone and down_s > promise.found_s + WATCHED_S:
+                    yield promise, since, until
+
+
+def _may_be_muted(history: History, promise: Promise, since: float, until: float) -> bool:
+    """Whether it was silenced or had a cause at any time, or ended while it waited for one."""
+    spans = [(spell.since, spell.until) for spell in history.mutes(promise.service)]
+    if promise.cause:
+        spans += [(began, ended + EARLY_S) for began, ended in history.failures(promise.cause)]
+        spans += [
+            (began, ended + EARLY_S) for _, name, began, ended in history.misled if name == promise.cause
+        ]
+    is_short = bool(promise.cause) and until - since < promise.found_s
+    return is_short or any(began <= until and ended + history.slower_s >= since for began, ended in spans)
+
+
+def _may_wait(history: History, promise: Promise) -> bool:
+    """A channel with a fallback is tried again five minutes after it has refused for good."""
+    return any(one in configuration.FALLBACKS and history.of("forbids", one) for one in promise.channels)
+
+
+def _never_recovered(history: History, name: str, at: float) -> bool:
+    """Whether its first failure, which no peer anticipated, lasts until `at`."""
+    failures = history.failures(name)
+    is_sound = name != JOB and not any(service == name for _, service, _, _ in history.misled)
+    return is_sound and bool(failures) and failures[0][0] < at < failures[0][1]
+
+
+def _blamed(history: History, replay: Replay) -> Iterator[str]:
+    """Incidents of a punctual job, whose pings were refused for lack of a majority."""
+    for opened in replay.opened.values():
+        if opened.service != JOB or history.failures(JOB):
+            continue
+        recent = [one for one in history.seconds if opened.at - LOSS_S - 4 < one.at < opened.at]
+        is_lost = sum(not one.has_majority for one in recent) >= LOSS_S
+        born = max(one.born for one in history.processes.values() if one.born < opened.at)
+        if is_lost and born < recent[0].at - LOSS_S:
+            yield f"#{opened.number} blames {JOB} at {opened.at:.2f} for pings that no peer could record"

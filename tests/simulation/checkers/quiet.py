@@ -1,0 +1,106 @@
+"""What is muted is not paged, and what is acknowledged is not escalated.
+
+Judged is the first attempt at a message, by a sender that knew: without a majority a peer has only its last
+ledger, and what may have been delivered is repeated whole.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from simulation import audience, configuration
+from simulation.history import Applied, History
+from simulation.receivers import Delivery, Word, read
+from simulation.replay import Replay
+
+from watchtower.core import commands as c
+
+KNOWN_S: Final = 3.0
+"""So long it may take until a silence or an acknowledgement stops what is under way."""
+CAUSE_KNOWN_S: Final = 20.0
+"""So long a cause may have failed before the peers know."""
+
+
+def check(history: History, replay: Replay) -> Iterator[str]:
+    """Every alert that should have stayed unsent."""
+    promises = audience.promises(history)
+    causes = {one.service: one.cause for one in promises}
+    steps = {channel for one in promises if one.is_step for channel in one.channels}
+    said = [
+        one
+        for one in history.log.values()
+        if one.ok and isinstance(one.entry.command, c.SetSilence | c.Acknowledge)
+    ]
+    for delivery in history.deliveries if said else ():
+        if delivery.closes or not delivery.is_first:
+            continue
+        known = [
+            one for one in said if one.number <= delivery.entries and one.at + KNOWN_S < delivery.posted_at
+        ]
+        is_follow_up = "[STILL" in delivery.subject or (
+            delivery.channel in steps and (delivery.is_confirmed or not _is_last_resort(history, delivery))
+        )
+        for name, word in read(delivery).items():
+            if word is not Word.DOWN:
+                continue
+            what = f"{delivery.at:.2f} {delivery.channel} gets {delivery.subject!r}, though"
+            if _is_muted(history, known, name, delivery):
+                yield f"{what} {name} is muted"
+            if is_follow_up and _acknowledged_at(history, replay, known, name, delivery):
+                yield f"{what} {name} is acknowledged"
+            if why := _covered(history, replay, known, name, causes.get(name, ""), delivery):
+                yield f"{what} the cause of {name} is {why}"
+
+
+def _is_last_resort(history: History, delivery: Delivery) -> bool:
+    """Without a majority, any channel gets what the first one has not taken."""
+    recent = (one for one in history.seconds if delivery.at - 120 < one.at < delivery.at + 1)
+    return any(configuration.FIRST_CHANNEL not in one.accepting for one in recent)
+
+
+def _is_muted(history: History, known: list[Applied], name: str, delivery: Delivery) -> bool:
+    ids = {one.entry.command.silence.id for one in known if isinstance(one.entry.command, c.SetSilence)}
+    return any(spell.id in ids and delivery.posted_at < spell.until - 1.0 for spell in history.mutes(name))
+
+
+def _acknowledged_at(
+    history: History, replay: Replay, known: list[Applied], name: str, delivery: Delivery
+) -> float:
+    """When the present outage was acknowledged, if it has not become another one since; else 0."""
+    for applied in known:
+        command = applied.entry.command
+        if not isinstance(command, c.Acknowledge) or replay.opened[command.incident].name != name:
+            continue
+        changes = (at for at, service, _ in history.truth if service == name)
+        shifts = (at for at, service in replay.shifts if service == name)
+        since = replay.opened[command.incident].at - CAUSE_KNOWN_S
+        is_same = sum(since < at < delivery.at for at in changes if at) <= 1 and _lasts(
+            history, name, applied.at, delivery.at
+        )
+        if is_same and not any(applied.at < at < delivery.at for at in shifts):
+            return applied.at
+    return 0.0
+
+
+def _lasts(history: History, name: str, since: float, until: float) -> bool:
+    """Whether the service was down all that time."""
+    return all(name in one.down for one in history.seconds if since - 1 <= one.at <= until + 1)
+
+
+def _covered(
+    history: History, replay: Replay, known: list[Applied], name: str, cause: str, delivery: Delivery
+) -> str:
+    """Why a dependent is muted beyond the usual limit, or "". Its cause has failed first, and still fails."""
+    began = max((at for at, _ in history.failures(name) if at < delivery.at), default=0.0)
+    since = min(began, delivery.posted_at - CAUSE_KNOWN_S)
+    if not cause or not began or not _lasts(history, cause, since + 1, delivery.at):
+        return ""
+    # What is unknown explains nothing: peers that restart or distrust themselves have not seen the cause.
+    if any(not one.is_steady for one in history.seconds if since < one.at < delivery.at):
+        return ""
+    if _is_muted(history, known, cause, delivery):
+        return "muted"
+    is_covered = began + CAUSE_KNOWN_S / 2 < _acknowledged_at(history, replay, known, cause, delivery)
+    is_same = not any(service == name and at > began for at, service in replay.shifts)
+    return "acknowledged" if is_covered and is_same else ""

@@ -1,0 +1,154 @@
+"""The receiving ends: a pager that opens and closes pages by key, and a chat or mailbox that people read.
+
+They know only the rendered subject and text, as a person does, and none of the product's rules.
+"""
+
+from __future__ import annotations
+
+import re
+from enum import StrEnum
+from typing import Final
+
+from msgspec import Struct
+
+OWN: Final = "watchtower"
+"""Stands for peers, channels, experiments and the cluster: all that the monitoring says about itself."""
+_OWN: Final = re.compile(r"peer |channel |the cluster|experiment |restore of |Monitoring has")
+_TAGGED: Final = re.compile(r"\[([A-Z ]+)\] (.*)")
+_POD: Final = re.compile(r"pod=(\w+)")
+_MORE: Final = re.compile(r"and \d+ more(?:: (.*))?$")
+
+
+class Word(StrEnum):
+    """What a message says about a service. PAST: it was down for a time that has ended."""
+
+    DOWN = "down"
+    UP = "up"
+    DROPPED = "no longer followed"
+    PAST = "was down"
+
+
+_ENDS: Final = {"RECOVERED": Word.UP, "RESOLVED": Word.UP, "EXPIRED": Word.DROPPED, "CLOSED": Word.DROPPED}
+_NOTICES: Final = ("RATE LIMIT", "CONFIG", "TEST", "AUDIT")
+_HEADINGS: Final = {
+    "Recovered": Word.UP,
+    "Up again": Word.UP,
+    "Expired": Word.DROPPED,
+    "No longer monitored": Word.DROPPED,
+}
+
+
+class Delivery(Struct, frozen=True, kw_only=True):
+    """One request that a channel has taken. `key` and `closes` are for pagers.
+
+    `posted_at`: when the sender began; `entries`: how much of the log it knew then.
+    `is_first`: nothing was tried before under this `id`. `is_confirmed`: it was sent with a majority.
+    `everything`: the services that a message means which says that nothing answers.
+    """
+
+    at: float
+    posted_at: float
+    channel: str
+    process: str
+    id: str
+    entries: int
+    is_first: bool
+    is_confirmed: bool
+    subject: str
+    text: str
+    key: str = ""
+    closes: bool = False
+    everything: tuple[str, ...] = ()
+
+
+def read(delivery: Delivery) -> dict[str, Word]:
+    """What the message says, by service. Of two words about one service, DOWN counts."""
+    tagged = _TAGGED.match(delivery.subject)
+    if tagged is None:
+        return {OWN: Word.DOWN}  # monitoring is blind
+    tag, headline = tagged.groups()
+    if tag in _NOTICES:
+        return {}
+    if headline.startswith("Nothing answers"):
+        return dict.fromkeys(delivery.everything, Word.DOWN)
+    words: dict[str, Word] = {}
+    if tag not in ("DIGEST", "MISSED"):
+        words[_name(headline, delivery.text)] = _ENDS.get(tag, Word.DOWN)
+    for paragraph in delivery.text.split("\n\n"):
+        for name, word in _listed(paragraph, Word.PAST if tag == "MISSED" else Word.DOWN):
+            words[name] = Word.DOWN if words.get(name) is Word.DOWN else word
+    return words
+
+
+def _listed(paragraph: str, usual: Word) -> list[tuple[str, Word]]:
+    """The services in a heading with lines below it."""
+    heading, *rest = paragraph.split("\n")
+    lines = [line.removeprefix("- ") for line in rest if line.startswith("- ")]
+    if heading.startswith("Affected"):
+        return []
+    if heading.endswith("because of it"):
+        lines.append(heading)
+    word = _HEADINGS.get(heading.partition(" (")[0], usual)
+    return [(_name(part, part), word) for line in lines for part in _parts(line) if part]
+
+
+def _parts(line: str) -> list[str]:
+    """The line, or the names in `and 2 more: web, db`."""
+    more = _MORE.match(line)
+    return (more[1] or "").split(", ") if more else [line]
+
+
+def _name(line: str, text: str) -> str:
+    """The service that a line begins with. An alert from Prometheus is known by its pod."""
+    if _OWN.match(line):
+        return OWN
+    name = re.split(r"[ :,]", line)[0]
+    pod = _POD.search(text) if name == "PodRestarts" else None
+    return pod[1] if pod else name
+
+
+class Reader:
+    """A chat or a mailbox. `last` has the latest word on the present state of each service."""
+
+    def __init__(self) -> None:
+        self.last: dict[str, tuple[Word, Delivery]] = {}
+
+    def take(self, delivery: Delivery) -> None:
+        """Read one message."""
+        self.last |= {
+            name: (word, delivery) for name, word in read(delivery).items() if word is not Word.PAST
+        }
+
+    def shows_down(self, service: str) -> bool:
+        """Whether its reader takes the service to be down."""
+        return service in self.last and self.last[service][0] is Word.DOWN
+
+    def claims(self) -> list[tuple[frozenset[str], Delivery]]:
+        """Each statement that something is down, with the message that made it."""
+        return [(frozenset((name,)), by) for name, (word, by) in self.last.items() if word is Word.DOWN]
+
+
+class Pager:
+    """An on-call service. An event with the key of an open page joins that page."""
+
+    def __init__(self) -> None:
+        self.pages: dict[str, tuple[frozenset[str], Delivery]] = {}
+        self.ever_opened: set[str] = set()
+
+    def take(self, delivery: Delivery) -> None:
+        """Open, extend or close a page."""
+        if delivery.closes:
+            self.pages.pop(delivery.key, None)
+            return
+        named = frozenset(name for name, word in read(delivery).items() if word is Word.DOWN)
+        before, opener = self.pages.get(delivery.key, (frozenset(), delivery))
+        self.pages[delivery.key] = before | named, opener
+        self.ever_opened.add(delivery.key)
+
+    def shows_down(self, service: str) -> bool:
+        """Whether an open page names the service."""
+        return any(service in named for named, _ in self.pages.values())
+
+    def claims(self) -> list[tuple[frozenset[str], Delivery]]:
+        """Each open page: it is right while any service that it names is down."""
+        return list(self.pages.values())

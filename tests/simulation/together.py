@@ -1,0 +1,141 @@
+"""Plans in which all features meet under the faults of the usual plans, and how often each pair has met."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import combinations
+from random import Random
+from typing import Final
+
+from msgspec.structs import replace
+from simulation import plans
+from simulation.history import History
+from simulation.plans import FAULTS_S, FIRST_S, NODES, PODS, Draw, Fault, Plan
+
+LONG_LOSSES: Final = 0.2
+"""The share of plans that have no majority for most of LONG_S."""
+LONG_S: Final = 150.0
+SLOWED: Final = 0.15
+"""The share of plans whose channels soon reach their hourly limit."""
+NEEDS: Final = {"shop": "db", "login": "db", "cart": "cache"}
+FEATURES: Final = (
+    "dependencies", "silences", "maintenance", "acknowledgements", "rotations", "heartbeats", "alerts",
+    "digests", "revisions", "experiments", "no majority",
+)  # fmt: skip
+BRIEF_S: Final = 5.0
+"""A digest or a revision counts as going on for this long before and after."""
+
+
+def draw_plan(seed: int, peers: int, level: str) -> Plan:
+    """The usual plan of the seed, with outages of many services and all that people do about them."""
+    random = Random(f"together {seed} {peers}")  # noqa: S311 - a plan is repeated by its seed
+    draw, plan = Draw(random, plans.names(peers)), plans.draw_plan(seed, peers)
+    lasts = LONG_S if random.random() < LONG_LOSSES else FAULTS_S
+    faults = [replace(one, at=round(one.at * lasts / FAULTS_S, 2)) for one in plan.faults]
+    if lasts == LONG_S:
+        lost = tuple(random.sample(draw.peers, peers // 2 + 1))
+        kind, who = random.choice((("switch-off", lost), ("switch-off", lost), ("islands", ())))
+        faults = random.sample(faults, len(faults) // 2)
+        faults.append(_at(random.uniform(15, 45), kind, who, random.uniform(60, 120)))
+    faults += _dependents(random, lasts) + _waves(random, lasts) + _others(draw, random, lasts)
+    shape = replace(
+        plan.shape,
+        features="all",
+        hourly=random.choice((2, 4, 8)) if random.random() < SLOWED else 0,
+        repeat=random.choice((0, 0, 40)),
+    )
+    ordered = tuple(sorted(faults, key=lambda one: one.at))
+    plan = replace(plan, faults=ordered, shape=shape, level=level, lasts=lasts)
+    return plans.with_revisions(plan) if random.random() < 0.4 else plan
+
+
+def _at(at: float, kind: str, who: tuple[str, ...] = (), for_s: float = 0.0, much: float = 0.0) -> Fault:
+    return Fault(at=round(at, 2), kind=kind, who=who, for_s=round(for_s, 2), much=much)
+
+
+def _dependents(random: Random, lasts: float) -> list[Fault]:
+    """A cause fails with its dependents, and is muted or acknowledged."""
+    faults = []
+    for cause in sorted(set(NEEDS.values())):
+        at, for_s = random.uniform(FIRST_S + 3, lasts * 0.5), random.uniform(15, lasts * 0.8)
+        faults.append(_at(at, "fail", (cause, "refuses"), for_s))
+        for name in (name for name, needed in NEEDS.items() if needed == cause):
+            later_s = random.choice((0.0, 0.0, random.uniform(0, for_s)))
+            longer_s = random.choice((0.0, 0.0, random.uniform(0, 40)))
+            faults.append(_at(at + later_s, "fail", (name, "refuses"), for_s - later_s + longer_s + 0.1))
+        for kind in ("maintenance", "silence"):
+            if random.random() < 0.35:
+                faults.append(_at(max(FIRST_S, at + random.uniform(-8, 15)), kind, (cause,), for_s))
+        if random.random() < 0.4:
+            faults.append(_at(at + random.uniform(5, 20), "acknowledge", (cause,)))
+    if random.random() < 0.6:
+        at = random.uniform(FIRST_S, lasts * 0.6)
+        faults.append(_at(at, "fail", ("shop", "refuses"), random.uniform(25, lasts)))
+        faults.append(_at(at + random.uniform(6, 25), "acknowledge", ("shop",)))
+    return faults
+
+
+def _waves(random: Random, lasts: float) -> list[Fault]:
+    """Many services and pods fail at once and recover one by one, while the next wave may begin."""
+    faults = []
+    for names in (NODES, NODES, PODS):
+        at, for_s = random.uniform(FIRST_S, lasts - 10), random.uniform(10, 50)
+        for name in random.sample(names, random.randint(len(names) - 2, len(names))):
+            own_s = random.choice((for_s, random.uniform(6, for_s + 20)))
+            faults.append(_at(at + random.uniform(0, 1), "fail", (name, "refuses"), own_s))
+    return faults
+
+
+def _others(draw: Draw, random: Random, lasts: float) -> list[Fault]:
+    """The remaining features, and troubles of the pagers."""
+    some = (*NODES, *PODS, "web", "shop")
+    pagers = ("pager", "pager", "standby")
+    wanted = (
+        (0.5, "silence", (random.choice(some),), random.uniform(5, 40), 0),
+        (0.5, "maintenance", (random.choice(some),), random.uniform(5, 40), 0),
+        (0.3, "acknowledge", (random.choice(some),), 0, 0),
+        (0.6, "swap", (random.choice(pagers),), random.uniform(5, 40), 0),
+        (0.5, "no-beat", (), random.uniform(15, 40), 0),
+        (0.4, "experiment", (random.choice(("web", "db", NODES[0])),), random.uniform(5, 20), 0),
+        (0.2, "no-prometheus", (), random.uniform(25, 50), 0),
+        (0.5, "slow", ("pager",), lasts, random.choice((0.3, 1.5))),
+        (0.6, random.choice(plans.DELIVERY_KINDS), (random.choice(pagers),), draw.span(2, 20), 8),
+    )
+    return [
+        _at(random.uniform(FIRST_S, lasts - 15), *fault)
+        for share, *fault in wanted
+        if random.random() < share
+    ]
+
+
+def pairs(history: History) -> list[str]:
+    """The pairs of features that were at work at the same time in a run."""
+    spans: dict[str, list[tuple[float, float]]] = {feature: [] for feature in FEATURES}
+    for feature, since, until in _spans(history):
+        spans[feature].append((since, until))
+    return [
+        f"{one} + {other}"
+        for one, other in combinations(FEATURES, 2)
+        if any(a < d and c < b for a, b in spans[one] for c, d in spans[other])
+    ]
+
+
+def _spans(history: History) -> Iterator[tuple[str, float, float]]:
+    named = {
+        "silence": "silences",
+        "maintenance": "maintenance",
+        "acknowledged": "acknowledgements",
+        "swap": "rotations",
+        "experiment": "experiments",
+    }
+    yield from ((named[one.what], one.since, one.until) for one in history.spells if one.what in named)
+    yield from (("heartbeats", *span) for span in history.failures("nightly"))
+    yield from (("alerts", *span) for pod in PODS for span in history.failures(pod))
+    for name, cause in NEEDS.items():
+        both = ((max(a, c), min(b, d)) for a, b in history.failures(name) for c, d in history.failures(cause))
+        yield from (("dependencies", since, until) for since, until in both if since < until)
+    yield from (("no majority", one.at - 1, one.at) for one in history.seconds[5:] if not one.has_majority)
+    digests = (one.at for one in history.deliveries if one.subject.startswith("[DIGEST]"))
+    yield from (("digests", at - BRIEF_S, at + BRIEF_S) for at in digests)
+    revised = (one.at for one in history.log.values() if "Revision" in type(one.entry.command).__name__)
+    yield from (("revisions", at - BRIEF_S, at + BRIEF_S) for at in revised)
