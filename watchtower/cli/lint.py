@@ -26,6 +26,7 @@ from watchtower.core.formatting import listed, plural
 from watchtower.core.ledger.peers import HEARTBEATS_MAX_AT_FIRST
 from watchtower.core.model import Matcher, Severity, State
 from watchtower.core.prometheus import USUAL_LABELS
+from watchtower.core.response_status import unchecked_status_warning
 from watchtower.core.secret import Secret
 from watchtower.core.settings import LAN, ClusterSettings, Settings
 from watchtower.core.targets import HeartbeatTarget
@@ -83,6 +84,7 @@ def warnings(settings: Settings) -> list[str]:
         *_failure_domains(settings),
         *_service_counts(settings),
         *_expected_redirects(settings),
+        *_unchecked_statuses(settings),
         *_single_channel(settings),
         *_unrouted_services(settings),
         *_channel_options(settings),
@@ -159,6 +161,12 @@ def _expected_redirects(settings: Settings) -> Iterator[str]:
             if len(wanted) >= len(line.clauses) and all(value in REDIRECTS for value in wanted):
                 fix = "add `follow_redirects: false`"
                 yield f"services.{service.name}: `{line.text}` fails while redirects are followed: {fix}."
+
+
+def _unchecked_statuses(settings: Settings) -> Iterator[str]:
+    for service in settings.services.values():
+        if warning := unchecked_status_warning(service):
+            yield f"services.{service.name}: {warning}."
 
 
 def _single_channel(settings: Settings) -> Iterator[str]:

@@ -5,7 +5,7 @@ The target of every other kind is defined with its probe, in probes/kinds.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
 from typing import Annotated, Any, ClassVar, Final, Self, cast
 from urllib.parse import urlsplit
@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import StructConfig, replace
 
 from watchtower.core.addresses import parse_dns_name
+from watchtower.core.conditions import Clause
 from watchtower.core.keys import Key, Value
 from watchtower.core.values import FLAG, PEM_FILE, TIMEZONE, duration
 
@@ -31,6 +32,19 @@ ServerName = Annotated[
 ]
 
 _DEFAULT_PORTS: Final = {"http": 80, "ws": 80, "https": 443, "wss": 443}
+
+
+class StatusCheck(Struct, frozen=True, kw_only=True):
+    """The default check of the status in a response, which `expect` replaces."""
+
+    condition: str
+    """The check, written as a condition."""
+    is_made_by: Callable[[Clause], bool]
+    """Whether a clause tests the status, or cannot hold without a good one."""
+    error: str
+    """An example of what can pass when no condition makes the check."""
+    other_error: str
+    """Likewise, but one that is no server error."""
 
 
 class Target:
@@ -90,6 +104,10 @@ class Target:
     def secrets(self) -> Iterable[str]:
         """Secret text that the probe sends and the service may echo; it is masked in results."""
         return ()
+
+    def status_check(self) -> StatusCheck | None:
+        """The check that `expect` replaces; None if an error in the response always fails the probe."""
+        return None
 
     def uses_tls(self) -> bool:
         """Whether a probe includes a TLS handshake."""

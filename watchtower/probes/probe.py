@@ -69,8 +69,9 @@ class Observation(Struct, frozen=True, kw_only=True):
     """What a probe function returns.
 
     Conditions are evaluated on `facts`. `kept` are the small facts that are stored in the Result, and `text`
-    describes a success. `failure` always applies, `default` only if the service has no `expect`.
-    `warnings` count like failed `warn` conditions.
+    describes a success. `failure` always applies, `default` if the service has no `expect`. With
+    `is_server_error`, `default` is the server's own report of failure, which conditions on time, certificate
+    and connection do not replace. `warnings` count like failed `warn` conditions.
     """
 
     text: str
@@ -78,6 +79,7 @@ class Observation(Struct, frozen=True, kw_only=True):
     kept: Mapping[str, float | str] = {}
     failure: Failure | None = None
     default: Failure | None = None
+    is_server_error: bool = False
     warnings: tuple[str, ...] = ()
 
 

@@ -17,6 +17,7 @@ from typing import Final
 from watchtower.core.conditions import Unmet
 from watchtower.core.formatting import HIDDEN, clean
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Opinion, Result, ResultKind
+from watchtower.core.response_status import fails_on_server_error
 from watchtower.core.settings import Service
 from watchtower.core.status import Clock
 from watchtower.core.targets import Target
@@ -146,7 +147,10 @@ def _evaluate(service: Service, observed: Observation, now_wall: float) -> Failu
     """Why the observation is not a success, or None."""
     if observed.failure is not None:
         return observed.failure
-    if not service.expect and observed.default is not None:
+    if observed.default is not None and (
+        not service.expect
+        or (observed.is_server_error and fails_on_server_error(service.expect, service.warn))
+    ):
         return observed.default
     facts = {"now": now_wall, **observed.facts}
     failed = unmet(service.expect, facts)

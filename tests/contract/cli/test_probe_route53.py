@@ -57,6 +57,7 @@ def test_sides_from_aws(aws: Account, pair: Pair) -> None:
     assert "WARNING - Route53 sees secondary unhealthy" in said(aws)
     pair.secondary.status = 502
     assert "ROUTE53 WARNING - primary answers; the standby 127.0.0.22 does not (HTTP 502)" in said(aws)
+    assert "the standby 127.0.0.22 does not (HTTP 502)" in said(aws, "--expect=time < 1m")
 
 
 def test_sides_from_the_command_line(aws: Account, pair: Pair) -> None:

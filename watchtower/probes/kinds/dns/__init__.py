@@ -14,11 +14,13 @@ from urllib.parse import parse_qsl
 from msgspec import Struct
 
 from watchtower.core.addresses import parse_dns_name, parse_server
+from watchtower.core.conditions import Clause
 from watchtower.core.keys import InvalidValue, Key, ListOf, Value
 from watchtower.core.settings import DnsSettings
-from watchtower.core.targets import Conflict, Keys, Target
+from watchtower.core.targets import Conflict, Keys, StatusCheck, Target
 from watchtower.core.values import DNS_SERVER, FLAG, duration
 from watchtower.probes.kind import Field, ProbeKind, times
+from watchtower.probes.probe import is_negative
 
 RECORD_TYPES: Final = ("A", "AAAA", "CNAME", "MX", "NS", "TXT", "SOA", "SRV", "CAA", "PTR")
 AUTHORITATIVE: Final = "authoritative"
@@ -79,6 +81,19 @@ class DnsTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", tag
     def instance(self) -> str:
         """The name that is queried."""
         return self.name
+
+    def status_check(self) -> StatusCheck:
+        """At least one record."""
+        return StatusCheck(
+            condition="answers exists", is_made_by=_checks_status, error="NXDOMAIN", other_error="NXDOMAIN"
+        )
+
+
+def _checks_status(clause: Clause) -> bool:
+    """A name that does not exist meets `not answers contains ...`; `not answers exists` asks for that."""
+    if clause.field == "answers":
+        return clause.op == "exists" or not is_negative(clause)
+    return clause.field in ("dns.rcode", "ttl")
 
 
 def parse_dns_target(text: str) -> DnsTarget:

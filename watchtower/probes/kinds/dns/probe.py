@@ -116,6 +116,7 @@ def _observation(reply: Reply, rdtype: str, run: ProbeRun) -> Observation:
         facts=facts,
         kept={**kept, "answers": float(len(answers))},
         default=default,
+        is_server_error=rcode not in CONCLUSIVE,
     )
 
 

@@ -10,9 +10,10 @@ from typing import Final
 from urllib.parse import unquote
 
 from watchtower.core.addresses import checked_host, split_url
+from watchtower.core.conditions import Clause, Condition, judge
 from watchtower.core.formatting import suggestion
 from watchtower.core.keys import InvalidValue
-from watchtower.core.targets import ServerName, Trusting
+from watchtower.core.targets import ServerName, StatusCheck, Trusting
 from watchtower.probes.kind import CERTIFICATE, IP, TLS_TIMES, Field, ProbeKind
 
 SERVICE_NAME_MAX: Final = 200
@@ -36,6 +37,22 @@ class GrpcTarget(Trusting, frozen=True, kw_only=True, tag="grpc"):
     server_name: ServerName = ""
 
     tls_hint = "write grpcs://"
+
+    def status_check(self) -> StatusCheck:
+        """SERVING."""
+        return StatusCheck(
+            condition="grpc.status == SERVING",
+            is_made_by=_checks_status,
+            error="NOT_SERVING",
+            other_error="NOT_FOUND",
+        )
+
+
+def _checks_status(clause: Clause) -> bool:
+    """NOT_SERVING comes with the code OK, so a clause on the code counts only if OK fails it."""
+    if clause.field == "grpc.code":
+        return judge(Condition(text="", clauses=(clause,)), {"grpc.code": "OK"}) is not None
+    return clause.field == "grpc.status"
 
 
 def parse_grpc_target(text: str) -> GrpcTarget:

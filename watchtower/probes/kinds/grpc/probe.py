@@ -39,6 +39,15 @@ _STATUS_KEY: Final = 0x08
 _FIXED_BYTES: Final = {1: 8, 5: 4}
 _LENGTH_FIRST: Final = 2
 _STREAM: Final = 1
+_SERVER_ERRORS: Final = (
+    "NOT_SERVING",
+    "UNKNOWN",
+    "DEADLINE_EXCEEDED",
+    "INTERNAL",
+    "UNAVAILABLE",
+    "DATA_LOSS",
+)
+"""Statuses and codes. UNIMPLEMENTED is none: a server without a health service may work well."""
 
 
 async def probe(target: GrpcTarget, tools: Tools, run: ProbeRun) -> Observation:
@@ -71,6 +80,7 @@ def _observation(target: GrpcTarget, answer: Answer, tools: Tools, run: ProbeRun
         facts={"ip": run.ip, **run.times(), **kept, **cert_facts},
         kept={"ip": run.ip, **kept, **cert_kept},
         default=None if is_good else Failure(Opinion.DOWN, ResultKind.STATUS, _reason(target, answer)),
+        is_server_error=outcome in _SERVER_ERRORS,
     )
 
 

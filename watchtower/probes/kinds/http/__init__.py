@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from watchtower.core.addresses import checked_host, parse_endpoint, parse_http_url, split_url
 from watchtower.core.keys import InvalidValue, Key, MapOf, Section, Value
 from watchtower.core.secret import Secret
-from watchtower.core.targets import Conflict, Keys, Trusting, url_endpoint
+from watchtower.core.targets import Conflict, Keys, StatusCheck, Trusting, url_endpoint
 from watchtower.core.values import DNS_SERVER, HEADER_VALUE, count, line, one_of, parse_flag, read_header_name
 from watchtower.probes.kind import BODY, CERTIFICATE, IP, JSON, STATUS, Field, ProbeKind, times
 
@@ -37,6 +37,13 @@ _PUBLIC_HEADERS: Final = frozenset(
 )
 _HEADER: Final = re.compile(r"header\.[A-Za-z0-9!#$%&'*+.^_`|-]{1,80}")
 _PASSWORD: Final = Key(HEADER_VALUE, "never shown", name="password", required=True, secret=True)
+SERVER_ERRORS: Final = range(500, 600)
+STATUS_CHECK: Final = StatusCheck(
+    condition="status < 400",
+    is_made_by=lambda clause: clause.field == "status",
+    error="HTTP 503",
+    other_error="HTTP 404",
+)
 
 
 class OAuth2(Struct, frozen=True, kw_only=True):
@@ -153,6 +160,10 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
             yield self.digest[1].reveal()
         if self.proxy is not None:
             yield unquote(urlsplit(self.proxy.reveal()).password or "")
+
+    def status_check(self) -> StatusCheck:
+        """2xx or 3xx."""
+        return STATUS_CHECK
 
     def uses_tls(self) -> bool:
         """By the scheme."""

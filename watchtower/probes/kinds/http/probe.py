@@ -27,7 +27,7 @@ from watchtower.probes.failures import (
     reason_of,
     with_redirect,
 )
-from watchtower.probes.kinds.http import HttpTarget
+from watchtower.probes.kinds.http import SERVER_ERRORS, HttpTarget
 from watchtower.probes.net import tls
 from watchtower.probes.net.certificates import (
     BY_DATE,
@@ -147,6 +147,7 @@ async def probe(target: HttpTarget, tools: Tools, run: ProbeRun) -> Observation:
         default=None
         if 200 <= answer.status < 400
         else Failure(Opinion.DOWN, ResultKind.STATUS, with_redirect(summary + login, run)),
+        is_server_error=answer.status in SERVER_ERRORS,
     )
 
 

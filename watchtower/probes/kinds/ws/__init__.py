@@ -11,11 +11,18 @@ from typing import Annotated, Final, Self
 from watchtower.core.addresses import parse_http_url
 from watchtower.core.keys import InvalidValue, Key, Value
 from watchtower.core.secret import Secret
-from watchtower.core.targets import Conflict, Keys, Trusting
+from watchtower.core.targets import Conflict, Keys, StatusCheck, Trusting
 from watchtower.probes.kind import CERTIFICATE, IP, JSON, STATUS, TLS_TIMES, Field, ProbeKind
 from watchtower.probes.kinds.http import Headers, authorization_conflicts, header_secrets
 
 MESSAGE_MAX: Final = 4_096
+_STATUS_CHECK: Final = StatusCheck(
+    condition="status == 101",
+    # Without a handshake there is no message, and then even a negated clause on it fails.
+    is_made_by=lambda clause: clause.field.startswith(("status", "message", "json")),
+    error="HTTP 503",
+    other_error="HTTP 404",
+)
 
 
 class WsTarget(Trusting, frozen=True, kw_only=True, tag="ws"):
@@ -48,6 +55,10 @@ class WsTarget(Trusting, frozen=True, kw_only=True, tag="ws"):
         yield from header_secrets(self.headers)
         if self.send is not None:
             yield self.send.reveal()
+
+    def status_check(self) -> StatusCheck:
+        """The handshake."""
+        return _STATUS_CHECK
 
     def uses_tls(self) -> bool:
         """By the scheme."""

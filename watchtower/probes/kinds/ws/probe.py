@@ -23,6 +23,7 @@ from watchtower.core.conditions import Clause
 from watchtower.core.formatting import clean, milliseconds
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.probes.failures import FAILURES, ProtocolError, RefusalError, TruncatedError
+from watchtower.probes.kinds.http import SERVER_ERRORS
 from watchtower.probes.kinds.ws import WsTarget
 from watchtower.probes.net import tls
 from watchtower.probes.net.certificates import pems_of
@@ -198,7 +199,9 @@ def _observation(
         facts |= {"message": message, **json_facts(message)}
         kept["message"] = clean(message, SHOWN_MAX)
     text = f"{summary} in {milliseconds(run.elapsed_s())}{validity}"
-    return Observation(text=text, facts=facts, kept=kept, default=default)
+    return Observation(
+        text=text, facts=facts, kept=kept, default=default, is_server_error=status in SERVER_ERRORS
+    )
 
 
 # The session
