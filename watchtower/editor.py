@@ -8,7 +8,8 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Final
 
-from watchtower.config.changes import changes, ignored
+from watchtower.config.changes import Change, changes, ignored
+from watchtower.config.document import path_text
 from watchtower.config.masking import PRINTED_MAX, InvalidConfig
 from watchtower.config.placeholders import mask, unmask
 from watchtower.config.service_edits import service_keys, with_service
@@ -18,12 +19,15 @@ from watchtower.core.editing import ChangeBody, Plan, ServiceKeys, TextProblem
 from watchtower.core.formatting import clean, with_more
 from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Result, State
+from watchtower.core.response_status import unchecked_status_warning
 from watchtower.core.revisions import Revision, base_of, by_number, in_force
+from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 from watchtower.revisions import MissingTextError, Revisions
 
 _SUMMARY_LINES: Final = 4
 _SUMMARY_LINE_MAX: Final = 110
+_STATUS_WARNINGS_MAX: Final = 20
 
 
 class ConfigEditor:
@@ -51,18 +55,20 @@ class ConfigEditor:
             return Plan(base=base, refusal=refusal)
         old = await self._current()
         try:
-            new = await self._checked(change, old)
+            new, settings = await self._checked(change, old)
         except InvalidConfig as error:
             refusal = f"{self._me} cannot run it: {error.summary}"
             return Plan(base=base, error=str(error), problems=_problems(error), refusal=refusal)
         answers = await self._revisions.check(None if change.release else new)
         summary, refusal = outcome(answers)
         local_keys = await to_thread(ignored, await self._revisions.text(None), new)
+        changed = await to_thread(changes, old, new)
         return Plan(
             base=base,
-            changes=tuple(one.text for one in await to_thread(changes, old, new)),
-            warnings=tuple(
-                f"{key} is not applied: each peer takes it from its local file" for key in local_keys
+            changes=tuple(one.text for one in changed),
+            warnings=(
+                *(f"{key} is not applied: each peer takes it from its local file" for key in local_keys),
+                *await to_thread(_unchecked_statuses, settings, changed),
             ),
             refusal=refusal,
             summary=summary,
@@ -72,7 +78,7 @@ class ConfigEditor:
     async def propose(self, change: ChangeBody, by: str) -> Revision:
         """Begin a revision, which the peers then accept or refuse."""
         base, old = self._base(change), await self._current()
-        new = await self._checked(change, old)
+        new, _ = await self._checked(change, old)
         lines = [f"back to revision {change.rollback}"] if change.rollback else []
         lines += ["back to the local files"] if change.release else []
         lines += (" ".join(one.text.split()) for one in await to_thread(changes, old, new))
@@ -104,8 +110,8 @@ class ConfigEditor:
                 return await self._revisions.text(revision)
         return await self._revisions.running_text()
 
-    async def _checked(self, change: ChangeBody, old: str) -> str:
-        """The text after the change, with its secrets. Raises InvalidConfig if this peer cannot run it."""
+    async def _checked(self, change: ChangeBody, old: str) -> tuple[str, Settings]:
+        """The new text with its secrets, and its settings. Raises InvalidConfig if it cannot run here."""
         if change.text is not None:
             new = await to_thread(unmask, normalized(change.text), old)
         elif change.release:
@@ -117,7 +123,18 @@ class ConfigEditor:
         settings = await self._revisions.load(None if change.release else new)
         if not change.release and all(token.scope != "admin" for token in settings.http.tokens):
             raise ConfigError("http.tokens needs a token of scope admin, or nobody could undo this revision")
-        return new
+        return new, settings
+
+
+def _unchecked_statuses(settings: Settings, changed: Sequence[Change]) -> tuple[str, ...]:
+    """Only of the services that are added or changed: the others have nothing to do with this change."""
+    paths = {one.path for one in changed}
+    warnings = [
+        f"{path}: {warning}"
+        for name, service in settings.services.items()
+        if (path := path_text(("services", name))) in paths and (warning := unchecked_status_warning(service))
+    ]
+    return with_more(warnings[:_STATUS_WARNINGS_MAX], len(warnings))
 
 
 def _problems(error: InvalidConfig) -> tuple[TextProblem, ...]:

@@ -115,6 +115,32 @@ def test_a_service_is_added_paused_and_taken_back(cluster: Cluster, target: Targ
     asyncio.run(browse())
 
 
+def test_the_form_says_when_the_status_is_unchecked(cluster: Cluster, target: Target) -> None:
+    """Of what is typed and of what is in force, once, and not of other services."""
+    count = "document.body.innerText.split('leave the status unchecked').length - 1"
+
+    async def browse() -> None:
+        async with chromium() as tab:
+            url = await _log_in(tab, cluster)
+            await tab.open(f"{url}/config/service?name=shop")
+            assert await tab.evaluate(count) == 0
+            await _press(tab, "Try it now", "HTTP 503 can count as up", expect="not body contains error")
+            await _check_page(tab)
+            await _apply(tab, "Save", 1)
+            for path in ("/services/shop", "/config/service?name=shop"):
+                await tab.open(url + path)
+                assert await tab.evaluate(count) == 1
+                await _check_page(tab)
+            for fields, wanted in (({}, 1), ({"title": "Shop"}, 1), ({"expect": "status == 200"}, 0)):
+                await _press(tab, "Try it now", "c: up", **fields)
+                assert await tab.evaluate(count) == wanted
+            await tab.open(f"{url}/config/service")
+            await _press(tab, "Try it now", "c: up", name="blog", url=target.url)
+            assert await tab.evaluate(count) == 0
+
+    asyncio.run(browse())
+
+
 def test_the_file_is_edited_with_errors_in_place(cluster: Cluster, target: Target) -> None:
     """The token is masked and still works; a change by somebody else is not undone unseen."""
 

@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.editing import ChangeBody, Plan, ServiceKeys
+from watchtower.core.response_status import unchecked_status_warning
 from watchtower.core.revisions import base_of
 from watchtower.core.status import Snapshot
 from watchtower.web.api.config import ESCAPED_BYTES_MAX, ConfigApi
@@ -25,15 +26,19 @@ class _Field(Struct, frozen=True):
     label: str
     example: str
     is_list: bool = False
+    hint: str = ""
 
 
+_EXPECT_HINT: Final = (
+    "With HTTP, WebSocket, gRPC and DNS these replace the default status check, so name a status too."
+)
 _FIELDS: Final = (
     _Field("url", "URL", "https://shop.example.com/healthz"),
     _Field("title", "Title", "optional"),
     _Field("group", "Group", "optional"),
     _Field("interval", "Interval", "optional, like 30s"),
     _Field("timeout", "Timeout", "optional, like 10s"),
-    _Field("expect", "Down unless", "status == 200", is_list=True),
+    _Field("expect", "Down unless", "status == 200", is_list=True, hint=_EXPECT_HINT),
     _Field("warn", "Degraded unless", "time < 500ms", is_list=True),
     _Field("alert", "Channels to notify", "by default as the routes say", is_list=True),
 )
@@ -162,11 +167,15 @@ class ConfigPages:
         return name
 
     def _service_page(self, request: web.Request, form: Mapping[str, str]) -> Callable[..., web.Response]:
+        name = request.query.get("name", "")
+        # Once a field is changed, the warning is the plan's.
+        running = None if _changed_keys(form) else self._snapshot().settings.services.get(name)
         return partial(
             self._templates.page,
             "config_service.html",
             request,
-            name=request.query.get("name", ""),
+            name=name,
+            status_warning=unchecked_status_warning(running) if running else "",
             form=form,
             fields=_FIELDS,
             plan=None,

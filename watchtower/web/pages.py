@@ -26,6 +26,7 @@ from watchtower.core.formatting import duration, lifetime, listed, span, to_date
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX
 from watchtower.core.model import DRILL_PREFIX, Incident, Matcher, SilenceKind
+from watchtower.core.response_status import unchecked_status_warning
 from watchtower.core.status import Snapshot
 from watchtower.web import trends
 from watchtower.web.api.incidents import IncidentsApi, incident_detail, incident_docs, incident_page
@@ -141,6 +142,7 @@ class Pages:
             request,
             service=detail,
             configured=configured,
+            status_warning=unchecked_status_warning(configured),
             run=deciding_runs(snap.state.runs or (), snap.settings.chaos).get(name),
             risk=risk.risk_of(snap.state, snap.settings) if risk.has_map(snap.settings) else None,
             threats=tuple(one for one in risk.threats_of(snap.state, snap.settings) if name in one.down),
