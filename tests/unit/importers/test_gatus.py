@@ -12,6 +12,7 @@ from watchtower.config.conditions import parse_condition
 from watchtower.config.loader import load
 from watchtower.config.sources import expanded
 from watchtower.core.conditions import judge
+from watchtower.core.response_status import fails_on_server_error
 from watchtower.importers import gatus
 from watchtower.importers.gatus.conditions import translate
 from watchtower.importers.result import CannotImport, Result
@@ -111,6 +112,40 @@ def test_endpoints(tmp_path: Path, endpoint: str, key: str, value: object) -> No
     result = imported(tmp_path, f"endpoints: [{{name: a, {endpoint}}}]")
     assert result.skipped == result.lost == []
     assert result.services["a"][key] == value
+
+
+DNS = "url: 192.0.2.1, dns: {query-name: a.test., query-type: A}"
+FAST, CONNECTED = "[RESPONSE_TIME] < 500", "[CONNECTED] == true"
+NOT_SERVING = {"grpc.code": "OK", "grpc.status": "NOT_SERVING"}
+
+
+@pytest.mark.parametrize(
+    ("target", "conditions", "error", "is_up"),
+    [
+        ("url: https://a.test", [FAST], {"status": 503}, True),
+        ("url: https://a.test", ["[CERTIFICATE_EXPIRATION] > 48h", CONNECTED], {"status": 503}, True),
+        ("url: https://a.test", [CONNECTED, "[DOMAIN_EXPIRATION] > 720h"], {"status": 503}, True),
+        ("url: https://a.test", ["[BODY] == ok"], {"status": 503, "body": "ok"}, True),
+        ("url: https://a.test", [FAST, "[STATUS] == 200"], {"status": 503}, False),
+        ("url: https://a.test", [FAST, "[STATUS] == [BODY].code"], {"status": 503}, False),
+        ("url: ws://a.test", [FAST], {"status": 503}, True),
+        ("url: ws://a.test", [FAST, CONNECTED], {"status": 503}, False),
+        (DNS, [FAST], {"dns.rcode": "SERVFAIL"}, True),
+        (DNS, [CONNECTED], {"dns.rcode": "REFUSED"}, True),
+        ("url: 'grpc://a.test:1'", [FAST], {"grpc.code": "UNAVAILABLE"}, True),
+        ("url: 'grpc://a.test:1'", [FAST, CONNECTED], NOT_SERVING, True),
+        ("url: 'grpc://a.test:1'", [FAST, CONNECTED], {"grpc.code": "UNAVAILABLE"}, False),
+    ],
+)
+def test_a_server_error_counts_as_in_gatus(
+    tmp_path: Path, target: str, conditions: list[str], error: dict[str, object], is_up: bool
+) -> None:
+    """Gatus checks no status by default. A check of it that cannot be converted accepts no server error."""
+    imported(tmp_path, f"endpoints: [{{name: a, {target}, conditions: {json.dumps(conditions)}}}]")
+    service = load(tmp_path / "written", peer=None, environ={}, is_peer=False).services["a"]
+    facts = {"time": 0.1, "cert.expires": 1e7, **error}
+    are_met = all(judge(one, facts) is None for one in service.expect)
+    assert (are_met and not fails_on_server_error(service.expect, service.warn)) == is_up
 
 
 @pytest.mark.parametrize(

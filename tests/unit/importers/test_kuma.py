@@ -273,3 +273,13 @@ def test_ntfy_keeps_the_priority_of_failures(tmp_path: Path) -> None:
     written, report = imported(tmp_path, [{}], notification=[row])
     assert written["notify"]["ops"] == "ntfys://a.test/ops?mode=private&priority=high"
     assert "no phone call" in report
+
+
+def test_a_name_without_records_fails_a_negated_condition(tmp_path: Path) -> None:
+    """Kuma's query fails before it looks at its conditions."""
+    monitor = dns("A", "") | {"conditions": json.dumps([{"operator": "not_equals", "value": "192.0.2.1"}])}
+    lines = imported(tmp_path, [monitor])[0]["services"]["shop"]["expect"]
+    for answers, is_up in ((("192.0.2.9",), True), (("192.0.2.1",), False), ((), False)):
+        assert (
+            all(judge(parse_condition(line, "dns"), {"answers": answers}) is None for line in lines) == is_up
+        )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Final
 
 from watchtower.config.conditions import parse_condition
@@ -21,6 +22,14 @@ _FIELDS: Final = {
     "CERTIFICATE_EXPIRATION": "cert.expires",
 }
 _BODIES: Final = {"tcp": "banner", "ws": "message", "dns": "answers"}
+_ANY_STATUS: Final = {
+    "http": "status >= 100",
+    "ws": "status >= 100",
+    "dns": "dns.rcode == NOERROR or dns.rcode != NOERROR",
+    "grpc": "grpc.code == OK or grpc.code != OK",
+}
+_CONNECTED: Final = {"ws": "status == 101", "grpc": "grpc.code == OK"}
+"""The kinds for which `[CONNECTED]` means more than a response."""
 _PLACEHOLDER: Final = re.compile(
     rf"(?:(?P<function>len|has)\()?\[(?P<name>{'|'.join(_FIELDS)}|BODY|CONNECTED|DOMAIN_EXPIRATION|CONTEXT)\]"
     r"(?P<path>.*?)(?(function)\))",
@@ -50,6 +59,17 @@ def translate(condition: str, kind: str) -> list[str]:
     for line in lines:
         _validate(line, kind)
     return lines
+
+
+def status_lines(conditions: Sequence[str], kind: str) -> list[str]:
+    """The line that accepts the statuses that Gatus accepts when no condition is about the response.
+
+    Without it a server error would fail the probe, whereas Gatus checks nothing by default.
+    """
+    text = " ".join(conditions).upper()
+    if not conditions or kind not in _ANY_STATUS or re.search(r"\[(?:STATUS|BODY|DNS_RCODE)\]", text):
+        return []
+    return [_CONNECTED.get(kind, _ANY_STATUS[kind]) if "[CONNECTED]" in text else _ANY_STATUS[kind]]
 
 
 def _lines(field: str, function: str, op: str, value: str) -> list[str]:

@@ -7,7 +7,7 @@ import re
 from typing import Any, Final
 
 from watchtower.importers.foreign_yaml import mapping
-from watchtower.importers.gatus.conditions import Inverted, translate
+from watchtower.importers.gatus.conditions import Inverted, status_lines, translate
 from watchtower.importers.gatus.source import MARKER, Section
 from watchtower.importers.result import CannotImport
 from watchtower.importers.text import duration
@@ -188,8 +188,7 @@ class Endpoint:
         if conditions and all("[DOMAIN_EXPIRATION]" in one.upper() for one in conditions):
             raise CannotImport("; ".join(lost))
         self.lost += lost
-        if not lines and kind == "http" and conditions and not lost:
-            lines = ["status >= 100"]  # [CONNECTED] alone accepts every status
+        lines += status_lines(conditions, kind)
         if not lines and kind in ("http", "dns", "grpc"):
             wanted = {"http": "status 2xx or 3xx", "dns": "an answer", "grpc": "SERVING"}[kind]
             self.notes.append(f"without a condition it expects {wanted}")

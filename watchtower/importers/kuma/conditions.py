@@ -79,9 +79,12 @@ def listed(monitor: Row, field: str, lost: list[str]) -> list[str] | None:
     if len(joints) > 1 or not all(clauses):
         lost.append("its conditions are not checked: they are nested, mix `and` with `or`, or are unknown")
         return None
-    if field == "answers" and ("and" in joints or any(one.startswith("not ") for one in clauses)):
+    is_negated = field == "answers" and any(one.startswith("not ") for one in clauses)
+    if is_negated or (field == "answers" and "and" in joints):
         lost.append("each condition applies to all answers together, in Kuma one answer had to meet them all")
-    return [" or ".join(clauses)] if "or" in joints else clauses or None
+    lines = [" or ".join(clauses)] if "or" in joints else clauses
+    # A name that does not exist meets a negated condition, but is down in Kuma.
+    return ["answers exists"] * is_negated + lines or None
 
 
 def _clause(entry: Row, field: str, record_type: str) -> str:
