@@ -45,7 +45,7 @@ READ_SINCE_4 = """
 /status/public/badge/checkout/status.svg /badge/search/status.svg /badge/search/uptime.json
 /map /oncall /config /experiments /status-pages
 """
-"""What only a release with command version 4 has, as do the other names that end so."""
+"""What only releases since command version 4 have, as do the other names that end so."""
 ACTS: tuple[tuple[str, str, object], ...] = (
     ("POST", "/api/v1/incidents/N/ack", {"by": "Jane", "note": "on it"}),
     ("DELETE", "/api/v1/incidents/N/ack", None),
