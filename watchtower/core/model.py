@@ -318,11 +318,21 @@ class Note(Struct, frozen=True, kw_only=True):
     at_wall: float
 
 
+class Worst(Struct, frozen=True, kw_only=True):
+    """The highest level of an incident with its latest reason and evidence, and the highest severity."""
+
+    level: Level
+    reason: str
+    evidence: tuple[Evidence, ...]
+    severity: Severity
+
+
 class Incident(Struct, frozen=True, kw_only=True):
     """A numbered period in which a subject (a service, `peer/x`, `cluster`) is degraded, partial or down.
 
     `since_wall`: the first failure; `opened_wall`: the quorum agreed; `closed_wall`: 0 while open. While
-    `is_flapping` it stays open at any level.
+    `is_flapping` it stays open at any level. Level, reason, evidence and severity are the current ones while
+    it is open, and its `worst` once it is closed. That field is set only while the two differ.
     """
 
     number: int
@@ -341,6 +351,7 @@ class Incident(Struct, frozen=True, kw_only=True):
     is_flapping: bool = False
     notes: tuple[Note, ...] | UnsetType = UNSET
     alert: Alert | UnsetType = UNSET
+    worst: Worst | UnsetType = UNSET
 
     @property
     def is_open(self) -> bool:

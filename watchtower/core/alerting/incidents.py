@@ -215,7 +215,7 @@ def _drafts(
 def _close(context: Context, incident: Incident, reason: str) -> Close:
     state = context.state
     content = notice(context, incident.service, Level.UP, reason, incident.since_wall)
-    content = replace(content, severity=incident.severity)
+    content = replace(content, severity=incidents.worst_of(incident).severity)
     return Close(
         epoch=state.lease.epoch,
         gen=state.config.gen,

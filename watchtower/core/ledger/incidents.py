@@ -23,8 +23,10 @@ from watchtower.core.model import (
     MuteReason,
     NoticeKind,
     ServiceRow,
+    Severity,
     State,
     Step,
+    Worst,
     finding_of,
 )
 
@@ -40,6 +42,9 @@ NOTES_MAX: Final = 100
 NOTE_CHARS_MAX: Final = 1_000
 ALL_NOTES_CHARS_MAX: Final = 500_000
 """Of all incidents together: the state is hashed, so it must stay small."""
+WORST_SINCE: Final = 5
+"""The first command version in which a resolved incident keeps its worst level."""
+_MILDEST_FIRST: Final = (Level.UNKNOWN, Level.UP, Level.PARTIAL, Level.DEGRADED, Level.DOWN)
 
 
 class Move(StrEnum):
@@ -115,6 +120,8 @@ def shifted(state: State, incident: Incident, command: Shift) -> State:
         severity=command.severity,
         is_flapping=command.is_flapping,
     )
+    if state.gate >= WORST_SINCE:
+        changed = _with_worst(changed, worst_of(incident))
     changed = noted(changed, command.at_wall, command.reason, finding if is_other else "")
     # An acknowledgement does not cover a worse level, or a new problem at the same level.
     if is_worse or (is_other and incident.level is command.level and alternated_wall(changed) is None):
@@ -124,6 +131,22 @@ def shifted(state: State, incident: Incident, command: Shift) -> State:
         state = replace(state, services={**state.services, command.service: row})
     state = replace(state, incidents={**state.incidents, incident.number: changed})
     return outbox.enqueue(state, incident.number, command.service, _with_evidence(command), command.at_wall)
+
+
+def worst_of(incident: Incident) -> Worst:
+    """The incident at its worst so far."""
+    return incident.worst or Worst(
+        level=incident.level, reason=incident.reason, evidence=incident.evidence, severity=incident.severity
+    )
+
+
+def _with_worst(incident: Incident, before: Worst) -> Incident:
+    """Severity is compared separately: a partial outage that no peer sees up outranks a degradation."""
+    incident = replace(incident, worst=UNSET)
+    current = worst_of(incident)
+    worst = max(current, before, key=lambda one: _MILDEST_FIRST.index(one.level))
+    worst = replace(worst, severity=min(current.severity, before.severity, key=tuple(Severity).index))
+    return incident if worst == current else replace(incident, worst=worst)
 
 
 def alternated_wall(incident: Incident) -> float | None:
@@ -187,10 +210,16 @@ def _with_evidence(command: Open | Shift) -> tuple[Draft, ...]:
 
 
 def closed(state: State, incident: Incident, command: Close, *, sender: str) -> State:
-    """Close an incident, cancel its unsent notifications and queue the recoveries."""
+    """Close an incident at its worst, cancel its unsent notifications and queue the recoveries."""
     step = Step(at_wall=command.at_wall, level=Level.UP, reason=command.reason)
+    worst = worst_of(incident)
     ended = replace(
         incident,
+        level=worst.level,
+        reason=worst.reason,
+        evidence=worst.evidence,
+        severity=worst.severity,
+        worst=UNSET,
         closed_wall=command.at_wall,
         is_flapping=False,
         timeline=(*incident.timeline, step)[-TIMELINE_KEPT:],

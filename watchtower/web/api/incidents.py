@@ -100,7 +100,8 @@ class AckDoc(Struct, frozen=True, kw_only=True):
 class IncidentDoc(Struct, frozen=True, kw_only=True):
     """An incident. `since`: the first failure, `opened_at`: when the quorum agreed.
 
-    `withheld`: why it is muted. `folded`: the incidents that are grouped under it.
+    Once it is resolved, `level`, `reason`, `severity` and `evidence` are those of its worst. `levels`: all
+    that it has had. `withheld`: why it is muted. `folded`: the incidents that are grouped under it.
     """
 
     number: int
@@ -108,6 +109,7 @@ class IncidentDoc(Struct, frozen=True, kw_only=True):
     title: str
     open: bool
     level: Level
+    levels: list[Level]
     reason: str
     since: datetime | None
     opened_at: datetime | None
@@ -392,6 +394,7 @@ def _incident_doc(snap: Snapshot, incident: Incident, grouped: list[int]) -> Inc
         title=title_of(snap, incident.service),
         open=incident.is_open,
         level=incident.level,
+        levels=_levels(incident),
         reason=incident.reason,
         since=to_datetime(incident.since_wall),
         opened_at=to_datetime(incident.opened_wall),
@@ -407,6 +410,12 @@ def _incident_doc(snap: Snapshot, incident: Incident, grouped: list[int]) -> Inc
         folded=grouped,
         evidence=evidence_docs(incident.evidence),
     )
+
+
+def _levels(incident: Incident) -> list[Level]:
+    """In the order of the timeline, without the recovery. A long timeline may have lost the worst."""
+    steps = incident.timeline if incident.is_open else incident.timeline[:-1]
+    return list(dict.fromkeys((*(step.level for step in steps), incident.level)))
 
 
 def _impact_doc(snap: Snapshot, incident: Incident) -> ImpactDoc:
