@@ -20,7 +20,7 @@ from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import Incident, Instant, Level, Notice, NoticeKind, finding_of
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 from watchtower.core.targets import HeartbeatTarget
-from watchtower.core.verdicts import quorum
+from watchtower.core.verdicts import evaluate, quorum
 from watchtower.core.view import HeldVerdict
 
 STANDS_S: Final = 0.5
@@ -113,7 +113,11 @@ def _lacks_votes(context: Context, incident: Incident, held: HeldVerdict) -> boo
 
 def _open(context: Context, subject: str, held: HeldVerdict) -> Open:
     state, verdict = context.state, held.verdict
-    content = notice(context, subject, held.level, verdict.reason, verdict.since_wall)
+    since_wall = verdict.since_wall
+    if since_wall and subject in context.settings.services:
+        # A vote may be left over from the previous incident, which covers the time until its recovery.
+        since_wall = max(since_wall, evaluate.recovered_wall(state, subject, context.now))
+    content = notice(context, subject, held.level, verdict.reason, since_wall)
     incident = Incident(
         number=state.last_incident + 1,
         service=subject,

@@ -32,6 +32,7 @@ from watchtower.core.model import (
     Vote,
     Watch,
     service_of,
+    unless_ahead,
 )
 from watchtower.core.revisions import base_of, is_behind
 from watchtower.core.schedules import first_due, first_due_since
@@ -172,9 +173,14 @@ def _verdict(service: Service, voting: _Voters, state: State, view: View, now: I
     opened_by = sum(one.opinion in _FAILING for one in incident.evidence) if incident and not fails else 0
 
     def judge(votes: list[Vote]) -> Verdict:
-        after_s = service.confirm.partial_after_s
         return quorum.judge(
-            votes, len(voters), now_wall=now.wall, partial_after_s=after_s, opened_by=opened_by
+            votes,
+            len(voters),
+            now_wall=now.wall,
+            partial_after_s=service.confirm.partial_after_s,
+            opened_by=opened_by,
+            recovered_wall=_minority_wall(state, service.name, votes, len(voters), now) if fails else 0.0,
+            probed_within_s=_probed_within_s(service),
         )
 
     verdict = judge(votes)
@@ -190,6 +196,32 @@ def _verdict(service: Service, voting: _Voters, state: State, view: View, now: I
     if isinstance(target, PeerTarget):
         return judge_peer(target.peer, verdict, state, view, now)
     return route53.with_reading(verdict, service, state, now.wall) if target.aws_record() else verdict
+
+
+def _minority_wall(state: State, name: str, votes: list[Vote], n: int, now: Instant) -> float:
+    """When the failing peers became a minority; 0.0 if that is unknown, or the incident is partial already.
+
+    It is read from the ledger, so that a new alerter or a restarted peer continues the same count.
+    """
+    incident = state.open_incident(name)
+    if incident is None or incident.level is Level.UP:
+        return recovered_wall(state, name, now)
+    if incident.level is Level.PARTIAL:
+        return 0.0
+    up_walls = [unless_ahead(vote.since_wall, now.wall) for vote in votes if vote.opinion is Opinion.UP]
+    return now.wall if len(up_walls) > n // 2 else max(up_walls, default=0.0)
+
+
+def recovered_wall(state: State, name: str, now: Instant) -> float:
+    """The latest recovery of a service that is not failing in the ledger; 0.0 if it has had none."""
+    turns = state.service(name).turns
+    return min(unless_ahead(turns[-1], now.wall), now.wall) if turns else 0.0
+
+
+def _probed_within_s(service: Service) -> float:
+    """How long a peer may take to vote up after the service has recovered for it."""
+    recover = service.recover
+    return service.interval_s + service.timeout_s + (recover.successes - 1) * recover.recheck_s
 
 
 def _with_answers(verdict: Verdict, votes: Mapping[str, Vote]) -> Verdict:

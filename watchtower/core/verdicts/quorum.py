@@ -13,7 +13,8 @@ n = peers configured for the service, q = n // 2 + 1. The first rule that holds:
 
 Only votes of eligible peers count, but n does not shrink: a dead or unhealthy peer makes a verdict harder
 to reach, never easier. A lasting failure seen by a minority is still notified, as partial: two sites and
-a witness, with one site lost, have a Raft majority but only one vote.
+a witness, with one site lost, have a Raft majority but only one vote. The peers that are left over
+when a majority recovers are late rather than a minority: their time starts anew with the recovery.
 """
 
 from __future__ import annotations
@@ -33,11 +34,20 @@ RESUMING: Final = "quorum has just returned, waiting for reports"
 
 
 def judge(
-    votes: Sequence[Vote], n: int, *, now_wall: float, partial_after_s: float, opened_by: int = 0
+    votes: Sequence[Vote],
+    n: int,
+    *,
+    now_wall: float,
+    partial_after_s: float,
+    opened_by: int = 0,
+    recovered_wall: float = 0.0,
+    probed_within_s: float = 0.0,
 ) -> Verdict:
     """The verdict of the eligible `votes` out of `n` configured peers, with its reason.
 
     `opened_by`: how many votes the open incident rests on, 0 when there is none.
+    `recovered_wall`: when the failing peers became a minority, 0 if they never were more. A vote from before
+    then says nothing new until its peer has probed again, so it gets `probed_within_s` more.
     """
     counts = _NONE.copy()
     for vote in votes:
@@ -45,7 +55,13 @@ def judge(
     q = n // 2 + 1
     failing = [vote for vote in votes if vote.opinion in (Opinion.DOWN, Opinion.DEGRADED)]
     since_wall = min((vote.since_wall for vote in failing), default=0.0)
-    is_old = bool(failing) and now_wall - since_wall >= partial_after_s
+    counted_from = (
+        recovered_wall + probed_within_s
+        if recovered_wall and vote.since_wall <= recovered_wall
+        else vote.since_wall
+        for vote in failing
+    )
+    is_old = any(now_wall - wall >= partial_after_s for wall in counted_from)
     level = _level(counts, q, is_old=is_old)
     if level is None and not failing and 0 < opened_by <= counts[Opinion.UP]:
         level = Level.UP
