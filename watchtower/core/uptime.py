@@ -21,6 +21,8 @@ from watchtower.core.spans import CLUSTER, DAY_S, Layer, Span, Spans, split, uni
 
 DAYS_MAX: Final = 90
 WINDOW_MAX_S: Final = DAYS_MAX * DAY_S
+BRIDGED_S: Final = 300
+"""An outage that continues after so long without a status is still the same one."""
 _HOUR_S: Final = 3_600
 _CACHED_MAX: Final = 50_000
 _AXES_MAX: Final = 32
@@ -149,9 +151,7 @@ class Uptime:
 
     def window(self, names: Names, window_s: float) -> Period:
         """The last `window_s` seconds."""
-        key = ("window", 1, int(window_s))
-        axis = self._axes.get(key) or self._axis(key, [self.as_of_wall - int(window_s)])
-        return self._bars(names, axis)[0]
+        return self._bars(names, self._window_axis(window_s))[0]
 
     def recent(self, names: Names, count: int = 48, step_s: int = 1_800) -> tuple[Period, ...]:
         """Bars of equal length, oldest first. The last one is still growing."""
@@ -165,12 +165,27 @@ class Uptime:
         return self._bars(names, self._axes.get(key) or self._axis(key, self._midnights(count)))
 
     def outages(self, names: Names, window_s: float = WINDOW_MAX_S, limit: int = 50) -> tuple[Outage, ...]:
-        """The latest outages outside of maintenance, newest first."""
-        key = ("window", 1, int(window_s))
-        axis = self._axes.get(key) or self._axis(key, [self.as_of_wall - int(window_s)])
-        by_status = self._worst((names,) if isinstance(names, str) else names, axis)
+        """The latest outages outside of maintenance, newest first. Each has one status."""
+        by_status = self._worst(names, self._window_axis(window_s))
         found = sorted(((span, one) for one in _FAILING for span in by_status[one][-limit:]), reverse=True)
         return tuple(Outage(*span, status, span[1] == self.as_of_wall) for span, status in found[:limit])
+
+    def merged_outages(self, names: Names, window_s: float, limit: int) -> tuple[Outage, ...]:
+        """As `outages`, but those that adjoin are one, with the worst of their statuses."""
+        by_status = self._worst(names, self._window_axis(window_s))
+        failing = union(span for status in _FAILING for span in by_status[status])
+        gaps = [(end, start) for (_, end), (start, _) in pairwise(failing) if start - end <= BRIDGED_S]
+        _, blind = split(gaps, union((*by_status[Status.UP], *by_status[Status.MAINTENANCE])))
+        merged = union((*failing, *set(gaps).intersection(blind)))[-limit:]
+        # Each part lies within one merged outage. The worst status comes last, and stays.
+        starts = [start for start, _ in merged]
+        worst = {
+            bisect_right(starts, start) - 1: status
+            for status in reversed(_FAILING)
+            for start, _ in by_status[status]
+        }
+        found = [Outage(*span, worst[at], span[1] == self.as_of_wall) for at, span in enumerate(merged)]
+        return tuple(reversed(found))
 
     def budget(self, service: Service) -> Budget | None:
         """The error budget; None without an objective, or without any data in its window."""
@@ -188,6 +203,10 @@ class Uptime:
         today = datetime.fromtimestamp(self.as_of_wall - 1, local).date()
         for ago in reversed(range(count)):
             yield int(datetime.combine(today - timedelta(days=ago), time(), local).timestamp())
+
+    def _window_axis(self, window_s: float) -> _Axis:
+        key = ("window", 1, int(window_s))
+        return self._axes.get(key) or self._axis(key, [self.as_of_wall - int(window_s)])
 
     def _axis(self, key: tuple[str, int, int], starts: Iterable[int]) -> _Axis:
         if len(self._axes) >= _AXES_MAX or self._cached >= _CACHED_MAX:  # requests choose the windows
@@ -226,10 +245,10 @@ class Uptime:
                 troubles[status], up = split(up, spans)
         return troubles, up
 
-    def _worst(self, names: tuple[str, ...], axis: _Axis) -> dict[Status, list[Span]]:
+    def _worst(self, names: Names, axis: _Axis) -> dict[Status, list[Span]]:
         """When each status was the worst among the services."""
         pooled: dict[Status, set[Span]] = {status: set() for status in Status}
-        for name in names:
+        for name in (names,) if isinstance(names, str) else names:
             troubles, up = self._troubles(name, self._untroubled(name, axis)[0], axis)
             for status, spans in (*troubles.items(), (Status.UP, up)):
                 pooled[status].update(spans)

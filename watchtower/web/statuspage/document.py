@@ -95,13 +95,17 @@ class PublicIncident(Struct, frozen=True, kw_only=True):
 
 
 class PublicOutage(Struct, frozen=True, kw_only=True):
-    """A period in which monitoring saw a component fail. `ended_at` is null while it lasts."""
+    """A period in which monitoring saw a component fail. `ended_at` is null while it lasts.
+
+    Once it has ended, `status` is its worst, and `incident` is the posted incident that it is part of, if any.
+    """
 
     id: _Slug
     component: str
     status: PublicStatus
     started_at: datetime
     ended_at: datetime | None
+    incident: _Slug | None = None
 
 
 class PublicMaintenance(Struct, frozen=True, kw_only=True):

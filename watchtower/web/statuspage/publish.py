@@ -12,12 +12,13 @@ from functools import lru_cache
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from watchtower.core import matching, schedules
 from watchtower.core.model import Level, Matcher, SilenceKind
 from watchtower.core.posts import PostStatus, by_incident
 from watchtower.core.settings import Settings
-from watchtower.core.spans import DAY_S
+from watchtower.core.spans import DAY_S, Span, union
 from watchtower.core.status import Snapshot
 from watchtower.core.status_pages import StatusPage
 from watchtower.core.uptime import Period, Status, Uptime
@@ -40,6 +41,10 @@ NOTICE_S: Final = 7 * DAY_S
 """How long a notice stays at the top of the page."""
 ANNOUNCED_S: Final = 14 * DAY_S
 """How early maintenance is shown."""
+COVERED_S: Final = DAY_S
+"""A post covers the outages until the next one, at most for this long: incidents get forgotten."""
+RESOLVED_EARLY_S: Final = 300
+"""An outage that outlasts a posted incident by more than this needs its own word that it has ended."""
 OUTAGES_MAX: Final = 50
 MAINTENANCE_MAX: Final = 10
 _STATUSES: Final[dict[str, PublicStatus]] = {
@@ -143,7 +148,7 @@ class Publisher:
             has_sample_history=snap.uptime.sample_until_wall > 0,
             components=tuple(components),
             incidents=incidents,
-            outages=(*_newest_first(ongoing), *_newest_first(ended)[:OUTAGES_MAX]),
+            outages=(*_newest_first(ongoing), *_folded(_newest_first(ended)[:OUTAGES_MAX], incidents)),
             maintenance=tuple(self._maintenance(work, now_wall) for work in works[:MAINTENANCE_MAX]),
         )
 
@@ -226,7 +231,7 @@ def _history(row: _Row, uptime: Uptime) -> _History:
     days = tuple(map(_day, uptime.days(names, DAYS)))
     outages = [
         _outage(row, _STATUSES[one.status], one.from_wall, one.to_wall)
-        for one in uptime.outages(names, DAYS * DAY_S, OUTAGES_MAX)
+        for one in uptime.merged_outages(names, DAYS * DAY_S, OUTAGES_MAX)
         if not one.is_ongoing
     ]
     return _History(uptime.window(names, DAYS * DAY_S), days, outages)
@@ -257,6 +262,26 @@ def _outage(row: _Row, status: PublicStatus, from_wall: float, to_wall: float | 
 
 def _newest_first(outages: Iterable[PublicOutage]) -> list[PublicOutage]:
     return sorted(outages, key=lambda outage: outage.started_at, reverse=True)
+
+
+def _folded(outages: Iterable[PublicOutage], incidents: Sequence[PublicIncident]) -> Iterator[PublicOutage]:
+    """The ended `outages`, each with the earliest posted incident that was open during it."""
+    periods = sorted((span, one.id) for one in incidents for span in _open_spans(one))
+    for outage in outages:
+        from_wall, to_wall = outage.started_at.timestamp(), (outage.ended_at or outage.started_at).timestamp()
+        covering = (
+            incident
+            for (start, end), incident in periods
+            if from_wall <= end and start <= to_wall <= end + RESOLVED_EARLY_S
+        )
+        yield replace(outage, incident=next(covering, None))
+
+
+def _open_spans(incident: PublicIncident) -> list[Span]:
+    updates = incident.updates[::-1]
+    walls = [int(one.at.timestamp()) for one in updates]
+    periods = zip(updates, walls, (*walls[1:], walls[-1] + COVERED_S), strict=True)
+    return union((start, min(end, start + COVERED_S)) for one, start, end in periods if one.status.is_open)
 
 
 def _incidents(snap: Snapshot, page: str) -> Iterator[PublicIncident]:

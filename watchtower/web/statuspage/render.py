@@ -98,7 +98,7 @@ def html(page: PublicPage, folder: str) -> bytes:
     )
     others = [one for one in page.components if not one.status.is_failing]
     past: list[PublicIncident | PublicOutage] = [one for one in page.incidents if not one.is_current]
-    past += (one for one in page.outages if one.ended_at)
+    past += (one for one in page.outages if one.ended_at and not one.incident)
     past.sort(
         key=lambda one: one.started_at if isinstance(one, PublicOutage) else one.updates[0].at, reverse=True
     )
@@ -112,11 +112,29 @@ def html(page: PublicPage, folder: str) -> bytes:
         failing=failing,
         since={one.component: one.started_at for one in page.outages if one.ended_at is None},
         past=past,
+        folded=_by_incident(page),
         policy=policy(page.accent),
         favicon=folder + page.logo if page.logo else _favicon(page.accent),
         style=Markup(_style(page.accent)),  # noqa: S704 - our file and a validated colour
         script=Markup(_source("page.js")),  # noqa: S704 - our file
     )
+
+
+def _by_incident(page: PublicPage) -> dict[str, list[PublicOutage]]:
+    """The outages that are part of each posted incident, the earliest first."""
+    found: dict[str, list[PublicOutage]] = {one.id: [] for one in page.incidents}
+    for outage in reversed(page.outages):
+        if outage.incident:
+            found.setdefault(outage.incident, []).append(outage)
+    return found
+
+
+def _lasted(outage: PublicOutage) -> str:
+    return coarse_duration(((outage.ended_at or outage.started_at) - outage.started_at).total_seconds())
+
+
+def _summary(outage: PublicOutage) -> str:
+    return f"{outage.component}: {outage.status.text}, lasted {_lasted(outage)}"
 
 
 @lru_cache(maxsize=128)
@@ -198,18 +216,23 @@ def _feed(page: PublicPage) -> bytes:
 
 
 def _entries(page: PublicPage) -> Iterator[_Entry]:
-    """Every update has its own entry, because feed readers do not show a changed entry again."""
+    """Every update has its own entry, because feed readers do not show a changed entry again.
+
+    The outages that are part of a posted incident are named by its latest update.
+    """
+    folded = _by_incident(page)
     for incident in page.incidents:
         for one in incident.updates:
-            yield _Entry(
-                one.id, f"i{incident.id}", one.at, f"{one.status.capitalize()}: {incident.title}", one.text
-            )
+            outages = folded[incident.id] if one is incident.updates[0] else ()
+            text = "\n".join((one.text, *(f"{_summary(outage)}." for outage in outages)))
+            title = f"{one.status.capitalize()}: {incident.title}"
+            yield _Entry(one.id, f"i{incident.id}", one.at, title, text)
     for outage in page.outages:
         title, start, end = f"{outage.component}: {outage.status.text}", outage.started_at, outage.ended_at
         if end is None:
             yield _Entry(f"{outage.id}/{outage.status}", "summary", start, title, f"Since {_utc(start)}.")
-        else:
-            title += f", ended after {coarse_duration((end - start).total_seconds())}"
+        elif not outage.incident:
+            title += f", ended after {_lasted(outage)}"
             yield _Entry(outage.id, f"i{outage.id}", end, title, f"From {_utc(start)} to {_utc(end)}.")
     for work in page.maintenance:
         title = f"Planned maintenance: {listed(work.components, 6)}"
@@ -238,6 +261,8 @@ def _jinja() -> jinja2.Environment:
         undefined=jinja2.StrictUndefined,
         trim_blocks=True,
     )
-    jinja.globals.update(bar=_bar, days=DAYS, duration=coarse_duration, icons=_ICONS, listed=listed)
-    jinja.filters.update(stamp=lambda at: rfc3339(at.timestamp()), utc=_utc, day=_day, linked=_linked)
+    jinja.globals.update(bar=_bar, days=DAYS, icons=_ICONS, listed=listed)
+    jinja.filters.update(
+        stamp=lambda at: rfc3339(at.timestamp()), utc=_utc, day=_day, linked=_linked, summary=_summary
+    )
     return jinja
