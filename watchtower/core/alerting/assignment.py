@@ -88,7 +88,8 @@ def unsendable_tests(context: Context) -> Iterator[Command]:
         if item.kind is not NoticeKind.TEST or not outbox.is_waiting(item):
             continue
         if why := quorum.ineligible(context.state, item.sender, context.view, context.now):
-            yield context.drop(item, f"peer {item.sender} cannot send: {quorum.INELIGIBLE_TEXT[why]}")
+            text = quorum.ineligible_text(why, context.state, item.sender, context.view, context.now)
+            yield context.drop(item, f"peer {item.sender} cannot send: {text}")
         elif context.now.wall - item.created_wall > TEST_WAIT_MAX_S:
             yield context.drop(item, f"peer {item.sender} did not send it within {duration(TEST_WAIT_MAX_S)}")
 

@@ -129,7 +129,7 @@ def evidence(service: Service, state: State, view: View, now: Instant) -> tuple[
     for peer in peers.voters(state, service.voters):
         vote, reason = vote_of(state, peer, service.name, quorum.ineligible(state, peer, view, now))
         if reason:
-            text = f"not counted: {quorum.INELIGIBLE_TEXT[reason]}"
+            text = f"not counted: {quorum.ineligible_text(reason, state, peer, view, now)}"
             seen.append(Evidence(peer=peer, opinion=Opinion.UNKNOWN, text=text))
         else:
             seen.append(

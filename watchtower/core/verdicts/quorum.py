@@ -24,6 +24,7 @@ from enum import StrEnum
 from statistics import median
 from typing import Final
 
+from watchtower.core.formatting import coarse_duration
 from watchtower.core.model import Instant, Level, Opinion, State, Verdict, Vote
 from watchtower.core.view import STILL_S, View
 
@@ -141,6 +142,17 @@ def ineligible(state: State, peer: str, view: View, now: Instant) -> Ineligible 
     if is_clock_off(peer, view):
         return Ineligible.CLOCK
     return None
+
+
+def ineligible_text(why: str, state: State, peer: str, view: View, now: Instant) -> str:
+    """`why` for people. A peer whose session was ended has joined once: it is not reporting."""
+    row = state.row(peer)
+    if why != Ineligible.SILENT and not (why == Ineligible.NOT_JOINED and row.session):
+        return INELIGIBLE_TEXT[why]
+    # By the ledger, because this process may be younger than the last report.
+    absent_s = now.wall - max(row.reported_wall, row.joined_wall)
+    is_known = absent_s > STILL_S and not is_clock_off(peer, view)
+    return INELIGIBLE_TEXT[Ineligible.SILENT] + (f" for {coarse_duration(absent_s)}" if is_known else "")
 
 
 def runs_another_file(state: State, peer: str, view: View, now: Instant) -> bool:
