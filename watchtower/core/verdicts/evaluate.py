@@ -37,7 +37,7 @@ from watchtower.core.model import (
 from watchtower.core.revisions import base_of, is_behind
 from watchtower.core.schedules import first_due, first_due_since
 from watchtower.core.selfcheck import channel_verdicts, drill_verdicts
-from watchtower.core.settings import CLUSTER_SUBJECT, Service, Settings
+from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Settings
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
 from watchtower.core.verdicts import quorum, route53
 from watchtower.core.verdicts.alerts import alert_verdicts
@@ -416,7 +416,22 @@ def _by_its_reports(peer: str, state: State, votes: Verdict, view: View, now: In
         return _as(votes, Level.DEGRADED, problem, now.wall)
     if view.reported_boot.get(peer, 0.0) == 0.0:
         return Verdict(level=None, reason="no report yet", counts=votes.counts)
+    if votes.level is not Level.UP and not _has_reported_since_failing(peer, state, view):
+        return Verdict(level=None, reason="no report since it was seen failing", counts=votes.counts)
     return _as(votes, Level.UP, "reports and answers", 0.0)
+
+
+def _has_reported_since_failing(peer: str, state: State, view: View) -> bool:
+    """The last report of a dead peer stays fresh for a while, and must not pass for a recovery.
+
+    It would whenever a down vote is lost meanwhile, as when a voter restarts or is unhealthy for a moment.
+    """
+    subject = PEER_PREFIX + peer
+    held, incident = view.held_verdicts.get(subject), state.open_incident(subject)
+    failed_boot = held.held_boot if held and held.level not in (Level.UP, Level.UNKNOWN) else 0.0
+    # A process that has just started has no verdict yet, and may have replayed the report.
+    opened_boot = view.opened_boot.get(incident.number, 0.0) if incident else 0.0
+    return view.reported_boot[peer] > max(failed_boot, opened_boot)
 
 
 def _discount_single_vote(votes: Verdict, now: Instant) -> Verdict:
