@@ -249,6 +249,13 @@ class Drop(Struct, frozen=True, kw_only=True, tag="drop"):
     policy_rev: int = 0
 
 
+class Retract(Struct, frozen=True, kw_only=True, tag="retract"):
+    """A peer has taken over the end of these alerts while there was no quorum."""
+
+    ids: tuple[str, ...]
+    at_wall: float
+
+
 class Coalesce(Struct, frozen=True, kw_only=True, tag="coalesce"):
     """Move unsent notifications of one channel into a new or still unsent digest."""
 
@@ -526,6 +533,7 @@ Command = (
     | Enqueue
     | Mute
     | Drop
+    | Retract
     | Coalesce
     | Assign
     | Claim

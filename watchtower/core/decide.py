@@ -15,8 +15,9 @@ from watchtower.core import selfcheck
 from watchtower.core.alerting.announce import announcements, flap_window_s
 from watchtower.core.alerting.assignment import fallbacks, senders, successors, unsendable_tests
 from watchtower.core.alerting.context import Context
-from watchtower.core.alerting.grouping import digests, missed_summaries
+from watchtower.core.alerting.grouping import digests
 from watchtower.core.alerting.incidents import orphans, transitions
+from watchtower.core.alerting.missed import missed_summaries
 from watchtower.core.alerting.muting import expired_silences
 from watchtower.core.alerts import ALERT_PREFIX
 from watchtower.core.commands import Activate, Command, Forget, Gate, Gone, SweepAlerts
@@ -68,7 +69,7 @@ def decide(state: State, settings: Settings, view: View, now: Instant) -> tuple[
         announcements,  # mute, unmute, remind and escalate
         fallbacks,  # copy to the fallback what a channel does not accept
         successors,  # redirect the recoveries of a removed channel
-        missed_summaries,  # summarize what a channel missed while it was down
+        missed_summaries,  # summarize the outages that ended before their alert was sent
         senders,  # assign a live peer to every unfinished notification
         unsendable_tests,  # withdraw test messages that their peer cannot send
         expired_silences,  # delete silences that ended a day ago

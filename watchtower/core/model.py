@@ -254,22 +254,34 @@ class MuteReason(StrEnum):
 
 
 class Grouped(Struct, frozen=True, kw_only=True):
-    """When an incident was first grouped under a cause, and the number of its latest cause."""
+    """When an incident was first grouped under a cause, and the number of its latest cause.
+
+    `paused_s` of that time do not count towards the limit, nor does the time since `paused_wall`.
+    """
 
     since_wall: float
     root: int
+    paused_s: float | UnsetType = UNSET
+    paused_wall: float | UnsetType = UNSET
 
 
 class Muted(Struct, frozen=True, kw_only=True):
     """Why an incident is muted, with a `text` like "silenced by jane until 14:00 UTC: deploying".
 
     `until_wall` is 0 if unknown. `root` is the number of the incident that it is grouped under, or 0.
+    `is_paused`: the limit of grouping does not run, because that cause is in maintenance or silenced.
     """
 
     why: MuteReason
     text: str
     until_wall: float = 0.0
     root: int = 0
+    is_paused: bool | UnsetType = UNSET
+
+    @property
+    def is_grouped(self) -> bool:
+        """True if a cause explains the incident, also one that is in maintenance."""
+        return bool(self.root) and self.why is not MuteReason.HELD
 
 
 class ServiceRow(Struct, frozen=True, kw_only=True):
@@ -387,6 +399,11 @@ class NoticeKind(StrEnum):
         return self not in _NO_INCIDENT
 
     @property
+    def is_alert(self) -> bool:
+        """True if it says that an incident is open."""
+        return self.is_of_incident and self is not NoticeKind.RESOLVED
+
+    @property
     def may_wait(self) -> bool:
         """True if its delay does not mean that alerts are late."""
         return self in _NO_INCIDENT and self not in (NoticeKind.DIGEST, NoticeKind.CEILING)
@@ -461,6 +478,7 @@ class Notice(Struct, frozen=True, kw_only=True):
     """The content of a notification, fixed at the transition.
 
     `step` counts reminders and escalations. On a fallback, `instead_of` names the original channel.
+    `page`: its key at an on-call service, if that is not the incident's (ledger/pages.py).
     """
 
     level: Level
@@ -472,6 +490,7 @@ class Notice(Struct, frozen=True, kw_only=True):
     instead_because: str = ""
     severity: Severity = Severity.CRITICAL
     step: int = 0
+    page: str | UnsetType = UNSET
 
 
 class Notification(Struct, frozen=True, kw_only=True):
@@ -481,6 +500,7 @@ class Notification(Struct, frozen=True, kw_only=True):
     `owner`, `session`, `claim_id`, `hold_ms`: the current claim and its length.
     `digest`: the id of the digest that contains it; `members`: the ids that a digest contains.
     `dropped`: why it was withdrawn unsent.
+    `is_retracted`: a peer without a quorum has reported the end of this alert, so it no longer counts.
     """
 
     id: str
@@ -508,6 +528,7 @@ class Notification(Struct, frozen=True, kw_only=True):
     digest: str = ""
     members: tuple[str, ...] = ()
     dropped: str = ""
+    is_retracted: bool | UnsetType = UNSET
 
 
 # Channels and fire drills
@@ -566,6 +587,11 @@ def settled(
             row, trouble="", trouble_wall=0.0, retry_at_wall=0.0, retry_after_s=0.0, accepted_wall=at_wall
         )
     return row
+
+
+def is_paused(row: ChannelRow, at_wall: float) -> bool:
+    """True while the channel's latest Retry-After lasts, unless a clock that was far ahead has dated it."""
+    return 0 < row.retry_at_wall - at_wall <= row.retry_after_s + CLOCKS_DIFFER_S
 
 
 def refused(row: ChannelRow, at_wall: float, *, retry_after_s: float, trouble: str) -> ChannelRow:

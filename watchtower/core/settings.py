@@ -273,6 +273,13 @@ class ChannelTemplate(Struct, frozen=True, kw_only=True):
     body: str = ""
 
 
+PAGERS: Final = frozenset(
+    ("pagerduty", "opsgenie", "jira", "splunk", "victorops", "ilert", "pagertree", "squadcast", "incidentio",
+     "firehydrant", "signl4", "goalert", "goalerts", "opsimate", "opsimates")
+)  # fmt: skip
+"""Schemas of on-call services, which merge messages with the same key into a page that must be closed."""
+
+
 class Channel(Struct, frozen=True, kw_only=True):
     """A configured destination of notifications. `url` is an apprise URL and therefore a secret."""
 
@@ -304,6 +311,11 @@ class Channel(Struct, frozen=True, kw_only=True):
             unset="10s, for mail 15s",
         ),
     ] = 0.0
+
+    @property
+    def is_pager(self) -> bool:
+        """True for an on-call service."""
+        return self.schema in PAGERS
 
 
 class Confirm(Struct, frozen=True, kw_only=True):
@@ -726,6 +738,10 @@ class Settings(Struct, frozen=True, kw_only=True):
     def is_public(self, channel: str) -> bool:
         """True for a channel of a status page. Customers read it, so it gets no alerts."""
         return any(channel in page.notify for page in self.status_pages.values())
+
+    def is_pager(self, channel: str) -> bool:
+        """True for a configured on-call service."""
+        return channel in self.channels and self.channels[channel].is_pager
 
     @property
     def alert_channels(self) -> dict[str, Channel]:

@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from watchtower.core.alerting import muting
-from watchtower.core.model import Level, Matcher
+from watchtower.core.model import Level, Matcher, MuteReason
 from watchtower.core.settings import Settings
 from watchtower.core.spans import CLUSTER, DAY_S, Layer, Span, Spans, split, union
 from watchtower.core.status import Snapshot
@@ -21,6 +21,8 @@ STEP_S: Final = 10
 """Lasting spans grow at multiples of this, the same at all peers, so there is rarely anything to merge."""
 GAP_MAX_S: Final = 10
 """Verdicts hold through a shorter gap, such as an election: the votes behind them are still valid."""
+EARLY_S: Final = 2
+"""A service is down for a moment before its incident opens."""
 _LAYERS: Final = {
     Level.DOWN: Layer.DOWN,
     Level.DEGRADED: Layer.DEGRADED,
@@ -60,6 +62,7 @@ class Recorder:
         self._rules: tuple[tuple[Matcher, ...], ...] = ()
         self._settings: Settings | None = None
         self._in_maintenance: dict[str, Layer] = {}
+        self._by_cause: dict[str, Layer] = {}
 
     def observe(self, snap: Snapshot) -> None:
         """Record the verdicts of this moment, if this peer knows them."""
@@ -76,7 +79,22 @@ class Recorder:
             for name, held in snap.view.held_verdicts.items()
             if held.level is not up and name in settings.services
         }
-        self.record(int(snap.now.wall), settings.services, troubled | self._in_maintenance)
+        self._follow_causes(snap)
+        self.record(int(snap.now.wall), settings.services, troubled | self._in_maintenance | self._by_cause)
+
+    def _follow_causes(self, snap: Snapshot) -> None:
+        """What maintenance explains is maintenance too, with the waits for its cause before and after."""
+        before, now_wall = self._by_cause, snap.now.wall
+        opened = filter(None, map(snap.state.open_incident, before))
+        waiting = (one.service for one in opened if one.muted and one.muted.why is MuteReason.HELD)
+        self._by_cause = dict.fromkeys(waiting, Layer.MAINTENANCE)
+        for incident in muting.in_maintenance_by_cause(snap.state):
+            name, waited_s = incident.service, now_wall - incident.opened_wall
+            self._by_cause[name] = Layer.MAINTENANCE
+            if name not in before and 0 <= waited_s <= snap.settings.alerting.hold_s + EARLY_S:
+                self._spans.add(
+                    Layer.MAINTENANCE, name, [(int(incident.opened_wall) - EARLY_S, int(now_wall))]
+                )
 
     def record(self, second: int, services: Collection[str], troubled: Mapping[str, Layer]) -> None:
         """From `second` on, all `services` but the `troubled` are up."""

@@ -13,13 +13,12 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterator
 from enum import StrEnum
-from functools import partial
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerting import muting
+from watchtower.core.alerting import muting, queue
 from watchtower.core.alerting.delivery import (
     LATE_MAX,
     UNSEEN,
@@ -30,10 +29,9 @@ from watchtower.core.alerting.delivery import (
     is_enough,
     is_hopeless,
     next_attempt,
-    turn,
 )
 from watchtower.core.commands import Answer, Claim, Settle
-from watchtower.core.ledger.outbox import is_waiting, lane_heads
+from watchtower.core.ledger.outbox import is_waiting
 from watchtower.core.model import (
     Arrival,
     ChannelRow,
@@ -376,14 +374,13 @@ class Claims:
             return
         # One claim per channel, so that a crash leaves at most one of its deliveries uncertain.
         busy = {held.channel for held in self._held.values()} | set(full)
-        due_boots, heads = self._due_boots(state, settings, now), lane_heads(state)
-        for item in sorted(self._wanted(state), key=partial(turn, state)):
+        due_boots = self._due_boots(state, settings, now)
+        for item in queue.sendable(state) if due_boots else ():
             # An unknown channel is claimed (to settle it as dead) only under the config in force.
             is_free = item.channel not in busy and (
                 item.channel in settings.channels or settings.reported_hash(state.gate) == state.config.hash
             )
-            is_next = heads.get(item.lane, item.order) >= item.order
-            if not (is_free and due_boots[item.id] <= now.boot and is_next):
+            if not (is_free and due_boots.get(item.id, math.inf) <= now.boot):
                 continue
             # The alerter cancels waiting items that are muted; that is not a failure of the channel. An item
             # that another peer had claimed is always taken over, because it may have been sent.

@@ -97,14 +97,21 @@ class Link(Struct, frozen=True, kw_only=True):
 
 
 class Group(Struct, frozen=True, kw_only=True):
-    """A heading with lines below it: the parts of a digest, what a failure affects."""
+    """A heading with lines below it: the parts of a digest, what a failure affects.
+
+    `unlisted` names those that its last line only counts. Plain text has them if there is room.
+    """
 
     title: str
     lines: tuple[str, ...]
+    unlisted: tuple[str, ...] = ()
 
 
 class Member(Struct, frozen=True, kw_only=True):
-    """One incident of a digest, machine-readable. `cause` is the service that explains it, if any."""
+    """One incident of a digest, machine-readable. `cause` is the service that explains it, if any.
+
+    `state`: DOWN, FIRING, RECOVERED, EXPIRED and so on. `labels`: of the alert or the service.
+    """
 
     incident: int
     service: str
@@ -112,6 +119,8 @@ class Member(Struct, frozen=True, kw_only=True):
     level: str
     severity: str
     cause: str = ""
+    state: str = ""
+    labels: dict[str, str] = {}
 
 
 class Opened(Struct, frozen=True, kw_only=True):
@@ -126,8 +135,8 @@ class Message(Struct, frozen=True, kw_only=True):
 
     `subject` must be enough on a lock screen; `summary` is one sentence; `notes` are about the delivery
     itself. `body` is the output of the channel's template and replaces summary, facts, groups, evidence and
-    links. The fields from `delivery_id` on are machine-readable; `ended` lists other threads that it
-    resolves.
+    links. The fields from `delivery_id` on are machine-readable; `ended` lists pages that are closed
+    after it.
     """
 
     state: str
@@ -225,10 +234,25 @@ def defused(text: str) -> str:
 
 def plain(message: Message, limit: int = UNLIMITED) -> str:
     """The message without its subject as plain text, at most `limit` characters."""
+    if any(group.unlisted for group in message.groups):
+        named = _plain(message, UNLIMITED, has_names=True)
+        if len(named) <= limit:
+            return named
+    return _plain(message, limit, has_names=False)
+
+
+def _group_lines(group: Group, *, has_names: bool) -> list[str]:
+    lines = [group.title, *(f"- {line}" for line in group.lines)]
+    if has_names and group.unlisted:
+        lines[-1] += f": {', '.join(group.unlisted)}"
+    return lines
+
+
+def _plain(message: Message, limit: int, *, has_names: bool) -> str:
     if message.body:
         parts = [Part(0, around_links(message.body, message, defused, str)), Part(1, _lines(message.notes))]
     else:
-        groups = ((group.title, *(f"- {line}" for line in group.lines)) for group in message.groups)
+        groups = (_group_lines(group, has_names=has_names) for group in message.groups)
         parts = [
             Part(0, _lines((message.summary, *message.notes))),
             Part(3, _lines([f"{label}: {value}" for label, value in message.facts])),

@@ -7,7 +7,7 @@ has the same text except for its sender.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from msgspec import Struct
@@ -15,13 +15,12 @@ from msgspec.structs import replace
 
 from watchtower.core import failover
 from watchtower.core.alerting import announce, delivery, dependencies
-from watchtower.core.alerting.incidents import GONE
 from watchtower.core.alerts import ALERT_PREFIX
 from watchtower.core.chaos import alerts
-from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
-from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
+from watchtower.core.formatting import listed, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
+from watchtower.core.ledger.pages import Pages
 from watchtower.core.model import (
     DRILL_PREFIX,
     Arrival,
@@ -37,11 +36,10 @@ from watchtower.core.model import (
 )
 from watchtower.core.sent_audit import SentAudit
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, Settings
-from watchtower.core.verdicts.alerts import EXPIRED
-from watchtower.notify import wording
-from watchtower.notify.message import LINE_MAX, Group, Link, Member, Message, Opened, Tone, clean
+from watchtower.notify import digests, wording
+from watchtower.notify.message import LINE_MAX, Group, Link, Message, Opened, Tone, clean
 from watchtower.notify.posts import public_message
-from watchtower.notify.wording import NAME_MAX, and_more, is_service, links, name_of, overview, subject_line
+from watchtower.notify.wording import NAME_MAX, is_service, links, name_of, overview, subject_line
 
 _TONE: Final = {
     Level.DOWN: Tone.FAILURE,
@@ -63,12 +61,6 @@ _IMPACT: Final = {
 }
 _IMPACT_UNPROVEN: Final = "alerts are still sent to it; check it, then run: watchtower drill"
 
-GROUPS_MAX: Final = 10
-ENDED_MAX: Final = 50
-"""Resolved threads per digest. Each is a request to an on-call service, and all must fit into one attempt."""
-_LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL, Level.UNKNOWN, Level.UP)
-_SEVERITIES: Final = tuple(Severity)
-
 STOPPED_NOTE: Final = "This may be a repeat: the previous sender stopped during delivery."
 LOST_NOTE: Final = "This may be a repeat: the answer to an earlier attempt was lost."
 UNDELIVERED_NOTE: Final = "The alert itself may not have reached you."
@@ -86,14 +78,13 @@ def render(
         return public_message(notification, state, settings, is_repeat=is_repeat)
     message, notice = _describe(notification, state, settings), notification.notice
     is_of_incident = notification.kind.is_of_incident
-    key = outbox.incident_key(state, notification.incident) if is_of_incident else ""
     message = replace(
         message,
         notes=_notes(notification, state, is_repeat=is_repeat),
         links=_links(notification, message.tone, state, settings),
         footer=_footer(notification, settings),
         delivery_id=notification.id,
-        root=message.root or key,
+        root=message.root or thread_of(notification, state, settings),
         attempt=notification.attempt,
         is_repeat=is_repeat,
         cluster=settings.cluster.name,
@@ -113,14 +104,21 @@ def render(
     return wording.with_alert(message, state.incidents.get(notification.incident))
 
 
+def thread_of(item: Notification, state: State, settings: Settings) -> str:
+    """The mail thread or page of a notification about one incident."""
+    if settings.is_pager(item.channel):
+        return Pages(state).key(item)
+    return outbox.incident_key(state, item.incident)
+
+
 def _describe(item: Notification, state: State, settings: Settings) -> Message:
     if item.kind is NoticeKind.DIGEST:
-        return describe_digest(item, state, settings)
+        return digests.digest(item, state, settings)
     stateless = {NoticeKind.TEST: test, NoticeKind.CEILING: ceiling, NoticeKind.REVISION: _revision}
     if item.kind in stateless:
         return stateless[item.kind](item, settings)
     if item.kind is NoticeKind.MISSED:
-        return missed(item, state, settings)
+        return digests.missed(item, state, settings)
     if item.kind is NoticeKind.AUDIT:
         return _audit(item, state, settings)
     context = _Context(item=item, incident=state.incidents.get(item.incident), state=state, settings=settings)
@@ -340,22 +338,8 @@ def _has_failed_back(it: _Context) -> bool:
 
 
 def _end(it: _Context) -> tuple[str, str]:
-    """State and phrase of a resolution. A service that was removed is closed, not recovered."""
-    subject, settings = it.item.service, it.settings
-    channel = subject.removeprefix(CHANNEL_PREFIX)
-    is_channel = subject.startswith(CHANNEL_PREFIX) and channel in settings.channels
-    if subject.startswith(ALERT_PREFIX):
-        return ("EXPIRED", "has expired") if EXPIRED in it.item.notice.reason else ("RESOLVED", "is resolved")
-    if subject.startswith(RESTORE_PREFIX):
-        return "RECOVERED", "is complete"
-    if subject.startswith(EXPERIMENT_PREFIX) and it.item.notice.reason != GONE:
-        return "RECOVERED", "has a new result"
-    if is_channel:
-        return "RECOVERED", "works again"
-    if subject in settings.services or subject == CLUSTER_SUBJECT or subject.startswith(DRILL_PREFIX):
-        return "RECOVERED", "has failed back to the primary" if _has_failed_back(it) else "is up again"
-    is_test = subject.startswith(TEST_OUTAGE)
-    return ("RECOVERED", "has ended") if is_test else ("CLOSED", "is no longer monitored")
+    state, text = wording.ending(it.item.service, it.item.notice.reason, it.settings)
+    return state, "has failed back to the primary" if state == "RECOVERED" and _has_failed_back(it) else text
 
 
 _KINDS: Final[dict[NoticeKind, Callable[[_Context], Message]]] = {
@@ -478,182 +462,6 @@ def _as_drill(it: _Context, message: Message) -> Message:
     )
 
 
-# Digests
-
-
-class _Row(Struct, frozen=True, kw_only=True):
-    """The latest notification of one incident in a digest. `root` is its root cause, or its own subject.
-
-    A digest that may have been delivered is repeated whole; `ended_wall` is set if the incident ended since.
-    """
-
-    item: Notification
-    name: str
-    root: str
-    ended_wall: float = 0.0
-    risk: str = ""
-
-    @property
-    def is_resolved(self) -> bool:
-        return self.item.kind is NoticeKind.RESOLVED or self.ended_wall > 0
-
-    @property
-    def lasted_s(self) -> float:
-        notice = self.item.notice
-        until_wall = notice.at_wall if self.item.kind is NoticeKind.RESOLVED else self.ended_wall
-        return until_wall - notice.since_wall
-
-    @property
-    def rank(self) -> tuple[int, int, str]:
-        notice = self.item.notice
-        return _SEVERITIES.index(notice.severity), _LEVELS.index(notice.level), self.name
-
-
-def describe_digest(item: Notification, state: State, settings: Settings) -> Message:
-    """One message for the stored members of a digest, grouped by root cause, the most severe first."""
-    rows = sorted(_rows(item, state, settings), key=lambda row: row.rank)
-    firing = [row for row in rows if not row.is_resolved]
-    resolved = [row for row in rows if row.is_resolved]
-    by_cause = _by_cause(firing)
-    lead = by_cause[0][0] if by_cause else resolved[0] if resolved else None
-    groups = [_group(group, state, settings) for group in by_cause[:GROUPS_MAX]]
-    if len(by_cause) > GROUPS_MAX:
-        rest = sum(len(group) for group in by_cause[GROUPS_MAX:])
-        groups.append(Group(title=f"and {rest} more, of other causes", lines=()))
-    if resolved:
-        by_name = sorted(resolved, key=lambda row: row.name)
-        lines = [f"{row.name} after {rounded_duration(row.lasted_s)}" for row in by_name]
-        groups.append(Group(title=f"Recovered ({len(resolved)})", lines=and_more(lines, len(resolved))))
-    began = [row.item.notice.since_wall for row in firing]
-    since = utc_and_local(min(began), settings.alerting.timezone) if began else ""
-    facts = (("Why", clean(item.notice.reason, LINE_MAX)), ("Since", since))
-    return Message(
-        state="DIGEST",
-        tone=_tone(firing),
-        subject=subject_line(["[DIGEST]", _headline(by_cause, firing, resolved, settings)], settings),
-        summary=clean(f"{_counted(firing, resolved)} in one message.", LINE_MAX),
-        facts=tuple(fact for fact in facts if fact[1]),
-        groups=tuple(groups),
-        members=tuple(_member(row) for row in rows),
-        since_wall=item.notice.since_wall,
-        root=outbox.incident_key(state, lead.item.incident) if lead else f"digest-{item.id}",
-        ended=_ended_keys([row for row in resolved if row is not lead], item.channel, state),
-    )
-
-
-def _ended_keys(resolved: list[_Row], channel: str, state: State) -> tuple[str, ...]:
-    """Keys of resolved incidents. Those notified individually come first: they have an on-call alert."""
-    alone = {
-        item.incident
-        for item in state.notifications.values()
-        if item.channel == channel and item.kind is not NoticeKind.RESOLVED and not item.digest
-    }
-    numbers = sorted(
-        (row.item.incident for row in resolved), key=lambda number: (number not in alone, number)
-    )
-    return tuple(outbox.incident_key(state, number) for number in numbers[:ENDED_MAX])
-
-
-def _member(row: _Row) -> Member:
-    item = row.item
-    return Member(
-        incident=item.incident,
-        service=clean(item.service, LINE_MAX),
-        kind=NoticeKind.RESOLVED.value if row.is_resolved else item.kind.value,
-        level=Level.UP.value if row.is_resolved else item.notice.level.value,
-        severity=item.notice.severity.value,
-        cause=clean(row.root, LINE_MAX) if row.root != item.service else "",
-    )
-
-
-def _rows(item: Notification, state: State, settings: Settings) -> Iterable[_Row]:
-    members = outbox.worth_sending(state, item)
-    latest = {member.incident: member for member in sorted(members, key=lambda member: member.order)}
-    causes = wording.causes(state, settings)
-    for member in latest.values():
-        found = causes.roots(member.service, member.notice.level)
-        incident = state.incidents.get(member.incident)
-        yield _Row(
-            item=member,
-            name=name_of(member.service, settings),
-            root=found[0] if found else member.service,
-            ended_wall=incident.closed_wall if incident else 0.0,
-            risk=wording.risk_phrase(member.service, member.notice, state, settings),
-        )
-
-
-def _by_cause(rows: list[_Row]) -> list[list[_Row]]:
-    """Group rows by root cause, with the cause first. Rows without a common cause form the last group."""
-    by_root: dict[str, list[_Row]] = {}
-    for row in rows:
-        by_root.setdefault(row.root, []).append(row)
-    alone = [
-        row
-        for group in by_root.values()
-        if len(group) == 1 and group[0].root == group[0].item.service
-        for row in group
-    ]
-    causes = [
-        sorted(group, key=lambda row: (row.root != row.item.service, row.rank))
-        for group in by_root.values()
-        if not (len(group) == 1 and group[0] in alone)
-    ]
-    causes.sort(key=lambda group: (min(row.rank[0] for row in group), -len(group), group[0].name))
-    return [*causes, sorted(alone, key=lambda row: row.rank)] if alone else causes
-
-
-def _group(group: list[_Row], state: State, settings: Settings) -> Group:
-    first = group[0]
-    if all(row.root == row.item.service for row in group):
-        title = f"{len(group)} without a common cause" if len(group) > 1 else "Without a common cause"
-        return Group(title=title, lines=and_more([_line(row) for row in group], len(group)))
-    if first.root == first.item.service:
-        title = f"{_line(first)}, and {len(group) - 1} because of it"
-        rest = group[1:]
-    else:
-        root = state.open_incident(first.root)
-        number = f" (incident {root.number})" if root else ""
-        title, rest = f"{len(group)} because of {name_of(first.root, settings)}{number}", group
-    return Group(title=clean(title, LINE_MAX), lines=and_more([_line(row) for row in rest], len(rest)))
-
-
-def _line(row: _Row) -> str:
-    notice = row.item.notice
-    cause = wording.headline_cause(
-        notice.evidence, wording.cause(notice.evidence) or ("" if notice.evidence else notice.reason)
-    )
-    line = f"{row.name} {wording.level_word(row.item.service, notice.level)}{f' ({cause})' if cause else ''}"
-    return f"{line}: {row.risk}" if row.risk else line
-
-
-def _headline(
-    by_cause: list[list[_Row]], firing: list[_Row], resolved: list[_Row], settings: Settings
-) -> str:
-    """`500 alerts: Orders DB DOWN and 499 more, 3 recovered`."""
-    ends = f"{len(resolved)} recovered" if resolved else ""
-    if not by_cause:
-        names = [row.name for row in resolved]
-        return f"{ends}: {listed(names, 2)}" if names else "its incidents are no longer stored"
-    alerts, first = plural(len(firing), "alert"), by_cause[0][0]
-    text = f"{alerts}: {listed([_line(first)], 1, len(firing))}"
-    if first.root != first.item.service:
-        also = " and others" if len(by_cause) > 1 else ""
-        text = f"{alerts} because of {name_of(first.root, settings)}{also}"
-    return f"{text}, {ends}" if ends else text
-
-
-def _counted(firing: list[_Row], resolved: list[_Row]) -> str:
-    counts = [plural(len(firing), "alert")] if firing else []
-    counts += [plural(len(resolved), "recovery", "recoveries")] if resolved else []
-    return " and ".join(counts) or "Nothing"
-
-
-def _tone(firing: list[_Row]) -> Tone:
-    if not firing:
-        return Tone.SUCCESS
-    return Tone.FAILURE if any(row.item.notice.level is Level.DOWN for row in firing) else Tone.WARNING
-
-
 # Messages without an incident, each in a thread of its own
 
 
@@ -724,32 +532,5 @@ def _revision(item: Notification, settings: Settings) -> Message:
             ("Details", "run: watchtower config history"),
         ),
         root=f"revision-{item.id}",
-    )
-
-
-def missed(item: Notification, state: State, settings: Settings) -> Message:
-    """The summary of outages that began and ended while the channel was failing."""
-    channel, zone, lines = clean(item.channel, NAME_MAX), settings.alerting.timezone, []
-    for name in item.members:
-        member = state.notifications.get(name)
-        incident = state.incidents.get(member.incident) if member else None
-        if member is None or incident is None:
-            continue
-        began, ended = utc_and_local(incident.since_wall, zone), utc_and_local(incident.closed_wall, zone)
-        lasted = rounded_duration(incident.closed_wall - incident.since_wall)
-        what = f"{name_of(incident.service, settings)} {member.notice.level.value.upper()}"
-        lines.append(f"{what} from {began} to {ended}, {lasted}")
-    count = max(item.notice.step, len(lines))
-    much = plural(count, "outage")
-    return Message(
-        state="MISSED",
-        tone=Tone.INFO,
-        subject=subject_line([f"[MISSED] {much} while channel {channel} did not work"], settings),
-        summary=clean(
-            f"All of these are resolved. Channel {channel} did not work at that time and works again.",
-            LINE_MAX,
-        ),
-        groups=(Group(title=much, lines=and_more(lines, count)),),
-        since_wall=item.notice.since_wall,
-        root=f"missed-{item.id}",
+        ended=(f"revision-{item.id}",),  # no later message would close its page
     )

@@ -231,7 +231,7 @@ def search(
 
 
 def _closed(channel: Channel, plugin: NotifyBase, message: Message, recorder: Recorder) -> bool:
-    """Close the on-call alerts of the other incidents that a digest resolves; they page until closed."""
+    """Close the further pages that the message ends."""
     return not pagers.is_joined(plugin) or all(
         _send(channels.build(channel), message, recorder, thread) for thread in message.ended
     )

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from watchtower.core import action_links, redundancy, risk
 from watchtower.core.alerting import dependencies
+from watchtower.core.alerting.incidents import GONE
 from watchtower.core.alerts import ALERT_PREFIX, alert_title
 from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
@@ -24,7 +25,6 @@ from watchtower.core.model import (
     Evidence,
     Incident,
     Level,
-    MuteReason,
     Notice,
     NoticeKind,
     Opinion,
@@ -33,6 +33,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.prometheus import alert_links
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, Settings
+from watchtower.core.verdicts.alerts import EXPIRED
 from watchtower.notify.message import LINE_MAX, SUBJECT_MAX, Group, Link, Message, PeerEvidence, clean
 
 NAME_MAX: Final = 60
@@ -69,6 +70,36 @@ def name_of(subject: str, settings: Settings) -> str:
 def is_service(subject: str) -> bool:
     """False for watchtower's own subjects: peers, channels, drills and the cluster."""
     return subject != CLUSTER_SUBJECT and "/" not in subject
+
+
+def is_alert(subject: str) -> bool:
+    """True for an alert from Prometheus."""
+    return subject.startswith(ALERT_PREFIX)
+
+
+def ending(subject: str, reason: str, settings: Settings) -> tuple[str, str]:
+    """State and phrase for an incident that ended for `reason`. What was removed has not recovered."""
+    if is_alert(subject):
+        return ("EXPIRED", "has expired") if EXPIRED in reason else ("RESOLVED", "is resolved")
+    if subject.startswith(RESTORE_PREFIX):
+        return "RECOVERED", "is complete"
+    if subject.startswith(EXPERIMENT_PREFIX) and reason != GONE:
+        return "RECOVERED", "has a new result"
+    if subject.startswith(CHANNEL_PREFIX) and subject.removeprefix(CHANNEL_PREFIX) in settings.channels:
+        return "RECOVERED", "works again"
+    if subject in settings.services or subject == CLUSTER_SUBJECT or subject.startswith(DRILL_PREFIX):
+        return "RECOVERED", "is up again"
+    return (
+        ("RECOVERED", "has ended")
+        if subject.startswith(TEST_OUTAGE)
+        else ("CLOSED", "is no longer monitored")
+    )
+
+
+def period(since_wall: float, until_wall: float, settings: Settings) -> str:
+    """`from 2026-10-01 14:00:00 UTC to 2026-10-01 14:00:40 UTC, 40 s`."""
+    began, ended = (utc_and_local(wall, settings.alerting.timezone) for wall in (since_wall, until_wall))
+    return f"from {began} to {ended}, {rounded_duration(until_wall - since_wall)}"
 
 
 def subject_line(parts: list[str], settings: Settings) -> str:
@@ -253,10 +284,7 @@ def impact(
     grouped = [
         other
         for other in state.incidents.values()
-        if other.is_open
-        and other.muted is not None
-        and other.muted.why is MuteReason.SUPPRESSED
-        and other.muted.root == number
+        if other.is_open and other.muted is not None and other.muted.is_grouped and other.muted.root == number
     ]
     facts = [("Grouped", _named(grouped, settings))] if grouped else []
     if not found.count:

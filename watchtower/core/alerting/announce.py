@@ -17,7 +17,7 @@ from watchtower.core.alerting.context import Context, agreed_finding, is_full, n
 from watchtower.core.alerting.routing import Audience, Recipient
 from watchtower.core.chaos.builtin import wanted_fault
 from watchtower.core.commands import Command, Draft, Enqueue, Mute
-from watchtower.core.ledger import incidents, outbox
+from watchtower.core.ledger import incidents, outbox, pages
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import (
     CLOCKS_DIFFER_S,
@@ -31,7 +31,7 @@ from watchtower.core.model import (
     finding_of,
 )
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
-from watchtower.core.verdicts import evaluate
+from watchtower.core.verdicts import evaluate, quorum
 
 FIRST_REMINDER_S: Final = 1_800.0
 SECOND_REMINDER_S: Final = 7_200.0
@@ -131,12 +131,14 @@ def _of_incident(
 
 
 def _is_supported(context: Context, incident: Incident) -> bool:
-    """False if the incident is about to close, or there are no votes yet after a restart of all peers."""
+    """False if the incident is about to close, or there are no votes yet after a restart or a lost quorum."""
     held = context.view.held_verdicts.get(incident.service)
     if held is None:
         return False
     if held.level is Level.UNKNOWN:
         return context.now.boot - held.since_boot > UNKNOWN_BELIEVED_S
+    if held.verdict.level is None and quorum.is_resuming(context.view, context.now):
+        return False
     return incident.is_flapping or held.level is not Level.UP
 
 
@@ -248,6 +250,10 @@ def enqueued(
     notice = notice_of(context, incident, step)
     if note:
         notice = replace(notice, reason=f"{notice.reason}; {note}")
+    # A renamed pager still has the page that was opened under its old name.
+    lost = (pages.shared_key(state, item) for item in items if _is_lost(context, item))
+    if context.settings.is_pager(channel) and (page := next(filter(None, lost), "")):
+        notice = replace(notice, page=page)
     draft = Draft(id=id_, channel=channel, kind=kind, sender=state.lease.holder, notice=notice)
     yield context.enqueue(incident.number, draft)
 
@@ -267,16 +273,7 @@ def follow_ups(
             if item.kind in _FOLLOW_UPS and outbox.never_left(context.state, item):
                 yield context.drop(item, f"acknowledged by {incident.ack.by}")
         return
-    # The first alert of the incident at its current severity or a higher one.
-    rank = _SEVERITIES.index(incident.severity)
-    alerts = [
-        item
-        for item in items
-        if outbox.announces(context.state, item)
-        and item.kind not in _FOLLOW_UPS
-        and _SEVERITIES.index(item.notice.severity) <= rank
-    ]
-    first = min(alerts, key=lambda item: item.order, default=None)
+    first = first_alert(context, incident, items)
     if first is None:
         return
     audience = routing.of(context, incident)
@@ -285,6 +282,27 @@ def follow_ups(
     skipped = just_notified | {step.draft.channel for step in steps}
     others = tuple(call for call in audience.calls if call.channel not in skipped)
     yield from _reminders(context, incident, others, first=first, items=items)
+
+
+def first_alert(context: Context, incident: Incident, items: list[Notification]) -> Notification | None:
+    """The first alert of the incident at its current severity or a higher one."""
+    rank = _SEVERITIES.index(incident.severity)
+    alerts = [
+        item
+        for item in items
+        if outbox.announces(context.state, item)
+        and item.kind not in _FOLLOW_UPS
+        and _SEVERITIES.index(item.notice.severity) <= rank
+    ]
+    return min(alerts, key=lambda item: item.order, default=None)
+
+
+def due_steps(incident: Incident, audience: Audience, elapsed_s: float) -> list[tuple[Recipient, int]]:
+    """For each channel the latest step that is due so long after the first alert, which is step 0."""
+    times = sorted({call.after_s for call in audience.calls})
+    reached_s = elapsed_s if incident.ack is None else 0.0
+    due = {call.channel: call for call in audience.calls if call.after_s <= reached_s}
+    return [(call, times.index(call.after_s)) for call in due.values()]
 
 
 def _steps(
@@ -296,13 +314,11 @@ def _steps(
     items: list[Notification],
 ) -> Iterator[Enqueue]:
     """For each channel the latest escalation step that is due."""
-    elapsed_s = _elapsed_s(context, first)
-    times = sorted({call.after_s for call in audience.calls})
-    due = {call.channel: call for call in audience.calls if 0 < call.after_s <= elapsed_s}
-    for channel, call in due.items():
-        step = times.index(call.after_s)
-        earlier = _before_handover(context, call, first, items)
-        if any(item.kind is NoticeKind.ESCALATION and item.notice.step >= step for item in earlier):
+    for call, step in due_steps(incident, audience, elapsed_since_s(context, first)):
+        channel, earlier = call.channel, _before_handover(context, call, first, items)
+        if not step or any(
+            item.kind is NoticeKind.ESCALATION and item.notice.step >= step for item in earlier
+        ):
             continue
         number = f"{incident.number}.{first.created_wall}.{call.after_s:g}"
         number += _again(context, items, NoticeKind.ESCALATION, channel, step)
@@ -318,7 +334,7 @@ def _reminders(
     items: list[Notification],
 ) -> Iterator[Enqueue]:
     """For each channel that the incident has reached the latest reminder that is due."""
-    elapsed_s = _elapsed_s(context, first)
+    elapsed_s = elapsed_since_s(context, first)
     reached = {call.channel: call for call in calls if call.after_s <= elapsed_s}
     for channel, call in reached.items():
         step = reminders_due(elapsed_s, call.repeat_s)
@@ -353,7 +369,7 @@ def _is_on_its_way(context: Context, item: Notification) -> bool:
     return is_recent and outbox.is_unfinished(context.state, item)
 
 
-def _elapsed_s(context: Context, first: Notification) -> float:
+def elapsed_since_s(context: Context, first: Notification) -> float:
     """The time since the first alert, guarded against wrong wall clocks.
 
     It is never more than this process has seen the incident open. If the alert is dated in the future, the

@@ -86,6 +86,7 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     `ceiling`: a hard hourly limit; delays all but the notice about it.
     `slowed`: why messages are spaced out, or ""; `latest_wall`: the end of the latest attempt.
     `stuck`: lanes with failures; `dead`: ids given up; `elsewhere`: ids already copied to the fallback.
+    `is_pager`, `has_pager_fallback`: it or its fallback is an on-call service.
     """
 
     name: str
@@ -101,6 +102,8 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     stuck: frozenset[str] = frozenset()
     dead: frozenset[str] = frozenset()
     elsewhere: frozenset[str] = frozenset()
+    is_pager: bool = False
+    has_pager_fallback: bool = False
 
     def opens_wall(self, now_wall: float) -> float:
         """When the next message can be sent; not before `now_wall`."""
@@ -130,15 +133,6 @@ def _is_drill(item: Notification) -> bool:
 def _tests_channel(item: Notification) -> bool:
     """True for a test message and for the first attempt of a drill."""
     return item.kind is NoticeKind.TEST or (_is_drill(item) and not item.failures)
-
-
-def turn(state: State, item: Notification) -> tuple[int, int]:
-    """The sort key among due notifications: oldest first, after a permanent error least failed first.
-
-    Otherwise a message that is rejected for its content would block all others.
-    """
-    is_troubled = bool(state.channels.get(item.channel, ChannelRow()).trouble)
-    return (item.failures if is_troubled else 0), item.order
 
 
 def _peer(item: Notification, channel: ChannelState) -> str:
@@ -222,8 +216,12 @@ def _pause(item: Notification, channel: ChannelState) -> Gate:
     """The pause on a slowed channel. Messages sent after the item was queued do not extend it."""
     if not channel.slowed or item.failures or _tests_channel(item):
         return Gate(0.0, "")
+    if channel.is_pager and item.kind is NoticeKind.RESOLVED:  # closing a page disturbs nobody
+        return Gate(0.0, "")
     since_wall = min(item.created_wall, channel.latest_wall)
-    return Gate(since_wall + SLOWED_S[item.notice.severity], channel.slowed)
+    # A summary stands for alerts of any severity.
+    severity = Severity.CRITICAL if item.kind is NoticeKind.MISSED else item.notice.severity
+    return Gate(since_wall + SLOWED_S[severity], channel.slowed)
 
 
 def is_hopeless(item: Notification, row: ChannelRow) -> bool:
@@ -257,7 +255,7 @@ def _fallback_reason(item: Notification, channel: ChannelState, latest: Gate, no
     # A drill tests its own channel, so it never falls back.
     if not channel.fallback or not item.kind.is_of_incident or _is_drill(item):
         return ""
-    if item.id in channel.elsewhere:
+    if item.id in channel.elsewhere or not can_fall_back(item, channel):
         return ""
     if item.stage is Stage.DEAD or item.digest in channel.dead:
         did = "confirmed no copy of it" if copies(item) else "rejected it"
@@ -266,6 +264,11 @@ def _fallback_reason(item: Notification, channel: ChannelState, latest: Gate, no
     if channel.trouble and is_gated:
         return _because(f"{channel.name} cannot work as configured", channel.trouble)
     return _overdue_reason(item, channel, latest.reason if is_gated else "", now_wall)
+
+
+def can_fall_back(item: Notification, channel: ChannelState) -> bool:
+    """False for a recovery if the fallback is a pager: that gets one of its own if it has a page to close."""
+    return not (channel.has_pager_fallback and item.kind is NoticeKind.RESOLVED)
 
 
 def _overdue_reason(item: Notification, channel: ChannelState, gated: str, now_wall: float) -> str:
@@ -322,6 +325,7 @@ def channel_state(
         slowed="" if rate.is_hard else used_up,
         latest_wall=max(row.recent, default=0.0),
         trouble=row.trouble,
+        is_pager=channel is not None and channel.is_pager,
     )
 
 
@@ -363,6 +367,7 @@ def channel_states(
         found[name] = replace(
             alone,
             fallback=fallbacks.get(name, ""),
+            has_pager_fallback=settings.is_pager(fallbacks.get(name, "")),
             stuck=stuck,
             dead=dead,
             elsewhere=frozenset(elsewhere.get(name, ())),
@@ -408,6 +413,7 @@ def undelivered(state: State) -> list[Notification]:
         item
         for item in state.notifications.values()
         if item.kind.is_of_incident
+        and not item.is_retracted
         and outbox.message_of(state, item).stage
         in (Stage.PENDING, Stage.CLAIMED, Stage.UNCERTAIN, Stage.DEAD)
         and (incident := state.incidents.get(item.incident)) is not None

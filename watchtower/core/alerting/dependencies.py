@@ -123,6 +123,16 @@ class Causes:
         return own is Level.DOWN or (own in _MILD and level is not Level.DOWN)
 
 
+def sole_causes(graph: Graph, failing: Mapping[str, Level], names: AbstractSet[str]) -> Causes:
+    """The causes among `names`, as if nothing failed but they and what they explain."""
+    explained = {name: failing[name] for name in names}
+    so_far = Causes(graph, explained)
+    for name in sorted(failing.keys() - names if names else (), key=lambda one: graph.depths.get(one, 0)):
+        if so_far.unmet(name, failing[name]):
+            explained[name] = failing[name]
+    return Causes(graph, explained, names)
+
+
 def failing(state: State, held_verdicts: Mapping[str, HeldVerdict] | None = None) -> dict[str, Level]:
     """The level of each subject with an open incident, except unknown ones. Flapping counts as down."""
     levels: dict[str, Level] = {

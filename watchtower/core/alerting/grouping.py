@@ -1,4 +1,4 @@
-"""Fewer messages for busy or failing channels: digests, hourly limit notices, summaries of missed alerts.
+"""Fewer messages for busy or failing channels: digests, and the notice of the hourly limit.
 
 An alert for an idle channel is sent at once. Only alerts queued for a busy channel are grouped, in lane
 order, into its latest unsent digest or a new one.
@@ -6,17 +6,19 @@ order, into its latest unsent digest or a new one.
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Iterator
 from typing import Final
+
+from msgspec.structs import replace
 
 from watchtower.core.alerting import muting
 from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import Context, is_full
 from watchtower.core.alerting.delivery import FAILURES_MAX, ChannelState
-from watchtower.core.commands import Coalesce, Command, Draft, Enqueue
+from watchtower.core.commands import Coalesce, Command, Draft
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.outbox import DIGEST_SUBJECT, MEMBERS_MAX
+from watchtower.core.ledger.pages import PAGES_SINCE, Pages
 from watchtower.core.model import (
     DRILL_PREFIX,
     HOUR_S,
@@ -27,36 +29,12 @@ from watchtower.core.model import (
     Severity,
     Stage,
     State,
-    last_accepted_wall,
 )
 
 WAITING_MAX: Final = 3
 """More queued alerts than this become a digest; on a slowed channel, more than one."""
 _LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL, Level.UNKNOWN, Level.UP)
 _SEVERITIES: Final = tuple(Severity)
-NOTED_SINCE: Final = 3
-"""The first command version with summaries of missed alerts."""
-MISSED_MAX: Final = 100
-"""Alerts listed in a summary; further ones are only counted."""
-WAITED_S: Final = 5.0
-"""A shorter incident does not count as missed: a working channel might not have got it either."""
-JUST_BACK_S: Final = 60.0
-"""An attempt may end long after the outage, and later messages may arrive before the summary."""
-_ALERTS: Final = (
-    NoticeKind.FIRING,
-    NoticeKind.WORSENED,
-    NoticeKind.CHANGED,
-    NoticeKind.FLAPPING,
-    NoticeKind.ESCALATION,
-)
-READ_LATER: Final = frozenset(
-    ("azure", "brevo", "discord", "flock", "fluxer", "form", "forms", "gchat", "guilded", "json", "jsons",
-     "lark", "mailgun", "mailto", "mailtos", "matrix", "matrixs", "mmost", "mmosts", "msteams", "nctalk",
-     "nctalks", "o365", "resend", "revolt", "rocket", "rockets", "ryver", "sendgrid", "ses", "slack",
-     "smtp2go", "sparkpost", "tgram", "twist", "webex", "workflow", "workflows", "wxteams",
-     "xml", "xmls", "zulip")
-)  # fmt: skip
-"""Schemas of chats, mail and webhooks. Pagers and phones get no summary, as it needs no action."""
 
 
 def digests(context: Context) -> Iterator[Command]:
@@ -76,7 +54,6 @@ def digests(context: Context) -> Iterator[Command]:
 
 def _digest(context: Context, channel: ChannelState, items: list[Notification]) -> Iterator[Command]:
     """`items`: all that is unfinished on the channel, oldest first."""
-    state = context.state
     joining = _joining(items)
     known = _unsent_digest(context, channel.name)
     refused = [item.id for item in items if item.kind is NoticeKind.DIGEST and item.failures >= FAILURES_MAX]
@@ -85,25 +62,87 @@ def _digest(context: Context, channel: ChannelState, items: list[Notification]) 
         # grouped, because the outbox is limited and shared by all channels.
         joining = _behind(joining, WAITING_MAX)
         known = None if known is not None and known.id == refused[0] else known
-    is_known = known is not None and len(known.members) < MEMBERS_MAX
-    if not joining or not (is_known or _is_storm(joining, channel, items, context.now.wall)):
-        return
-    before = known.members if known and is_known else ()
+    for page, some in _by_page(context, channel, joining, known):
+        is_known = known is not None and len(known.members) < MEMBERS_MAX and _opens(known) == page
+        if is_known or _is_storm(some, channel, items, context.now.wall):
+            yield _coalesced(context, channel, some, known if is_known else None, page)
+            return
+
+
+def _coalesced(
+    context: Context,
+    channel: ChannelState,
+    joining: list[Notification],
+    known: Notification | None,
+    page: str,
+) -> Coalesce:
+    """The command that moves alerts into the `known` digest, or a new one. `page` as in `_by_page`."""
+    state, before = context.state, known.members if known else ()
     members = joining[: MEMBERS_MAX - len(before)]
     identifier = outbox.notification_id(state, DIGEST_SUBJECT, NoticeKind.DIGEST, joining[0].id, channel.name)
+    identifier = known.id if known else identifier
     alerts = [state.notifications[name] for name in before if name in state.notifications] + members
-    yield Coalesce(
+    notice = _notice(context, channel, alerts)
+    if channel.is_pager and state.gate >= PAGES_SINCE:
+        notice = replace(notice, page=page or outbox.digest_page(identifier))
+    return Coalesce(
         epoch=state.lease.epoch,
         draft=Draft(
-            id=known.id if known and is_known else identifier,
+            id=identifier,
             channel=channel.name,
             kind=NoticeKind.DIGEST,
             sender=channel.turns[0],
-            notice=_notice(context, channel, alerts),
+            notice=notice,
         ),
         members=tuple(item.id for item in members),
         at_wall=context.now.wall,
     )
+
+
+def _by_page(
+    context: Context, channel: ChannelState, joining: list[Notification], known: Notification | None
+) -> list[tuple[str, list[Notification]]]:
+    """The sets that may share a digest, each with the open page that it is about, or "" (these come first).
+
+    A message to a pager has one key. So new alerts stay apart from those for each open page, and a recovery
+    is a message of its own. An alert waits for what is ahead of it in its lane, which decides on its page.
+    """
+    state = context.state
+    if not channel.is_pager or not joining:
+        return [("", joining)] if joining else []
+    ahead = {item.lane for item in state.notifications.values() if _is_ahead(state, item, known)}
+    pages = Pages(state) if state.gate >= PAGES_SINCE else None
+    found: dict[str, list[Notification]] = {"": []}
+    for item in joining:
+        if item.lane in ahead or item.kind is NoticeKind.RESOLVED:
+            ahead.add(item.lane)
+            continue
+        page = (pages.opened(item.incident, item.channel) or item.notice.page or "") if pages else ""
+        found.setdefault(page, []).append(item)
+    if known is not None and (waiting := _lanes(state, known)):
+        # Those that follow a member of the known digest can only join that one.
+        fits = _opens(known) if len(known.members) + len(joining) <= MEMBERS_MAX else None
+        found = {
+            page: [one for one in some if page == fits or one.lane not in waiting]
+            for page, some in found.items()
+        }
+    return [(page, some) for page, some in found.items() if some]
+
+
+def _is_ahead(state: State, item: Notification, known: Notification | None) -> bool:
+    """True for a member of an unfinished digest other than `known`."""
+    is_other = item.stage is Stage.DIGESTED and (known is None or item.digest != known.id)
+    return is_other and outbox.is_unfinished(state, item)
+
+
+def _lanes(state: State, digest: Notification) -> set[str]:
+    return {member.lane for member in outbox.worth_sending(state, digest)}
+
+
+def _opens(digest: Notification) -> str:
+    """The page that was open before the digest, if it is about one."""
+    page = digest.notice.page or ""
+    return "" if page == outbox.digest_page(digest.id) else page
 
 
 def _joining(items: list[Notification]) -> list[Notification]:
@@ -167,7 +206,7 @@ def _limit_notice(context: Context, channel: ChannelState) -> Iterator[Command]:
     state, now_wall = context.state, context.now.wall
     if channel.ceiling.at_wall > now_wall:
         reason = f"{channel.ceiling.reason}; waiting alerts are sent when the next hour begins"
-    elif channel.slowed:
+    elif channel.slowed and not channel.is_pager:  # it needs no action, and its page would stay open
         then = "alerts are grouped: critical ones are sent within a minute, others within five"
         reason = f"{channel.slowed}; until the next hour {then}"
     else:
@@ -195,125 +234,3 @@ def _outdated(context: Context, items: list[Notification]) -> Iterator[Command]:
             reason = muting.unwanted(state, context.settings, item, context.now.wall)
             if reason:
                 yield context.drop(item, reason)
-
-
-# Missed alerts
-
-
-def missed_summaries(context: Context) -> Iterator[Command]:
-    """For each channel, one summary of the incidents that began and ended while it did not work.
-
-    It is retried like any notification, and so arrives when the channel works again.
-    """
-    state = context.state
-    if state.gate < NOTED_SINCE or is_full(context):
-        return
-    latest: dict[str, Notification] = {}
-    for item in state.notifications.values():
-        if item.kind is NoticeKind.MISSED and not outbox.is_withdrawn(state, item):
-            latest[item.channel] = max(item, latest.get(item.channel, item), key=lambda one: one.order)
-    for name, missed in _missed(context, latest).items():
-        waiting = latest.get(name)
-        if waiting is None or not outbox.is_waiting(waiting):
-            yield _summary(context, name, missed, len(missed), missed[0].notice.since_wall)
-            continue
-        yield context.drop(waiting, "more was missed")
-        # Pruned alerts remain in the count.
-        before = [state.notifications[key] for key in waiting.members if key in state.notifications]
-        count = waiting.notice.step + len(missed)
-        yield _summary(context, name, [*before, *missed], count, waiting.notice.since_wall)
-
-
-def _missed(context: Context, latest: dict[str, Notification]) -> dict[str, list[Notification]]:
-    """By channel, one alert for each incident that ended before the channel worked again."""
-    state = context.state
-    cancelled = [item for item in state.notifications.values() if _was_missed(context, item, latest)]
-    if not cancelled:
-        return {}
-    items = state.notifications.values()
-    arrived = [item for item in items if outbox.has_arrived(state, item)]
-    delivered = {(item.incident, item.channel) for item in arrived}
-    taken_wall: dict[str, list[float]] = {}
-    for item in sorted(arrived, key=lambda item: item.settled_wall):
-        taken_wall.setdefault(item.channel, []).append(item.settled_wall)
-    failing = _failing(context)
-    found: dict[tuple[int, str], Notification] = {}
-    for item in sorted(cancelled, key=lambda item: item.order):
-        is_dead = item.channel in failing or item.failures > 0
-        is_known = (item.incident, item.channel) in delivered
-        if is_dead and not is_known and not _took_another(state, item, taken_wall.get(item.channel, [])):
-            found.setdefault((item.incident, item.channel), item)
-    missed: dict[str, list[Notification]] = {}
-    for item in found.values():
-        missed.setdefault(item.channel, []).append(item)
-    return missed
-
-
-def _failing(context: Context) -> set[str]:
-    """Channels with a failure since their last delivery, an open breaker or a permanent error."""
-    state, now_wall = context.state, context.now.wall
-    failed = {
-        item.channel
-        for item in state.notifications.values()
-        if item.failures and item.settled_wall >= last_accepted_wall(state.channels, item.channel, now_wall)
-    }
-    cut = {name for peer in state.members for name in state.row(peer).paths}
-    return failed | cut | {name for name, row in state.channels.items() if row.trouble}
-
-
-def _was_missed(context: Context, item: Notification, latest: dict[str, Notification]) -> bool:
-    """True for an alert that was still undelivered when its incident ended, and is in no summary yet."""
-    if item.kind not in _ALERTS or item.stage is not Stage.CANCELLED or item.dropped:
-        return False
-    incident = context.state.incidents.get(item.incident)
-    channel = context.settings.alert_channels.get(item.channel)
-    if incident is None or incident.is_open or item.service.startswith(DRILL_PREFIX):
-        return False
-    if channel is None or channel.schema not in READ_LATER:
-        return False
-    summary, ended_wall = latest.get(item.channel), max(incident.closed_wall, item.settled_wall)
-    if summary and (item.id in summary.members or ended_wall < summary.created_wall):
-        return False
-    has_lasted = item.created_wall <= incident.closed_wall - WAITED_S
-    return has_lasted and not _works(context, item, ended_wall)
-
-
-def _works(context: Context, item: Notification, ended_wall: float) -> bool:
-    """True if its channel has delivered something since, and did not recover only just now."""
-    accepted_wall = last_accepted_wall(context.state.channels, item.channel, context.now.wall)
-    is_back = not item.failures or context.now.wall - ended_wall >= JUST_BACK_S
-    return accepted_wall > item.created_wall and is_back
-
-
-def _took_another(state: State, item: Notification, taken_wall: list[float]) -> bool:
-    """True if one of the channel's deliveries, at the sorted times `taken_wall`, was during the incident."""
-    following = bisect_right(taken_wall, item.created_wall)
-    return following < len(taken_wall) and taken_wall[following] < state.incidents[item.incident].closed_wall
-
-
-def _summary(
-    context: Context, channel: str, missed: list[Notification], count: int, since_wall: float
-) -> Enqueue:
-    """The summary; `count` is the total since `since_wall`."""
-    state, now_wall = context.state, context.now.wall
-    members = tuple(item.id for item in missed)[-MISSED_MAX:]
-    notice = Notice(
-        level=Level.UP,
-        reason="the channel did not work at that time",
-        since_wall=since_wall,
-        at_wall=now_wall,
-        severity=Severity.INFO,
-        step=count,
-    )
-    # Differs from the id of any withdrawn summary.
-    number = f"{state.last_order}.{members[-1]}"
-    identifier = outbox.notification_id(state, "", NoticeKind.MISSED, number, channel)
-    draft = Draft(
-        id=identifier,
-        channel=channel,
-        kind=NoticeKind.MISSED,
-        sender=state.lease.holder,
-        notice=notice,
-        members=members,
-    )
-    return context.enqueue(0, draft)

@@ -33,7 +33,7 @@ DEGRADED_STANDS_S: Final = 5.0
 
 
 def transitions(context: Context) -> Iterator[Command]:
-    """The transitions that the verdicts call for, dependencies before their dependents."""
+    """The transitions that the verdicts call for: failures first, dependencies before their dependents."""
     rows, up, depths = context.state.services, Level.UP, dependencies.graph_of(context.settings).depths
     troubled = [
         (subject, held)
@@ -42,7 +42,7 @@ def transitions(context: Context) -> Iterator[Command]:
         if held.level is not up or ((row := rows.get(subject)) is not None and row.open)
     ]
     troubled = [pair for pair in troubled if not _is_after_effect(context, *pair)]
-    troubled.sort(key=lambda pair: depths.get(pair[0], 0))
+    troubled.sort(key=lambda pair: (pair[1].level is up, depths.get(pair[0], 0)))
     for subject, held in troubled:
         incident = context.state.open_incident(subject)
         if incident is not None and incident.is_flapping:

@@ -4,6 +4,8 @@ Silences and ad hoc maintenance are in the ledger, planned maintenance is in the
 match, the one that ends last is named. The dispatcher checks them again right before it sends.
 
 An incident that a failed dependency explains is grouped under its root cause for at most `alerting.suppress`.
+That limit pauses while the cause is in maintenance or silenced, and ends nothing that was failing when the
+cause was acknowledged.
 A service with dependencies is held for `alerting.hold` after it fails, so that its cause can show first, and
 again after the cause is resolved, so that it can recover too. Recoveries are never muted.
 """
@@ -12,9 +14,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from datetime import datetime
+from itertools import pairwise
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 
 from watchtower.core import matching, schedules
 from watchtower.core.alerting import delivery, dependencies
@@ -22,7 +25,8 @@ from watchtower.core.alerting.context import Context, per_pass, severity
 from watchtower.core.alerting.dependencies import Causes
 from watchtower.core.commands import Command, Sweep
 from watchtower.core.formatting import utc
-from watchtower.core.ledger import outbox, posts
+from watchtower.core.ledger import incidents, outbox, posts
+from watchtower.core.ledger.incidents import Move
 from watchtower.core.matching import Index
 from watchtower.core.model import (
     DRILL_PREFIX,
@@ -53,6 +57,10 @@ _LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL)
 _LATEST_KEPT: Final = 4
 EARLY_S: Final = 1.0
 """By then every peer has probed the dependencies; if all are up, the hold ends early."""
+PAUSES_SINCE: Final = 5
+"""The first command version that counts for how long the limit of grouping has paused."""
+AWAITED_S: Final = 30.0
+"""After a start, a cause with an open incident explains for so long without a verdict."""
 _MENTIONED: Final = (MuteReason.MAINTENANCE, MuteReason.SILENCED)
 """Mute reasons of a cause that its dependents mention."""
 _SEVERITIES: Final = tuple(Severity)
@@ -117,6 +125,12 @@ def muted_if_down(rules: tuple[tuple[Matcher, ...], ...], settings: Settings) ->
         for name in (settings.services if rules else ())
         if list(index.fitting(matching.facts(name, down, severity(name, down, settings), settings)))
     ]
+
+
+def in_maintenance_by_cause(state: State) -> list[Incident]:
+    """The open incidents that maintenance of a cause explains."""
+    muted = (one for one in state.incidents.values() if one.is_open and one.muted and one.muted.root)
+    return [one for one in muted if one.muted and one.muted.why is MuteReason.MAINTENANCE]
 
 
 def _last_to_end(
@@ -250,6 +264,8 @@ def _unwanted_alert(state: State, settings: Settings, item: Notification, now_wa
     incident = state.incidents.get(item.incident)
     if incident is None or not incident.is_open:
         return "the incident ended before it was sent"
+    if item.is_retracted:
+        return "its end was reported while there was no quorum"
     if incident.ack is not None and item.kind in (NoticeKind.REMINDER, NoticeKind.ESCALATION):
         return f"acknowledged by {incident.ack.by}"
     why = silence_or_maintenance(state, settings, incident, now_wall)
@@ -261,7 +277,12 @@ def _unwanted_digest(state: State, settings: Settings, digest: Notification, now
 
     One that may have been delivered cannot change, and is retried while any member is wanted.
     """
-    members = outbox.worth_sending(state, digest)
+    # What has ended does not hold it up: it is listed as ended.
+    members = [
+        one
+        for one in outbox.worth_sending(state, digest)
+        if not one.kind.is_alert or outbox.is_open(state, one)
+    ]
     whys = [
         unwanted(state, settings, member, now_wall) or _recorded_reason(state, member) for member in members
     ]
@@ -287,20 +308,75 @@ def is_exempt(kind: NoticeKind, why: Muted) -> bool:
 
 def suppressed(context: Context, incident: Incident) -> Muted | None:
     """Group `incident` under its root cause, unless it has been grouped for too long."""
-    causes = _causes(context, incident.severity).roots(incident.service, incident.level)
+    service = context.settings.services.get(incident.service)
+    if service is None or not service.needs or not context.settings.alerting.suppress_s:
+        return None
+    # Maintenance is announced work, so it also covers what is more severe than the cause. A silence does not.
+    if why := _by_planned_work(context, incident, (MuteReason.MAINTENANCE,), MuteReason.MAINTENANCE):
+        return why
+    causes = _roots(context, incident)
     if not causes:
         return None
-    # A time in the future came from a wrong clock and must not extend the limit.
-    since_wall = min(incident.grouped.since_wall, context.now.wall) if incident.grouped else context.now.wall
-    until_wall = since_wall + context.settings.alerting.suppress_s
+    if why := _by_planned_work(context, incident, _MENTIONED, MuteReason.SUPPRESSED):
+        return why
+    until_wall = _limit_wall(context, incident)
     if context.now.wall >= until_wall:
+        return _by_acknowledgement(context, incident)
+    number, text = _root_of(context, incident, causes)
+    return Muted(why=MuteReason.SUPPRESSED, text=text, until_wall=until_wall, root=number) if number else None
+
+
+def _roots(context: Context, incident: Incident) -> tuple[str, ...]:
+    return _causes(context, incident.severity).roots(incident.service, incident.level)
+
+
+def _limit_wall(context: Context, incident: Incident) -> float:
+    """When the grouping ends. A time in the future came from a wrong clock and must not extend it."""
+    grouped, now_wall = incident.grouped, context.now.wall
+    since_wall = (
+        min(grouped.since_wall + incidents.paused_s(grouped, now_wall), now_wall) if grouped else now_wall
+    )
+    return since_wall + context.settings.alerting.suppress_s
+
+
+def _by_planned_work(
+    context: Context, incident: Incident, kinds: tuple[MuteReason, ...], why: MuteReason
+) -> Muted | None:
+    """Group it for as long as causes that are muted for one of these `kinds` explain it."""
+    causes = _planned_causes(context, kinds).roots(incident.service, incident.level)
+    number, text = _root_of(context, incident, causes)
+    if not number:
         return None
+    work = _planned_work(context, context.state.incidents[number].service, kinds)
+    is_paused = True if context.state.gate >= PAUSES_SINCE else UNSET
+    return Muted(
+        why=why, text=text, until_wall=work.until_wall if work else 0.0, root=number, is_paused=is_paused
+    )
+
+
+def _by_acknowledgement(context: Context, incident: Incident) -> Muted | None:
+    """Group it under a cause that was acknowledged when it was already as bad as it is now."""
+    steps = pairwise(incident.timeline)
+    worsened = [
+        one.at_wall for before, one in steps if incidents.move(before.level, one.level) is Move.WORSENED
+    ]
+    since_wall = worsened[-1] if worsened else incident.since_wall
+    names = _acknowledged_causes(context, incident.severity).roots(incident.service, incident.level)
+    opened = filter(None, map(context.state.open_incident, names))
+    covering = tuple(one.service for one in opened if one.ack and since_wall <= one.ack.at_wall)
+    number, text = _root_of(context, incident, covering)
+    return (
+        Muted(why=MuteReason.SUPPRESSED, text=f"{text}, which is acknowledged", root=number)
+        if number
+        else None
+    )
+
+
+def _root_of(context: Context, incident: Incident, causes: tuple[str, ...]) -> tuple[int, str]:
     key = (causes, incident.muted.root if incident.muted else 0)
     if incident.muted is None and incident.number in context.state.incidents:
-        number, text = _root(context, key, incident)
-    else:  # thousands may share a cause
-        number, text = _shared_root(context, key, None)
-    return Muted(why=MuteReason.SUPPRESSED, text=text, until_wall=until_wall, root=number) if number else None
+        return _root(context, key, incident)
+    return _shared_root(context, key, None)  # thousands may share a cause
 
 
 def _root(context: Context, key: Key, announced: Incident | None) -> tuple[int, str]:
@@ -343,7 +419,7 @@ def held(context: Context, incident: Incident) -> Muted | None:
             return None
         until_wall = min(before.until_wall, context.now.wall + hold_s)
         return _holding(context, until_wall, before.text, before.root)
-    if before is None or before.why is not MuteReason.SUPPRESSED or context.now.wall >= before.until_wall:
+    if before is None or not before.is_grouped or _roots(context, incident):  # the limit has ended it
         return None
     root = context.state.incidents.get(before.root)
     how = "is resolved" if root is None or not root.is_open else "is no longer its cause"
@@ -384,10 +460,43 @@ def _may_explain(context: Context, root: Incident, announced: Incident) -> bool:
 @per_pass
 def _causes(context: Context, severity: Severity) -> Causes:
     """The causes that may suppress an incident of `severity`. One such member of a need is enough."""
-    state, unknown = context.state, _undeliverable(context)
-    failing = dependencies.failing(state, context.view.held_verdicts)
+    state, unknown, failing = context.state, _undeliverable(context), _failing(context)
     severities = _SEVERITIES[: _SEVERITIES.index(severity) + 1]
     candidates = {name for name in failing if _may_suppress(state.open_incident(name), severities, unknown)}
+    return Causes(dependencies.graph_of(context.settings), failing, candidates)
+
+
+@per_pass
+def _failing(context: Context) -> dict[str, Level]:
+    """Votes arrive service by service after a start, and those on a cause may be the last."""
+    is_starting = context.now.boot - context.view.started_boot < AWAITED_S
+    levels = dependencies.failing(context.state, None if is_starting else context.view.held_verdicts)
+    return {name: level for name, level in levels.items() if name in context.view.held_verdicts}
+
+
+@per_pass
+def _planned_causes(context: Context, kinds: tuple[MuteReason, ...]) -> Causes:
+    """The causes that are muted for one of these reasons, and explain without the help of any other."""
+    graph, failing = dependencies.graph_of(context.settings), _failing(context)
+    muted = {name for name in failing if name in graph.dependents and _planned_work(context, name, kinds)}
+    return dependencies.sole_causes(graph, failing, muted)
+
+
+def _planned_work(context: Context, name: str, kinds: tuple[MuteReason, ...]) -> Muted | None:
+    incident = context.state.open_incident(name)
+    why = incident and silence_or_maintenance(context.state, context.settings, incident, context.now.wall)
+    return why if why and why.why in kinds else None
+
+
+@per_pass
+def _acknowledged_causes(context: Context, severity: Severity) -> Causes:
+    state, failing, severities = (
+        context.state,
+        _failing(context),
+        _SEVERITIES[: _SEVERITIES.index(severity) + 1],
+    )
+    opened = filter(None, map(state.open_incident, failing))
+    candidates = {one.service for one in opened if one.ack and one.severity in severities}
     return Causes(dependencies.graph_of(context.settings), failing, candidates)
 
 

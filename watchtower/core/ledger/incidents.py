@@ -13,7 +13,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from watchtower.core.commands import AddNote, Close, Draft, Mute, Open, Shift
-from watchtower.core.ledger import outbox
+from watchtower.core.ledger import outbox, pages
 from watchtower.core.model import (
     AUTHOR_MAX,
     Grouped,
@@ -161,18 +161,31 @@ def alternated_wall(incident: Incident) -> float | None:
 def muted(state: State, incident: Incident, command: Mute) -> State:
     """Mute or unmute an incident and note that in its timeline."""
     line = f"not told: {command.muted.text}" if command.muted else "told from now on"
-    grouped = _grouped(incident.grouped, command.muted, command.at_wall)
-    changed = replace(incident, muted=command.muted, grouped=grouped)
-    changed = noted(changed, command.at_wall, line)
+    changed = noted(with_muting(incident, command.muted, command.at_wall), command.at_wall, line)
     return replace(state, incidents={**state.incidents, incident.number: changed})
+
+
+def with_muting(incident: Incident, why: Muted | None, at_wall: float) -> Incident:
+    """The incident, muted for that reason from now on."""
+    return replace(incident, muted=why, grouped=_grouped(incident.grouped, why, at_wall))
 
 
 def _grouped(before: Grouped | None, why: Muted | None, at_wall: float) -> Grouped | None:
     """The time limit for grouping runs from the first time, unless a wrong clock put that in the future."""
-    if why is None or why.why is not MuteReason.SUPPRESSED:
+    if before is not None and before.paused_wall:
+        before = replace(before, paused_s=paused_s(before, at_wall), paused_wall=UNSET)
+    if why is None or not (why.why is MuteReason.SUPPRESSED or why.is_paused):
         return before
-    since_wall = min(before.since_wall, at_wall) if before else at_wall
-    return Grouped(since_wall=since_wall, root=why.root)
+    known = before or Grouped(since_wall=at_wall, root=why.root)
+    since_wall, paused_wall = min(known.since_wall, at_wall), at_wall if why.is_paused else UNSET
+    return replace(known, since_wall=since_wall, root=why.root, paused_wall=paused_wall)
+
+
+def paused_s(grouped: Grouped, at_wall: float) -> float:
+    """How long the limit of grouping has paused until then."""
+    return (grouped.paused_s or 0.0) + (
+        max(0.0, at_wall - grouped.paused_wall) if grouped.paused_wall else 0.0
+    )
 
 
 def noted(incident: Incident, at_wall: float, reason: str, finding: str = "") -> Incident:
@@ -239,7 +252,10 @@ def closed(state: State, incident: Incident, command: Close, *, sender: str) -> 
 
 
 def _resolved_drafts(state: State, incident: Incident, command: Close, sender: str) -> tuple[Draft, ...]:
-    """One recovery per channel that may have been notified. Only `apply` can know these without a race."""
+    """One recovery per channel that may have been notified. Only `apply` can know these without a race.
+
+    A page that stays open for other incidents gets none.
+    """
     notice, kind, number = command.notice, NoticeKind.RESOLVED, str(incident.number)
     if notice is None:
         return ()
@@ -252,13 +268,15 @@ def _resolved_drafts(state: State, incident: Incident, command: Close, sender: s
             notice=notice,
         )
         for channel in outbox.notified_channels(state, incident.number)
+        if not pages.stays_open(state, incident.number, channel)
     )
 
 
 def _without_old(state: State) -> State:
-    """Keep the newest CLOSED_KEPT closed incidents, and those whose notifications are unfinished."""
+    """Keep the newest CLOSED_KEPT closed incidents, and those whose notifications or summaries are unsent."""
     ended = sorted(number for number, incident in state.incidents.items() if not incident.is_open)
     busy = {item.incident for item in state.notifications.values() if outbox.is_unfinished(state, item)}
+    busy |= {item.incident for item in outbox.unmentioned(state)} if len(ended) > CLOSED_KEPT else set()
     drop = [number for number in ended[: max(0, len(ended) - CLOSED_KEPT)] if number not in busy]
     if not drop:
         return state

@@ -8,7 +8,7 @@ members, which are unfinished until it is finished. See docs/internals/alerting.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from msgspec.structs import replace
@@ -53,6 +53,13 @@ _PLAIN_CHARS: Final = 16
 MEMBERS_MAX: Final = 1_000
 DIGEST_SUBJECT: Final = "*"
 """The subject of digests; not a valid service name."""
+RETRACTS_SINCE: Final = 5
+"""The first command version in which alerts can be retracted."""
+STORMS_SINCE: Final = 5
+"""The first command version in which digests overtake each other, missed alerts are kept for their summary,
+and a delivery does not end a Retry-After."""
+MISSED_KEPT_S: Final = 86_400.0
+"""How long an alert that ended unsent may wait for a summary to be made."""
 TESTS_MAX: Final = 200
 """Test messages that may be queued at a time."""
 
@@ -155,13 +162,13 @@ def _with_channel(state: State, name: str, command: c.Settle) -> State:
     is_taken = outcome in (Outcome.ACCEPTED, Outcome.AMBIGUOUS)
     # DEAD without a permanent error was never sent: the channel is unknown, or it is a test.
     has_reached = is_taken or outcome is Outcome.REJECTED or command.is_permanent
+    before = state.channels.get(name, ChannelRow())
     row = model.settled(
-        state.channels.get(name, ChannelRow()),
-        command.at_wall,
-        has_reached=has_reached,
-        is_taken=is_taken,
-        is_accepted=is_accepted,
+        before, command.at_wall, has_reached=has_reached, is_taken=is_taken, is_accepted=is_accepted
     )
+    if is_accepted and state.gate >= STORMS_SINCE and model.is_paused(before, command.at_wall):
+        # Nobody begins an attempt during a pause, so the channel accepted this one before it asked to wait.
+        row = replace(row, retry_at_wall=before.retry_at_wall, retry_after_s=before.retry_after_s)
     if not is_accepted:
         trouble = (command.detail or outcome.value) if command.is_permanent else ""
         row = model.refused(row, command.at_wall, retry_after_s=command.retry_after_s, trouble=trouble)
@@ -250,8 +257,17 @@ def lane_heads(state: State) -> dict[str, int]:
 
 
 def head_of_lane(state: State, item: Notification) -> bool:
-    """True if nothing older in its lane is unfinished. For many items, use `lane_heads`."""
-    return lane_heads(state).get(item.lane, item.order) >= item.order
+    """As `is_next`, for a single item."""
+    return is_next(state, item, lane_heads(state))
+
+
+def is_next(state: State, item: Notification, heads: Mapping[str, int]) -> bool:
+    """True if nothing older in its lane is unfinished. A digest waits only for the lanes of its members."""
+    if item.kind is not NoticeKind.DIGEST or state.gate < STORMS_SINCE:
+        return heads.get(item.lane, item.order) >= item.order
+    members = [state.notifications[name] for name in item.members if name in state.notifications]
+    orders = {member.order for member in members}
+    return all(heads.get(member.lane, member.order) in orders for member in members)
 
 
 def message_of(state: State, item: Notification) -> Notification:
@@ -291,14 +307,14 @@ def announces(state: State, item: Notification) -> bool:
 
 
 def is_withdrawn(state: State, item: Notification) -> bool:
-    """True if it was cancelled unsent, or superseded without a confirmed delivery."""
-    return message_of(state, item).stage in (Stage.CANCELLED, Stage.SUPERSEDED)
+    """True if it was cancelled unsent, superseded without a confirmed delivery, or retracted."""
+    return message_of(state, item).stage in (Stage.CANCELLED, Stage.SUPERSEDED) or bool(item.is_retracted)
 
 
 def has_left(state: State, item: Notification) -> bool:
-    """True for an alert that was, may have been or is being delivered."""
+    """True for an alert that was, may have been or is being delivered, and is not retracted."""
     message = message_of(state, item)
-    if item.kind is NoticeKind.RESOLVED or message.stage is Stage.CANCELLED:
+    if item.kind is NoticeKind.RESOLVED or message.stage is Stage.CANCELLED or item.is_retracted:
         return False
     return message.stage is not Stage.PENDING or message.arrival is not Arrival.NO
 
@@ -332,7 +348,8 @@ def never_left(state: State, item: Notification) -> bool:
     return is_waiting(message_of(state, item))
 
 
-def _is_open(state: State, item: Notification) -> bool:
+def is_open(state: State, item: Notification) -> bool:
+    """True while its incident is open."""
     incident = state.incidents.get(item.incident)
     return incident is not None and incident.is_open
 
@@ -361,6 +378,54 @@ def undelivered_parts(
     """The item, or the members of a digest, except what is among the `fallback_deliveries`."""
     members = [state.notifications[key] for key in item.members if key in state.notifications]
     return [part for part in members or [item] if transition_key(part, part.channel) not in delivered]
+
+
+def ended_unsent(state: State) -> list[Notification]:
+    """The alerts that are not known to have arrived, and were withdrawn because their incident ended."""
+    withdrawn = (
+        (item, state.incidents.get(item.incident), message_of(state, item).stage)
+        for item in state.notifications.values()
+        if item.stage is not Stage.DELIVERED
+        and item.kind.is_alert
+        and not (item.dropped or item.is_retracted)
+    )
+    return [
+        item
+        for item, incident, stage in withdrawn
+        if incident is not None and not incident.is_open and item.kind is not NoticeKind.REMINDER
+        if stage is Stage.CANCELLED or (stage is Stage.SUPERSEDED and incident.muted is None)
+    ]
+
+
+def unmentioned(state: State) -> list[Notification]:
+    """Those of `ended_unsent` whose summary is still to be made or sent, the newest UNFINISHED_MAX."""
+    unsent = ended_unsent(state) if state.gate >= STORMS_SINCE else []
+    if not unsent:
+        return []
+    items = state.notifications.values()
+    summaries = [item for item in items if item.kind is NoticeKind.MISSED and not is_withdrawn(state, item)]
+    is_sent = {name: item.stage.finished for item in summaries for name in item.members}
+    known = {item.incident for item in items if item.kind.is_alert and has_arrived(state, item)}
+    known |= {item.incident for item in unsent if is_sent.get(item.id)}
+    since_wall = max(one.closed_wall for one in state.incidents.values()) - MISSED_KEPT_S
+    owed = (
+        item
+        for item in unsent
+        if is_sent.get(item.id) is False
+        or (item.incident not in known and state.incidents[item.incident].closed_wall > since_wall)
+    )
+    return sorted(owed, key=lambda item: item.order)[-UNFINISHED_MAX:]
+
+
+def is_summarized(state: State, summary: Draft) -> bool:
+    """True if a summary that this one was to replace has left meanwhile."""
+    others = (item for item in state.notifications.values() if item.kind is NoticeKind.MISSED)
+    return state.gate >= STORMS_SINCE and any(
+        item.channel == summary.channel
+        and not is_withdrawn(state, item)
+        and {*item.members} & {*summary.members}
+        for item in others
+    )
 
 
 # Cancelling and pruning
@@ -393,11 +458,11 @@ def tidy(state: State) -> State:
 
 
 def _is_obsolete(state: State, item: Notification, notified: set[tuple[int, str]]) -> bool:
-    """True for an alert of a closed incident, and for a recovery whose alert was never sent."""
+    """True for an alert that is retracted or of a closed incident, and a recovery whose alert never left."""
     if item.kind is NoticeKind.RESOLVED:
         # A recovery on a fallback belongs to the alert on the original channel.
         return item.attempt == 0 and (item.incident, item.notice.instead_of or item.channel) not in notified
-    return not _is_open(state, item)
+    return not is_open(state, item) or bool(item.is_retracted)
 
 
 def _pruned(state: State) -> State:
@@ -415,14 +480,18 @@ def _pruned(state: State) -> State:
     busy = {item.incident for item in state.notifications.values() if is_unfinished(state, item)} - {0}
     finished.sort(key=lambda item: item.order)
     old = len(finished) - FINISHED_KEPT
-    busy |= {item.incident for item in finished[old:]} - {0}
+    busy |= {item.incident for item in (*finished[old:], *unmentioned(state))} - {0}
     # The latest limit notice of each channel prevents a second one in the same hour.
     ceilings = {item.channel: item.id for item in finished if item.kind is NoticeKind.CEILING}
     drop = {
-        item.id for item in finished[:old] if item.incident not in busy and not _is_open(state, item)
+        item.id for item in finished[:old] if item.incident not in busy and not is_open(state, item)
     } - set(ceilings.values())
     # A digest is kept as long as any of its members.
     drop -= {item.digest for item in state.notifications.values() if item.id not in drop}
+    if state.gate >= STORMS_SINCE:  # and so is a summary, or they would be summarized again
+        summaries = (item for item in finished if item.kind is NoticeKind.MISSED and not item.dropped)
+        left = state.notifications.keys() - drop
+        drop -= {item.id for item in summaries if not left.isdisjoint(item.members)}
     kept = {key: item for key, item in state.notifications.items() if key not in drop}
     return replace(state, notifications=kept)
 
@@ -431,14 +500,14 @@ def _outdated(state: State) -> set[str]:
     """Reminders and worsenings that later ones on the same channel have replaced.
 
     Kept are the latest (it determines what is due next), the latest that was sent (who was notified), and the
-    first of each severity (escalation and reminders are timed from it).
+    first of each severity (escalation and reminders are timed from it), and one that has opened the page of a digest.
     """
     latest: dict[tuple[int, str, NoticeKind, bool], Notification] = {}
     begun: set[tuple[int, str, Severity]] = set()
     outdated: set[str] = set()
     repeated = (item for item in state.notifications.values() if item.kind in _REPEATED)
     for item in sorted(repeated, key=lambda item: item.order):
-        if is_unfinished(state, item):
+        if is_unfinished(state, item) or message_of(state, item).notice.page == digest_page(item.digest):
             continue
         first = (item.incident, item.channel, item.notice.severity)
         if item.kind is NoticeKind.WORSENED and first not in begun and announces(state, item):
@@ -495,6 +564,11 @@ def _mark(state: State) -> str:
 
 
 # Digests
+
+
+def digest_page(digest_id: str) -> str:
+    """The key of the page that a digest opens."""
+    return f"digest-{digest_id}"
 
 
 def coalesce(state: State, command: c.Coalesce) -> Applied:
@@ -558,17 +632,12 @@ def _in_order(state: State, members: list[Notification]) -> bool:
 
 
 def worth_sending(state: State, digest: Notification) -> tuple[Notification, ...]:
-    """The members that a digest should list now, without pruned ones and alerts of closed incidents.
+    """The members that a digest lists now: all but pruned and retracted ones.
 
-    A digest that may have been delivered is repeated in full, or an older recovery would be read last.
+    Once it has left, also alerts of closed incidents stay: they count as sent, and get a recovery.
     """
     known = (state.notifications.get(name) for name in digest.members)
-    members = (item for item in known if item is not None and item.stage is Stage.DIGESTED)
-    return tuple(
-        item
-        for item in members
-        if digest.arrival is not Arrival.NO or item.kind is NoticeKind.RESOLVED or _is_open(state, item)
-    )
+    return tuple(item for item in known if item and item.stage is Stage.DIGESTED and not item.is_retracted)
 
 
 # Test messages and fire drills

@@ -46,6 +46,7 @@ from watchtower.core.model import (
 from watchtower.core.sent_audit import AUDITS_SINCE
 
 ONLY_BY_LINK: Final = "a fire drill is acknowledged by the link in its message, which proves that it arrived"
+SEEN_UP_ALONE: Final = "one peer reported it as recovered while there was no quorum"
 _Effect = Callable[[State, Entry, Any], Applied]
 
 
@@ -154,6 +155,8 @@ def _enqueue(state: State, command: c.Enqueue) -> Applied:
         return state, refuse("already in the outbox")
     if outbox.is_full(state):
         return state, refuse("the outbox is full")
+    if kind is NoticeKind.MISSED and outbox.is_summarized(state, command.draft):
+        return state, refuse("another summary has some of it")
     number, subject = (incident.number, incident.service) if incident else (0, "")
     return outbox.enqueue(state, number, subject, (command.draft,), command.at_wall), DONE
 
@@ -245,6 +248,28 @@ def acknowledge(state: State, command: c.Acknowledge) -> Applied:
         channel = incident.service.removeprefix(DRILL_PREFIX)
         state = replace(state, drill=proven(state.drill, channel, command.at_wall))
     return _policy_changed(state), DONE
+
+
+def retract(state: State, command: c.Retract) -> Applied:
+    """The alerts no longer count: their incidents get no recovery there, and a new alert if they still fail.
+
+    That would be a new outage, so an acknowledgement ends.
+    """
+    if state.gate < outbox.RETRACTS_SINCE:
+        return state, refuse(f"command version {outbox.RETRACTS_SINCE} is not in force")
+    known = filter(None, map(state.notifications.get, command.ids))
+    items = {one.id: replace(one, is_retracted=True) for one in known if not one.is_retracted}
+    if not items:
+        return state, refuse("nothing to retract")
+    numbers = sorted({one.incident for one in items.values() if outbox.is_open(state, one)})
+    changed = {
+        number: incidents.noted(replace(state.incidents[number], ack=None), command.at_wall, SEEN_UP_ALONE)
+        for number in numbers
+    }
+    state = replace(
+        state, notifications={**state.notifications, **items}, incidents={**state.incidents, **changed}
+    )
+    return _policy_changed(outbox.tidy(state)), DONE
 
 
 def add_note(state: State, command: c.AddNote) -> Applied:
@@ -342,6 +367,7 @@ _EFFECTS: Final[dict[type, _Effect]] = {
     c.Enqueue: _by_alerter(_enqueue, same_policy=True),
     c.Mute: _by_alerter(_mute, same_policy=True),
     c.Drop: _by_alerter(outbox.drop, same_policy=True),
+    c.Retract: _by_any_peer(retract),
     c.Coalesce: _by_alerter(outbox.coalesce),
     c.Assign: _by_alerter(outbox.assign),
     c.Claim: outbox.claim,

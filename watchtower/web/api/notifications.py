@@ -480,7 +480,7 @@ def _waits(snap: Snapshot, item: Notification, gates: _Gates) -> tuple[str, floa
         return "", 0.0
     if item.stage is Stage.CLAIMED:
         return f"peer {item.owner} is sending it", 0.0
-    if gates.heads.get(item.lane, item.order) < item.order:
+    if not outbox.is_next(snap.state, item, gates.heads):
         return "an older notification about the same subject goes first", 0.0
     found = next_attempt(item, gates.channels[item.channel], snap.now.wall)
     return found.reason, found.at_wall if found.at_wall > snap.now.wall else 0.0

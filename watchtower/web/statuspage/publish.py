@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core import matching, schedules
+from watchtower.core.alerting import muting
 from watchtower.core.model import Level, Matcher, SilenceKind
 from watchtower.core.posts import PostStatus, by_incident
 from watchtower.core.settings import Settings
@@ -105,6 +106,7 @@ class Publisher:
         covered = {
             name for work in works if work.starts_wall <= now_wall for name in self._matched[work.matchers]
         }
+        covered.update(one.service for one in muting.in_maintenance_by_cause(snap.state))
         components, ongoing, ended = [], [], list[PublicOutage]()
         for row, history in zip(self._rows, self._histories, strict=True):
             statuses = (_status(snap, name, is_in_maintenance=name in covered) for name in row.services)
@@ -178,9 +180,9 @@ class Publisher:
 def service_status(snap: Snapshot, name: str) -> PublicStatus:
     """The status that a page would show for one service."""
     active = (work for work in _works(snap) if work.starts_wall <= snap.now.wall)
-    return _status(
-        snap, name, is_in_maintenance=any(_covered(work, [name], snap.settings) for work in active)
-    )
+    is_covered = any(_covered(work, [name], snap.settings) for work in active)
+    is_explained = any(one.service == name for one in muting.in_maintenance_by_cause(snap.state))
+    return _status(snap, name, is_in_maintenance=is_covered or is_explained)
 
 
 def _status(snap: Snapshot, name: str, *, is_in_maintenance: bool) -> PublicStatus:

@@ -1,0 +1,163 @@
+"""Summaries of outages that ended before their alert was sent, so that every outage is mentioned.
+
+A summary needs no action. It goes to chats, mail and webhooks, and opens no page.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from watchtower.core.alerting.context import Context, is_full
+from watchtower.core.channels import read_by_people
+from watchtower.core.commands import Command, Draft, Enqueue
+from watchtower.core.ledger import outbox
+from watchtower.core.model import DRILL_PREFIX, Level, Notice, NoticeKind, Notification, Severity, State
+from watchtower.core.settings import Settings
+
+NOTED_SINCE: Final = 3
+"""The first command version with summaries of missed alerts."""
+MISSED_MAX: Final = 500
+"""Alerts in one summary, so that it fits into an entry. Further ones go into the next."""
+WAITED_S: Final = 5.0
+"""An alert that has waited less, and whose outage another channel has got, does not count as missed."""
+DID_NOT_WORK: Final = "the channel did not work at that time"
+WAS_BUSY: Final = "they ended before their alerts could be sent"
+READ_LATER: Final = frozenset(
+    ("azure", "brevo", "discord", "flock", "fluxer", "form", "forms", "gchat", "guilded", "json", "jsons",
+     "lark", "mailgun", "mailto", "mailtos", "matrix", "matrixs", "mmost", "mmosts", "msteams", "nctalk",
+     "nctalks", "o365", "resend", "revolt", "rocket", "rockets", "ryver", "sendgrid", "ses", "slack",
+     "smtp2go", "sparkpost", "tgram", "twist", "webex", "workflow", "workflows", "wxteams",
+     "xml", "xmls", "zulip")
+)  # fmt: skip
+"""Schemas of chats, mail and webhooks."""
+
+
+def missed_summaries(context: Context) -> Iterator[Command]:
+    """For each channel, one summary of the outages that it has missed.
+
+    It is retried like any notification, and replaced by a longer one for as long as it waits.
+    """
+    state = context.state
+    if state.gate < NOTED_SINCE or is_full(context):
+        return
+    for name, missed in _missed(context).items():
+        summaries = (one for one in state.notifications.values() if one.kind is NoticeKind.MISSED)
+        latest = max((one for one in summaries if one.channel == name), key=_order, default=None)
+        before = (
+            [state.notifications[key] for key in latest.members if key in state.notifications]
+            if latest
+            else []
+        )
+        if latest is None or not outbox.is_waiting(latest) or len(before) >= MISSED_MAX:
+            yield _summary(context, name, missed[:MISSED_MAX], None)
+        else:
+            yield context.drop(latest, "more was missed")
+            yield _summary(context, name, [*before, *missed][:MISSED_MAX], latest)
+
+
+def summary_channel(settings: Settings, channel: str, *, is_mentioned: bool) -> str:
+    """Where an outage is summarized that `channel` has missed; "" if nowhere.
+
+    A pager or phone hands it to a channel that is read later, unless the outage `is_mentioned` elsewhere.
+    Without such a channel a phone gets it after all; a pager cannot, without opening a page.
+    """
+    channels = settings.alert_channels
+    own = channels.get(channel)
+    if own is not None and own.schema in READ_LATER:
+        return channel
+    if is_mentioned:
+        return ""
+    others = (own.fallback if own else "", *read_by_people(settings))
+    read_later = (name for name in others if name in channels and channels[name].schema in READ_LATER)
+    return next(read_later, channel if own is not None and not own.is_pager else "")
+
+
+def _order(item: Notification) -> int:
+    return item.order
+
+
+def _missed(context: Context) -> dict[str, list[Notification]]:
+    """By the channel of its summary, one alert for each incident that is in none yet."""
+    state, settings = context.state, context.settings
+    since_wall = context.now.wall - outbox.MISSED_KEPT_S
+    unsent = [
+        item
+        for item in outbox.ended_unsent(state)
+        if state.incidents[item.incident].closed_wall > since_wall
+        and not item.service.startswith(DRILL_PREFIX)
+    ]
+    if not unsent:
+        return {}
+    mentions = _mentions(state, settings)
+    missed: dict[str, list[Notification]] = {}
+    # Channels that are read later come first: their summaries make those for pagers needless.
+    for item in sorted(
+        unsent, key=lambda one: (not summary_channel(settings, one.channel, is_mentioned=True), one.order)
+    ):
+        known = mentions.setdefault(item.incident, set())
+        name = summary_channel(settings, item.channel, is_mentioned=bool(known))
+        has_waited = item.created_wall <= state.incidents[item.incident].closed_wall - WAITED_S
+        if name and name not in known and (has_waited or not known):
+            known.add(name)
+            missed.setdefault(name, []).append(item)
+    return missed
+
+
+def _mentions(state: State, settings: Settings) -> dict[int, set[str]]:
+    """By incident, the channels that have got word of it or will. Closing a page shows nothing."""
+    found: dict[int, set[str]] = {}
+    for item in state.notifications.values():
+        if outbox.is_withdrawn(state, item) and not outbox.has_arrived(state, item):
+            continue
+        if item.kind is NoticeKind.MISSED:
+            for member in filter(None, map(state.notifications.get, item.members)):
+                found.setdefault(member.incident, set()).add(item.channel)
+        elif item.incident and not (item.kind is NoticeKind.RESOLVED and settings.is_pager(item.channel)):
+            found.setdefault(item.incident, set()).add(item.channel)
+    return found
+
+
+def _summary(
+    context: Context, channel: str, missed: list[Notification], replaced: Notification | None
+) -> Enqueue:
+    """The summary. It has waited as long as the one it `replaced`, whose pruned alerts remain in the count."""
+    state, now_wall = context.state, context.now.wall
+    members = tuple(item.id for item in missed)
+    new = [item for item in missed if replaced is None or item.id not in replaced.members]
+    has_failed = all(item.channel == channel for item in new) and (
+        any(item.failures for item in new) or _is_failing(state, channel)
+    )
+    notice = Notice(
+        level=Level.UP,
+        reason=DID_NOT_WORK
+        if has_failed and not (replaced and replaced.notice.reason == WAS_BUSY)
+        else WAS_BUSY,
+        since_wall=(replaced or missed[0]).notice.since_wall,
+        at_wall=now_wall,
+        severity=Severity.INFO,
+        step=len(new) + (replaced.notice.step if replaced else 0),
+    )
+    # Differs from the id of any withdrawn summary.
+    identifier = outbox.notification_id(
+        state, "", NoticeKind.MISSED, f"{state.last_order}.{members[-1]}", channel
+    )
+    draft = Draft(
+        id=identifier,
+        channel=channel,
+        kind=NoticeKind.MISSED,
+        sender=state.lease.holder,
+        notice=notice,
+        members=members,
+    )
+    created_wall = min(replaced.created_wall, now_wall) if replaced else now_wall
+    return Enqueue(
+        epoch=state.lease.epoch, incident=0, draft=draft, at_wall=created_wall, policy_rev=state.policy_rev
+    )
+
+
+def _is_failing(state: State, channel: str) -> bool:
+    """True if the latest attempt at the channel failed, or a peer's breaker is open."""
+    row = state.channels.get(channel)
+    has_failed = row is not None and row.settled_wall > row.accepted_wall
+    return has_failed or any(channel in state.row(peer).paths for peer in state.members)

@@ -1,0 +1,355 @@
+"""Messages about many incidents: digests, and summaries of missed outages.
+
+A digest is an envelope. Each line says what the member's own message would have said, and what sets it apart.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from watchtower.core.alerting.missed import DID_NOT_WORK
+from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
+from watchtower.core.ledger import outbox
+from watchtower.core.model import Incident, Level, NoticeKind, Notification, Severity, State
+from watchtower.core.settings import Settings
+from watchtower.notify import wording
+from watchtower.notify.message import LINE_MAX, Group, Member, Message, Tone, clean
+from watchtower.notify.wording import NAME_MAX, NAMED_MAX, and_more, name_of, subject_line
+
+GROUPS_MAX: Final = 10
+LABELS_MAX: Final = 4
+"""Labels in one line."""
+ENDED_MAX: Final = 50
+_LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL, Level.UNKNOWN, Level.UP)
+_SEVERITIES: Final = tuple(Severity)
+_IN_TITLE: Final = ("alertname", "instance")
+_PREFERRED: Final = ("pod", "namespace", "reason", "container", "node", "device", "mountpoint")
+_BEFORE_LEVEL: Final = {NoticeKind.REMINDER: "STILL ", NoticeKind.WORSENED: "now "}
+
+
+class _End(Struct, frozen=True):
+    """The words for one way in which incidents end."""
+
+    heading: str
+    one: str
+    many: str
+
+
+_RECOVERED: Final = _End("Recovered", "recovery", "recoveries")
+_ENDS: Final = {
+    "RECOVERED": _RECOVERED,
+    "RESOLVED": _RECOVERED,
+    "EXPIRED": _End("Expired", "expired alert", "expired alerts"),
+    "CLOSED": _End("No longer monitored", "closed incident", "closed incidents"),
+}
+_EXPIRY: Final = (
+    "Prometheus has neither sent them again nor ended them: it may be down, and they may still fire"
+)
+
+
+class _Row(Struct, frozen=True, kw_only=True):
+    """The latest notification of one incident. `root` is its root cause, or its own subject.
+
+    `end`: RECOVERED, EXPIRED and so on if the incident has ended, even if `item` is an alert.
+    `apart`: the labels that tell an alert from the others.
+    """
+
+    item: Notification
+    name: str
+    root: str
+    labels: Mapping[str, str]
+    end: str = ""
+    ended_wall: float = 0.0
+    risk: str = ""
+    apart: tuple[str, ...] = ()
+
+    @property
+    def rank(self) -> tuple[int, int, str, tuple[str, ...]]:
+        notice = self.item.notice
+        return _SEVERITIES.index(notice.severity), _LEVELS.index(notice.level), self.name, self.apart
+
+    @property
+    def brief(self) -> str:
+        """Its name, with the label that says most."""
+        return " ".join((self.name, *self.apart[:1]))
+
+    @property
+    def full(self) -> str:
+        """Its name, with all that sets it apart."""
+        return " ".join((self.name, *self.apart))
+
+
+def digest(item: Notification, state: State, settings: Settings) -> Message:
+    """One message for the stored members of a digest, grouped by root cause, the most severe first."""
+    rows = sorted(_rows(outbox.worth_sending(state, item), state, settings), key=lambda row: row.rank)
+    firing = [row for row in rows if not row.end]
+    ends = {end: [row for row in rows if _ENDS.get(row.end) is end] for end in _ENDS.values()}
+    ends = {end: some for end, some in ends.items() if some}
+    by_cause = _by_cause(firing)
+    lead = by_cause[0][0] if by_cause else next(iter(rows), None)
+    groups = [_group(group, state, settings) for group in by_cause[:GROUPS_MAX]]
+    if rest := [row for group in by_cause[GROUPS_MAX:] for row in group]:
+        groups.append(_listing(f"and {len(rest)} more, of other causes", [_line(row) for row in rest], rest))
+    again = {row.item.service for row in firing}
+    groups += [_ended_group(end, some, again) for end, some in ends.items()]
+    began = [row.item.notice.since_wall for row in firing]
+    facts = (
+        ("Why", clean(item.notice.reason, LINE_MAX)),
+        ("Since", utc_and_local(min(began), settings.alerting.timezone) if began else ""),
+        ("Labels", _common_labels(rows)),
+        ("Expired", _EXPIRY * any(row.end == "EXPIRED" for row in rows)),
+    )
+    own = outbox.incident_key(state, lead.item.incident) if lead else f"digest-{item.id}"
+    return Message(
+        state="DIGEST",
+        tone=_tone(firing),
+        subject=subject_line(["[DIGEST]", _headline(by_cause, firing, ends, settings)], settings),
+        summary=clean(f"{_counted(firing, ends)} in one message.", LINE_MAX),
+        facts=tuple(fact for fact in facts if fact[1]),
+        groups=tuple(groups),
+        members=tuple(_member(row) for row in rows),
+        since_wall=item.notice.since_wall,
+        root=item.notice.page or own,
+        ended=ended_keys([row.item for row in rows if row is not lead], state),
+    )
+
+
+def ended_keys(members: Iterable[Notification], state: State) -> tuple[str, ...]:
+    """The pages that the recoveries in a digest close, as many as one attempt has time for.
+
+    A pager gets recoveries in a digest only from the alerter of an earlier release, during an upgrade.
+    """
+    ends = [one.incident for one in members if one.kind is NoticeKind.RESOLVED]
+    return tuple(outbox.incident_key(state, number) for number in ends[:ENDED_MAX])
+
+
+def _rows(members: Iterable[Notification], state: State, settings: Settings) -> list[_Row]:
+    latest = {member.incident: member for member in sorted(members, key=lambda member: member.order)}
+    causes, rows = wording.causes(state, settings), []
+    for member in latest.values():
+        found = causes.roots(member.service, member.notice.level)
+        incident = state.incidents.get(member.incident)
+        ended_wall, reason = _ending(member, incident)
+        rows.append(
+            _Row(
+                item=member,
+                name=name_of(member.service, settings),
+                root=found[0] if found else member.service,
+                labels=_labels(member.service, incident, settings),
+                end=wording.ending(member.service, reason, settings)[0] if ended_wall else "",
+                ended_wall=ended_wall,
+                risk=wording.risk_phrase(member.service, member.notice, state, settings),
+            )
+        )
+    return _set_apart(rows)
+
+
+def _ending(item: Notification, incident: Incident | None) -> tuple[float, str]:
+    """When and why its incident has ended; 0.0 if it has not."""
+    if item.kind is NoticeKind.RESOLVED:
+        return item.notice.at_wall, item.notice.reason
+    if incident is None or incident.is_open:
+        return 0.0, ""
+    return incident.closed_wall, incident.timeline[-1].reason if incident.timeline else ""
+
+
+# Labels
+
+
+def _labels(subject: str, incident: Incident | None, settings: Settings) -> Mapping[str, str]:
+    if incident is not None and incident.alert:
+        return incident.alert.labels
+    service = settings.services.get(subject)
+    return service.labels if service else {}
+
+
+def _alerts(rows: Iterable[_Row]) -> list[_Row]:
+    return [row for row in rows if wording.is_alert(row.item.service)]
+
+
+def _set_apart(rows: list[_Row]) -> list[_Row]:
+    """Give each alert the labels that not all alerts share. First come those that vary most in its namesakes."""
+    alerts = _alerts(rows)
+    common = _shared(alerts) if len(alerts) > 1 else {}
+    values: dict[tuple[str, str], set[str]] = defaultdict(set)
+    for row in alerts:
+        for label, value in row.labels.items():
+            values[row.name, label].add(value)
+
+    def apart(row: _Row) -> tuple[str, ...]:
+        # A title is cut, so two that are equal may stand for different instances.
+        own = [
+            one
+            for one in row.labels
+            if one not in common and (one not in _IN_TITLE or len(values[row.name, one]) > 1)
+        ]
+        own.sort(key=lambda one: (-len(values[row.name, one]), _preference(one), one))
+        return tuple(_label(one, row.labels[one]) for one in own[:LABELS_MAX])
+
+    return [replace(row, apart=apart(row)) if wording.is_alert(row.item.service) else row for row in rows]
+
+
+def _preference(label: str) -> int:
+    return _PREFERRED.index(label) if label in _PREFERRED else len(_PREFERRED)
+
+
+def _label(name: str, value: str) -> str:
+    """A long value keeps its end, where the names of pods and hosts differ."""
+    half = NAME_MAX // 2
+    short = value if len(value) <= NAME_MAX else f"{value[: half - 1]}…{value[-half:]}"
+    return f"{clean(name, half)}={clean(short, NAME_MAX)}"
+
+
+def _shared(alerts: Sequence[_Row]) -> dict[str, str]:
+    first = alerts[0].labels
+    return {
+        name: value for name, value in first.items() if all(row.labels.get(name) == value for row in alerts)
+    }
+
+
+def _common_labels(rows: list[_Row]) -> str:
+    alerts = _alerts(rows)
+    common = _shared(alerts) if len(alerts) > 1 else {}
+    names = sorted(
+        (name for name in common if name not in _IN_TITLE), key=lambda one: (_preference(one), one)
+    )
+    return clean(", ".join(_label(name, common[name]) for name in names), LINE_MAX)
+
+
+# Lines and groups
+
+
+def _member(row: _Row) -> Member:
+    item = row.item
+    return Member(
+        incident=item.incident,
+        service=clean(item.service, LINE_MAX),
+        kind=NoticeKind.RESOLVED.value if row.end else item.kind.value,
+        level=Level.UP.value if row.end else item.notice.level.value,
+        severity=item.notice.severity.value,
+        cause=clean(row.root, LINE_MAX) if row.root != item.service else "",
+        state=row.end or wording.level_word(item.service, item.notice.level),
+        labels=dict(row.labels),
+    )
+
+
+def _by_cause(rows: list[_Row]) -> list[list[_Row]]:
+    """Group rows by root cause, with the cause first. Rows without a common cause form the last group."""
+    by_root: dict[str, list[_Row]] = {}
+    for row in rows:
+        by_root.setdefault(row.root, []).append(row)
+    alone, causes = list[_Row](), list[list[_Row]]()
+    for group in by_root.values():
+        if len(group) == 1 and group[0].root == group[0].item.service:
+            alone += group
+        else:
+            causes.append(sorted(group, key=lambda row: (row.root != row.item.service, row.rank)))
+    causes.sort(key=lambda group: (min(row.rank[0] for row in group), -len(group), group[0].name))
+    return [*causes, alone] if alone else causes
+
+
+def _listing(title: str, lines: list[str], rows: Sequence[_Row]) -> Group:
+    unlisted = tuple(clean(row.brief, LINE_MAX) for row in rows[NAMED_MAX:])
+    return Group(title=clean(title, LINE_MAX), lines=and_more(lines, len(lines)), unlisted=unlisted)
+
+
+def _group(group: list[_Row], state: State, settings: Settings) -> Group:
+    first, rest = group[0], group
+    if all(row.root == row.item.service for row in group):
+        title = f"{len(group)} without a common cause" if len(group) > 1 else "Without a common cause"
+    elif first.root == first.item.service:
+        title, rest = f"{_line(first)}, and {len(group) - 1} because of it", group[1:]
+    else:
+        root = state.open_incident(first.root)
+        number = f" (incident {root.number})" if root else ""
+        title = f"{len(group)} because of {name_of(first.root, settings)}{number}"
+    return _listing(title, [_line(row) for row in rest], rest)
+
+
+def _ended_group(end: _End, rows: list[_Row], again: set[str]) -> Group:
+    """`again`: the subjects that have failed anew in the same digest."""
+    rows = sorted(rows, key=lambda row: (row.name, row.apart))
+    lines = [
+        f"{row.full} after {rounded_duration(row.ended_wall - row.item.notice.since_wall)}"
+        + ", and fails again" * (row.item.service in again)
+        for row in rows
+    ]
+    return _listing(f"{end.heading} ({len(rows)})", lines, rows)
+
+
+def _line(row: _Row) -> str:
+    item, notice = row.item, row.item.notice
+    cause = wording.headline_cause(
+        notice.evidence, wording.cause(notice.evidence) or ("" if notice.evidence else notice.reason)
+    )
+    level = _BEFORE_LEVEL.get(item.kind, "") + wording.level_word(item.service, notice.level)
+    line = f"{row.full} {'FLAPPING' if item.kind is NoticeKind.FLAPPING else level}"
+    line += f" ({cause})" * bool(cause) + ", not acknowledged" * (item.kind is NoticeKind.ESCALATION)
+    return f"{line}: {row.risk}" if row.risk else line
+
+
+def _headline(
+    by_cause: list[list[_Row]], firing: list[_Row], ends: dict[_End, list[_Row]], settings: Settings
+) -> str:
+    """`500 alerts: Orders DB DOWN and 499 more, 3 recovered`."""
+    ended = ", ".join(f"{len(rows)} {end.heading.lower()}" for end, rows in ends.items())
+    if not by_cause:
+        names = [row.brief for rows in ends.values() for row in rows]
+        return f"{ended}: {listed(names, 2)}" if names else "its incidents are no longer stored"
+    alerts, first = plural(len(firing), "alert"), by_cause[0][0]
+    text = f"{alerts}: {listed([_line(first)], 1, len(firing))}"
+    if first.root != first.item.service:
+        also = " and others" if len(by_cause) > 1 else ""
+        text = f"{alerts} because of {name_of(first.root, settings)}{also}"
+    return f"{text}, {ended}" if ended else text
+
+
+def _counted(firing: list[_Row], ends: dict[_End, list[_Row]]) -> str:
+    counts = [plural(len(firing), "alert")] if firing else []
+    counts += [plural(len(rows), end.one, end.many) for end, rows in ends.items()]
+    return " and ".join(counts) or "Nothing"
+
+
+def _tone(firing: list[_Row]) -> Tone:
+    if not firing:
+        return Tone.SUCCESS
+    return Tone.FAILURE if any(row.item.notice.level is Level.DOWN for row in firing) else Tone.WARNING
+
+
+# Missed outages
+
+
+def missed(item: Notification, state: State, settings: Settings) -> Message:
+    """The summary of outages that ended before their alert was sent."""
+    members = filter(None, map(state.notifications.get, item.members))
+    rows = _rows((one for one in members if one.incident in state.incidents), state, settings)
+    channel, count = clean(item.channel, NAME_MAX), max(item.notice.step, len(rows))
+    much = plural(count, "outage")
+    headline, why = f"{much} ended before {'their alerts were' if count > 1 else 'its alert was'} sent", ""
+    if item.notice.reason == DID_NOT_WORK:
+        headline = f"{much} while channel {channel} did not work"
+        why = f" Channel {channel} did not work at that time and works again."
+    lines = [_missed_line(row, state, settings) for row in rows]
+    return Message(
+        state="MISSED",
+        tone=Tone.INFO,
+        subject=subject_line([f"[MISSED] {headline}"], settings),
+        summary=clean(f"All of these have ended.{why}", LINE_MAX),
+        groups=(replace(_listing(much, lines, rows), lines=and_more(lines, count)),),
+        members=tuple(replace(_member(row), kind=NoticeKind.MISSED.value) for row in rows),
+        since_wall=item.notice.since_wall,
+        root=f"missed-{item.id}",
+    )
+
+
+def _missed_line(row: _Row, state: State, settings: Settings) -> str:
+    incident = state.incidents[row.item.incident]
+    what = f"{row.full} {wording.level_word(row.item.service, row.item.notice.level)}"
+    line = f"{what} {wording.period(incident.since_wall, incident.closed_wall, settings)}"
+    line += f", {row.end.lower()}" * (_ENDS[row.end] is not _RECOVERED)
+    return line + ", and fails again now" * (state.open_incident(row.item.service) is not None)
