@@ -316,3 +316,15 @@ def test_what_explains_a_stage_comes_before_a_long_answer() -> None:
     words = " ".join(_page(made, "/notifications").words.split())
     assert "withdrawn: acknowledged by Jane; rejected: HTTP 404: xxx" in words
     assert "withdrawn: acknowledged by Joe " in words
+
+
+def test_a_resolved_incident_of_several_levels_says_that_it_shows_the_worst() -> None:
+    """It was not down for all of its time."""
+    made = world()
+    made.open("shop", 1)
+    incident = made.snap.state.incidents[1]
+    steps = [replace(incident.timeline[0], level=level) for level in (Level.DOWN, Level.DEGRADED, Level.UP)]
+    made.turn(state=replace(made.snap.state, incidents={1: replace(incident, timeline=tuple(steps))}))
+    made.close(1)
+    assert "down at worst, open for" in _page(made, "/incidents").words
+    assert "Probe results at its worst" in _page(made, "/incidents/1").words

@@ -11,7 +11,7 @@ from xml.etree import ElementTree as ET
 import pytest
 from msgspec.structs import replace
 from support.cli.commands import asked, refusing_address
-from support.web.status_pages import add_trouble, published
+from support.web.status_pages import add_trouble, post, published
 from support.web.world import NOW, READ, WRITE, World, bearer, serving
 
 from watchtower.core.model import Level, Matcher, Silence, SilenceKind
@@ -21,6 +21,7 @@ from watchtower.core.status_pages import Logo
 from watchtower.core.uptime import Status, Uptime, sample_spans
 
 PAGE = "/status/customers"
+BEGAN = int(NOW) - 2 * DAY_S
 HOSTILE = '<b id="x">&]]>'
 
 
@@ -101,6 +102,79 @@ def test_a_gap_in_the_data_is_no_recovery() -> None:
     assert "ended" not in _ask(made, f"{PAGE}/feed.atom")[2]
     made.close(1)
     assert "Checkout: outage, ended after 28 s" in _ask(made, f"{PAGE}/feed.atom")[2]
+
+
+def _with_history(*periods: tuple[Status, int, int]) -> World:
+    """Checkout had these statuses, in seconds from BEGAN."""
+    made = published(1)
+    troubles = {"internal-0": [(status, BEGAN + start, BEGAN + end) for status, start, end in periods]}
+    made.turn(uptime=Uptime(sample_spans(troubles, NOW - 3 * DAY_S, NOW), NOW))
+    return made
+
+
+def _feed(made: World) -> list[tuple[str | None, ...]]:
+    """Id, title and text of each entry."""
+    tree = ET.fromstring(_ask(made, f"{PAGE}/feed.atom")[2])  # noqa: S314 - our own output
+    entries = tree.iterfind("{*}entry")
+    return [tuple(one.findtext(f"{{*}}{tag}") for tag in ("id", "title", "content")) for one in entries]
+
+
+def test_adjoining_periods_are_one_outage() -> None:
+    """It has the worst status and the feed id of the first period, however many periods there are."""
+    turns = [
+        (Status.DOWN if n == 1 else Status.DEGRADED if n % 2 else Status.PARTIAL, n, n + 1)
+        for n in range(110)
+    ]
+    ((first_id, _, _),) = _feed(_with_history(turns[0]))
+    assert [one[:2] for one in _feed(_with_history(*turns))] == [
+        (first_id, "Checkout: outage, ended after 110 s")
+    ]
+    assert _ask(_with_history(*turns), PAGE)[2].count(", lasted ") == 1
+
+
+@pytest.mark.parametrize(
+    ("between", "gap_s", "count"),
+    [
+        (Status.UNKNOWN, 300, 1),
+        (Status.NO_DATA, 30, 1),
+        (Status.UNKNOWN, 301, 2),
+        (Status.MAINTENANCE, 30, 2),
+        (None, 1, 2),
+    ],
+)
+def test_what_divides_an_outage(between: Status | None, gap_s: int, count: int) -> None:
+    """Being up, maintenance, and a long time without a status."""
+    gap = [(between, 60, 60 + gap_s)] if between else []
+    made = _with_history((Status.DOWN, 0, 60), *gap, (Status.DOWN, 60 + gap_s, 600))
+    assert len(_doc(made)["outages"]) == count
+
+
+@pytest.mark.parametrize(
+    ("posts", "start", "end", "is_folded"),
+    [
+        ({"investigating": 100, "resolved": 900}, 0, 600, True),
+        ({"investigating": 100, "resolved": 900}, 800, 1_200, True),
+        ({"investigating": 100, "resolved": 900}, 800, 1_201, False),
+        ({"investigating": 100, "resolved": 900}, 0, 99, False),
+        ({"investigating": 100, "resolved": 900}, 901, 960, False),
+        ({"investigating": 100}, 200, 600, True),
+        ({"investigating": 100}, DAY_S + 101, DAY_S + 160, False),
+        ({"notice": 100}, 0, 600, False),
+    ],
+    ids=["during", "resolved early", "outlasts it", "before", "after", "open", "forgotten", "a notice"],
+)
+def test_outages_are_listed_under_the_posted_incident(
+    posts: dict[str, int], start: int, end: int, *, is_folded: bool
+) -> None:
+    """On the page and in the feed. The JSON keeps every outage."""
+    made = _with_history((Status.DOWN, start, end))
+    written = tuple(post(status, status, incident="1", at_wall=BEGAN + at) for status, at in posts.items())
+    made.turn(state=replace(made.snap.state, posts=written))
+    (outage,), page, feed = _doc(made)["outages"], _ask(made, PAGE)[2], _feed(made)
+    assert outage["incident"] == ("1" if is_folded else None)
+    assert (page.count("Checkout: outage, lasted"), page.count("<article")) == (1, 2 - is_folded)
+    assert len(feed) == len(posts) + (not is_folded)
+    assert ("Checkout: outage, lasted" in str(feed[0])) is is_folded
 
 
 def test_twenty_services_are_small_and_open_to_everybody() -> None:

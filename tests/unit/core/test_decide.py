@@ -336,9 +336,9 @@ def test_a_missing_vote_eases_nothing() -> None:
     _, peer_view = book.decided(CONFIG, BOOT)
     assert peer_view.held_verdicts["web"].level is Level.PARTIAL
     assert kinds(book) == []
-    book.report("b", {"web": None}, full=False)
+    book.report("b", {"web": Vote(opinion=Opinion.DEGRADED)})
     command = only(book)
-    assert (type(command), command.level, command.drafts) == (c.Shift, Level.PARTIAL, ())
+    assert (type(command), command.level, command.drafts) == (c.Shift, Level.DEGRADED, ())
 
 
 def test_the_cluster_eases_without_votes() -> None:

@@ -97,7 +97,7 @@ class PublicIncident(Struct, frozen=True, kw_only=True):
 class PublicOutage(Struct, frozen=True, kw_only=True):
     """A period in which monitoring saw a component fail. `ended_at` is null while it lasts.
 
-    Once it has ended, `status` is its worst, and `incident` is the posted incident that it is part of, if any.
+    Once it has ended, `status` is its worst, and `incident` the posted incident that it is part of, if any.
     """
 
     id: _Slug

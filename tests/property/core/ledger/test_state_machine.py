@@ -16,13 +16,13 @@ from support.core.strategies import Deed, deeds, entry_of, wild_entries
 
 from watchtower.core.commands import Entry, decode, encode
 from watchtower.core.ledger import outbox, state_machine
-from watchtower.core.model import Stage, State
+from watchtower.core.model import COMMAND_VERSION, Stage, State
 
 RUNNING = Book().state
 steps = st.lists(st.one_of(*[deeds] * 12, wild_entries), max_size=80) | st.lists(
     deeds, min_size=40, max_size=100
 )
-starts = st.sampled_from((State(), RUNNING, RUNNING, RUNNING))
+starts = st.sampled_from((State(), RUNNING, RUNNING, replace(RUNNING, gate=COMMAND_VERSION)))
 
 
 def entry_for(state: State, step: Deed | Entry) -> Entry:

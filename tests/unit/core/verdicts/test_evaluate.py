@@ -267,7 +267,20 @@ def test_evidence_says_what_each_voter_sees() -> None:
     assert [(e.peer, e.opinion, e.text) for e in seen] == [
         ("a", Opinion.DOWN, "refused"),
         ("b", Opinion.UP, ""),
-        ("c", Opinion.UNKNOWN, "not counted: not reporting"),
+        ("c", Opinion.UNKNOWN, "not counted: not reporting for 100 s"),
+    ]
+
+
+def test_a_crashed_peer_is_not_said_to_have_never_joined() -> None:
+    """The session of b was ended, and c has had none."""
+    book = Book()
+    book.report("b", at_wall=WALL + 88)
+    book.must("a", c.Gone(epoch=1, peer="b", peer_session=1))
+    state = replace(book.state, peers={name: book.state.row(name) for name in "ab"})
+    seen = evaluate.evidence(service("web"), state, view(), instant(100.0))
+    assert [one.text for one in seen[1:]] == [
+        "not counted: not reporting for 12 s",
+        "not counted: has not joined the cluster",
     ]
 
 
