@@ -29,7 +29,7 @@ from watchtower.core.settings import CHANNEL_PREFIX, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import quorum
 from watchtower.core.verdicts.evaluate import is_given_up
-from watchtower.core.view import HeldVerdict, View
+from watchtower.core.view import HeldVerdict, View, last_unclaimed_boot
 
 COMMANDS_MAX: Final = 100
 """Commands per pass; the next pass derives the rest."""
@@ -80,50 +80,84 @@ def decide(state: State, settings: Settings, view: View, now: Instant) -> tuple[
 
 
 def _activation(context: Context) -> Activate | None:
-    """The command that changes the config in force to what a majority runs, if they differ.
-
-    Without such a majority it stays, unless no possible alerter runs it: then this peer's is better than
-    none.
-    """
-    state = context.state
-    hashes = _hashes(state)
-    wanted = next((one for one in hashes if hashes.count(one) >= peers.majority(state)), "")
-    if not wanted and not _is_in_force_somewhere(context):
-        wanted = context.settings.reported_hash(state.gate)
-    if wanted in ("", state.config.hash):
+    """The command that puts the wanted config in force, if it is not."""
+    state, wanted = context.state, _wanted_hash(context)
+    if wanted == state.config.hash:
         return None
     return Activate(
         epoch=state.lease.epoch, gen=state.config.gen, config_hash=wanted, at_wall=context.now.wall
     )
 
 
-def _hashes(state: State) -> list[str]:
-    """The config hashes that members with a live session have reported.
+def _wanted_hash(context: Context) -> str:
+    """The config that should be in force: that of a majority, or else the one that is.
+
+    If no possible alerter runs either, this peer's is better than none.
+    """
+    state = context.state
+    counted = (name for name in state.members if _has_config(state, name))
+    hashes = [_hash_of(context, name) for name in counted]
+    agreed = next((one for one in hashes if hashes.count(one) >= peers.majority(state)), "")
+    # Just after a loss of quorum, nobody has reported for a while.
+    if agreed and (quorum.is_resuming(context.view, context.now) or _possible_alerters(context, agreed)):
+        return agreed
+    if _is_in_force_somewhere(context):
+        return state.config.hash
+    return context.settings.reported_hash(state.gate)
+
+
+def _has_config(state: State, peer: str) -> bool:
+    """True if a member with a live session has reported a config.
 
     Those that do not run the revision in force are left out: their outdated files must not replace it.
     """
-    rows = (row for row in map(state.row, state.members) if not is_behind(state.revisions, row.revision))
-    return [row.config_hash for row in rows if row.boot_id and row.config_hash]
+    row = state.row(peer)
+    return bool(row.boot_id and row.config_hash) and not is_behind(state.revisions, row.revision)
+
+
+def _hash_of(context: Context, peer: str) -> str:
+    """The config that a member runs. Just after a reload, this peer's own report is outdated."""
+    if peer == context.view.me:
+        return context.settings.reported_hash(context.state.gate)
+    return context.state.row(peer).config_hash
 
 
 def _is_config_agreed(state: State) -> bool:
     """True if a majority runs the config in force. Until then nothing counts as no longer configured."""
-    return _hashes(state).count(state.config.hash) >= peers.majority(state)
+    hashes = [state.row(name).config_hash for name in state.members if _has_config(state, name)]
+    return hashes.count(state.config.hash) >= peers.majority(state)
 
 
 def _is_in_force_somewhere(context: Context) -> bool:
     """True while a member that runs the config in force could take the lease, or may still report."""
+    in_force = context.state.config.hash
+    if not in_force:
+        return context.now.boot - context.view.started_boot <= quorum.FRESH_S
+    return not all(_has_missed_lease(context, name) for name in _possible_alerters(context, in_force))
+
+
+def _possible_alerters(context: Context, config_hash: str) -> list[str]:
+    """The members that run this config and could take the lease, going by their reports."""
     state, view = context.state, context.view
-    if not state.config.hash:
-        return context.now.boot - view.started_boot <= quorum.FRESH_S
-    return any(
-        (row := state.row(name)).boot_id
-        and row.config_hash == state.config.hash
+    return [
+        name
+        for name in state.members
+        if (row := state.row(name)).boot_id
+        and _hash_of(context, name) == config_hash
         and not row.leaving_until_wall
         and quorum.silent_s(name, view, context.now) <= quorum.FRESH_S
         and not quorum.is_clock_off(name, view)
-        for name in state.members
-    )
+    ]
+
+
+def _has_missed_lease(context: Context, peer: str) -> bool:
+    """True if the lease was left free since the last report of another peer, which is then likely dead.
+
+    That shows within a failover time; missing reports take three times as long.
+    """
+    view, now = context.view, context.now
+    heard_boot = now.boot - quorum.silent_s(peer, view, now)
+    return peer != view.me and heard_boot < last_unclaimed_boot(view, context.state, now)
 
 
 def _departures(context: Context) -> Iterator[Command]:
@@ -231,13 +265,16 @@ def may_claim(state: State, settings: Settings, view: View, now: Instant, *, unh
     """
     if quorum.is_clock_off(view.me, view):
         return "its clock is off"
+    context = Context(state, settings, view, now)
+    if not _can_decide(context):
+        return "its config is not in force"
     others = {
         name: state.row(name)
         for name in state.members
-        if name != view.me and quorum.ineligible(state, name, view, now) is None
+        if name != view.me
+        and quorum.ineligible(state, name, view, now) is None
+        and not _has_missed_lease(context, name)
     }
-    if others and settings.reported_hash(state.gate) != state.config.hash:
-        return "its config is not in force"
     if unhealthy_reason and any(not row.unhealthy_reason for row in others.values()):
         return "it is unhealthy"
     witnesses = settings.cluster.witness_names
@@ -250,3 +287,9 @@ def may_claim(state: State, settings: Settings, view: View, now: Instant, *, unh
         for name, row in others.items()
     )
     return "it is a witness" if could else ""
+
+
+def _can_decide(context: Context) -> bool:
+    """True if this peer's config is in force, none is yet, or it would put its own in force as the alerter."""
+    in_force, own = context.state.config.hash, context.settings.reported_hash(context.state.gate)
+    return in_force in ("", own) or _wanted_hash(context) == own

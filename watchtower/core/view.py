@@ -19,6 +19,8 @@ STARTS_KEPT: Final = 10
 JUST_NOW_S: Final = 30.0
 STILL_S: Final = 8.0
 """Peers report every five seconds; this long without any report means that there was no quorum."""
+UNCLAIMED_SHARE: Final = 0.5
+"""A live peer claims a free lease within this share of the lease's length, of which a third is the margin."""
 
 
 class HeldVerdict(Struct, frozen=True, kw_only=True):
@@ -42,6 +44,7 @@ class View(Struct, frozen=True, kw_only=True):
     `report_marks`, `lease_mark`, `incidents`: as last seen; (session, sequence) and (epoch, renewals).
     `clock_samples_s`: its wall clock minus ours.
     `alerted_boot`: when a peer with the config in force last took or renewed the lease, or the first pass.
+    `free_boot`: when the lease expires or was released; `unclaimed_boot`: see `last_unclaimed_boot`.
     `differs_boot`: since when it reports a config that is not in force; `section_hashes`: of its file.
     `opened_boot`: by incident, when this process saw it open.
     `starts_boot`: its latest starts that followed no planned stop, by boot id.
@@ -60,6 +63,8 @@ class View(Struct, frozen=True, kw_only=True):
     held_verdicts: dict[str, HeldVerdict] = {}
     lease_mark: tuple[int, int] = (0, 0)
     alerted_boot: float | None = None
+    free_boot: float = float("inf")
+    unclaimed_boot: float = float("-inf")
     differs_boot: dict[str, float] = {}
     section_hashes: dict[str, dict[str, str]] = {}
     opened_boot: dict[int, float] = {}
@@ -143,6 +148,12 @@ def _with_start_times(view: View, state: State, now: Instant) -> View:
 
 def _with_lease(view: View, state: State, now: Instant) -> View:
     lease, mark = state.lease, (state.lease.epoch, state.lease.renewals)
+    if mark[0] != view.lease_mark[0]:
+        view = replace(view, unclaimed_boot=last_unclaimed_boot(view, state, now))
+    if mark != view.lease_mark:
+        view = replace(view, free_boot=now.boot + lease.length_ms / 1000)
+    if lease.holder and lease.released and view.free_boot > now.boot:
+        view = replace(view, free_boot=now.boot)
     if view.alerted_boot is not None and mark == view.lease_mark:
         return view
     is_served = not lease.released and state.row(lease.holder).config_hash == state.config.hash
@@ -150,3 +161,9 @@ def _with_lease(view: View, state: State, now: Instant) -> View:
     return replace(
         view, lease_mark=mark, alerted_boot=now.boot if is_served or is_first else view.alerted_boot
     )
+
+
+def last_unclaimed_boot(view: View, state: State, now: Instant) -> float:
+    """The latest moment from which the lease stayed free for longer than a live peer needs to claim it."""
+    since_boot = now.boot - UNCLAIMED_SHARE * state.lease.length_ms / 1000
+    return since_boot if since_boot >= view.free_boot else view.unclaimed_boot

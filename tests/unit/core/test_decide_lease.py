@@ -8,7 +8,7 @@ from support.core.builders import PEERS, Book, instant, settings, view
 from watchtower.core import commands as c
 from watchtower.core.decide import may_claim
 from watchtower.core.settings import Settings
-from watchtower.core.view import View
+from watchtower.core.view import View, listen
 
 
 def with_witness(me: str, *witnesses: str, config_hash: str = "h1") -> Settings:
@@ -93,3 +93,38 @@ def test_who_counts_is_a_member() -> None:
     """A peer of the file that is no member is nobody to leave the lease to."""
     book = Book(peers=("a", "c"))
     assert reason(book, with_witness("c", "c"), view("c", reporting=("b", "c"))) == ""
+
+
+def test_the_config_of_a_majority_may_claim_before_it_is_in_force() -> None:
+    """Only an alerter can put it in force, and the peer with the old one may be dead."""
+    book = Book()
+    book.report("a", config_hash="h2")
+    assert reason(book, settings(config_hash="h2")) == "its config is not in force"
+    book.report("b", config_hash="h2")
+    assert reason(book, settings(config_hash="h2")) == ""
+    assert reason(book, settings(me="c")) == "", "an older release with the new config waits for this one"
+    assert reason(book, settings(me="c", config_hash="h3")) == "its config is not in force"
+
+
+def test_nobody_is_waited_for_who_leaves_the_lease_free() -> None:
+    """With three files: from half a lease length after the release, until that peer reports again."""
+    book, config = Book(), settings(me="b", config_hash="h2")
+    book.report("b", config_hash="h2")
+    book.report("c", config_hash="h3")
+    book.must("a", c.Release(epoch=book.state.lease.epoch))
+    seen = listen(view("b"), book.state, instant(100.0))
+    assert reason(book, config, seen, boot=101.4) == "its config is not in force"
+    assert reason(book, config, seen, boot=101.6) == ""
+    book.report("a")
+    seen = listen(seen, book.state, instant(102.0))
+    assert reason(book, config, seen, boot=102.1) == "its config is not in force"
+
+
+def test_a_free_lease_does_not_outvote_a_majority() -> None:
+    """One of them is alive or there is no quorum, which is also why reports may be missing."""
+    book, config = Book(), settings(me="b", config_hash="h2")
+    book.report("b", config_hash="h2")
+    book.must("a", c.Release(epoch=book.state.lease.epoch))
+    seen = listen(view("b"), book.state, instant(100.0))
+    for boot in (105.0, 130.0):
+        assert reason(book, config, seen, boot=boot) == "its config is not in force"
