@@ -39,6 +39,7 @@ from watchtower.history.shared import SharedHistory, without_history
 from watchtower.history.store import History, NoHistory
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.transport import ThreadTransport
+from watchtower.notify.watchdog import RETRY_S as PING_RETRY_S
 from watchtower.notify.watchdog import Watchdog
 from watchtower.peer import Parts, Peer, ProbeScheduler
 from watchtower.probes.health import Reference
@@ -48,7 +49,9 @@ from watchtower.probes.votes import Vantage
 from watchtower.process import trim_heap
 from watchtower.quorum_loss import OtherPeers, Seal
 from watchtower.revisions import HostFile, RevisionFollower, Revisions, Start
+from watchtower.scheduled_audit import RETRY_S as AUDIT_RETRY_S
 from watchtower.scheduled_audit import send_audits
+from watchtower.supervision import TaskSupervisor
 from watchtower.web.routes import Control
 from watchtower.web.server import WebServer
 
@@ -70,34 +73,20 @@ async def run_peer(
     file = HostFile(path=config_path, peer=peer, environ=environ, keep_history=keep_history)
     start = file.start()
     cleanup = AsyncExitStack()
-    running, reload, beside = build(file, start, cleanup)
+    running, start_tasks, on_hangup = build(file, start, cleanup)
     # Modules and settings live until exit. Exclude them from garbage collection, where they cost
     # a tenth of a second each time with thousands of services.
     gc.collect()
     gc.freeze()
-    reloads: set[asyncio.Task[str]] = set()
-
-    def on_hangup() -> None:
-        task = asyncio.create_task(reload())
-        reloads.add(task)
-        task.add_done_callback(on_reloaded)
-
-    def on_reloaded(task: asyncio.Task[str]) -> None:
-        reloads.discard(task)
-        if not task.cancelled() and task.exception() is not None:
-            running.on_fatal(f"a reload failed half-way: {task.exception()!r}")
-
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGTERM, running.stop)
     loop.add_signal_handler(signal.SIGINT, running.stop)
     loop.add_signal_handler(signal.SIGHUP, on_hangup)
     _log_start(start)
-    background = [asyncio.create_task(work()) for work in (*beside, _trim_heap)]
+    start_tasks()
     try:
         return await running.run()
     finally:
-        for task in background:
-            task.cancel()
         await cleanup.aclose()
 
 
@@ -119,12 +108,13 @@ def _log_start(start: Start) -> None:
 
 def build(
     file: HostFile, start: Start, cleanup: AsyncExitStack
-) -> tuple[Peer, Reload, list[Callable[[], Coroutine[None, None, None]]]]:
-    """Wire a peer, its reload and what runs beside it. Close `cleanup` after the run."""
+) -> tuple[Peer, Callable[[], None], Callable[[], None]]:
+    """Wire a peer, the start of what runs beside it, and its reload. Close `cleanup` after the run."""
     settings = start.settings
     clock = SteadyClock(SystemClock())
     peer = Peer(settings, clock)
     clock.others = peer.clock_offsets
+    tasks = TaskSupervisor(peer.on_fatal)
     boot_id = _new_id()
     replica = Replica()
     raft = RaftThread(settings, clock, replica, _new_id)
@@ -132,8 +122,9 @@ def build(
 
     def on_applied(state: State, index: int) -> None:
         peer.on_applied(state, index)
-        faults.on_state(state)
         follower.on_state(state)
+        with tasks.contained("the built-in experiments"):
+            faults.on_state(state)
 
     cluster = Cluster(settings, boot_id, raft, replica, on_applied=on_applied, on_fatal=peer.on_fatal)
     revisions = Revisions(file, peer.settings, cluster, _calls(raft), clock=clock, new_id=_new_id)
@@ -201,26 +192,29 @@ def build(
         Duties(peer.snapshot, cluster.submit).run,
         lambda: bool(peer.settings().chaos or active_run(cluster.state.runs or ())),
     )
-    follow = partial(_follow, follower, peer)
-    return (
-        peer,
-        reload,
-        [follow, watchdog.run, poller.run, audits, experiments, *([shared.run] if shared else [])],
-    )
+
+    def start_tasks() -> None:
+        # A switch to another revision may have stopped half-way.
+        tasks.essential("following revisions", follower.run())
+        tasks.restarted("the watchdog", watchdog.run, PING_RETRY_S)
+        tasks.restarted("reading from AWS", poller.run)
+        tasks.restarted("the scheduled audit", audits, AUDIT_RETRY_S)
+        tasks.restarted("the supervision of experiments", experiments)
+        tasks.restarted("trimming the heap", _trim_heap)
+        if shared:
+            tasks.restarted("the uptime history", shared.run)
+
+    def on_hangup() -> None:
+        tasks.once("a reload", reload(), is_essential=True)
+
+    cleanup.push_async_callback(tasks.stop)
+    return peer, start_tasks, on_hangup
 
 
 def _calls(raft: RaftThread) -> Calls:
     calls = Calls(raft.send, lambda name: raft.status.links.get(name, False), _new_id)
     raft.on_call = calls.received
     return calls
-
-
-async def _follow(follower: RevisionFollower, peer: Peer) -> None:
-    try:
-        await follower.run()
-    except Exception as error:  # task root: a switch may have stopped half-way
-        log.exception("following revisions failed")
-        peer.on_fatal(f"following revisions failed: {type(error).__name__}")
 
 
 def _control(

@@ -5,16 +5,17 @@
        |--> history --> web                        |--> web (API, events)
 
 app.py builds the components. A failed evaluation pass is logged and does not renew the lease, so another
-peer takes over. If any other loop fails, the peer exits and its service manager restarts it.
+peer takes over. If any other loop fails, the peer exits and its service manager restarts it. Calls to the
+event log, the web server and the history are contained: alerts do not depend on them.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from msgspec.structs import replace
 
@@ -46,6 +47,7 @@ from watchtower.probes.health import Reference
 from watchtower.probes.votes import Vantage
 from watchtower.quorum_loss import OtherPeers, QuorumLossNotices
 from watchtower.shutdown import Shutdown
+from watchtower.supervision import TaskSupervisor
 from watchtower.web.server import WebServer
 
 log = logging.getLogger(__name__)
@@ -146,7 +148,7 @@ class Peer:
         self._stopping = asyncio.Event()
         self._wake_pass = asyncio.Event()
         self._wake_report = asyncio.Event()
-        self._submissions: set[asyncio.Task[None]] = set()
+        self._tasks = TaskSupervisor(self._on_loop_end)
         self._deciding: asyncio.Task[None] | None = None
         self._evaluated, self._idle_until_boot = State(), 0.0
         self._parts: Parts
@@ -194,14 +196,16 @@ class Peer:
     def on_applied(self, state: State, index: int) -> None:
         """Pass a newly applied state to the components."""
         now, parts = self._clock.now(), self._parts
-        log_changes(self._applied, state, self._settings.me)
+        with self._tasks.contained("the event log"):
+            log_changes(self._applied, state, self._settings.me)
         if state.readings is not self._applied.readings:
             self._follow_layouts(state)
         self._applied = state
         self._view = listen(self._view, state, now)
         parts.lease.observe(state, now)
         parts.dispatcher.on_state(state, self._session(state))
-        parts.web.on_state(state, index)
+        with self._tasks.contained("the event stream"):
+            parts.web.on_state(state, index)
         suspects = parts.vantage.others_suspect(state, now)
         if suspects:
             parts.scheduler.probe_now(suspects)
@@ -228,7 +232,8 @@ class Peer:
         self._results[result.service] = result
         if result.service.startswith(PEER_PREFIX):
             self._note_sections(result)
-        self._parts.history.take(result)
+        with self._tasks.contained("the history"):
+            self._parts.history.take(result)
         recheck = self._parts.vantage.take(result, now)
         if recheck is not None:
             self._parts.scheduler.probe_now((recheck.service,), recheck.in_s)
@@ -325,6 +330,9 @@ class Peer:
             settings = await asyncio.to_thread(self._parts.load)
         except ConfigError as error:
             return self._refused(str(error))
+        except Exception as error:  # nothing has changed yet: a file that trips a bug must not stop the peer
+            log.exception("internal error while reading the configuration")
+            return self._refused(f"reading it failed ({type(error).__name__}), see the log of this peer")
         if reason := reload_refusal(self._settings, settings):
             return self._refused(reason)
         self.use(settings)
@@ -347,7 +355,8 @@ class Peer:
         self._probed = route53.with_layouts(settings, state)
         parts.scheduler.reload(self._probed)
         parts.reference.reload(settings)
-        parts.history.reload(settings)
+        with self._tasks.contained("the history"):
+            parts.history.reload(settings)
         parts.dispatcher.reload(settings)
         parts.web.reload(settings)
         log.info("configuration %s loaded", settings.config_hash)
@@ -378,32 +387,24 @@ class Peer:
 
     async def _serve(self) -> None:
         parts = self._parts
-        loops: tuple[tuple[str, Coroutine[Any, Any, None]], ...] = (
-            ("probing", parts.scheduler.run()),
-            ("reference", parts.reference.run()),
-            ("delivery", parts.dispatcher.run()),
-            ("reports", self._report_loop()),
-            ("passes", self._pass_loop()),
-            ("notices without a majority", self._notices.run()),
-            ("lag", self._lag_loop()),
-        )
-        tasks = [asyncio.create_task(loop, name=name) for name, loop in loops]
-        for task in tasks:
-            task.add_done_callback(self._on_loop_end)
+        self._tasks.essential("probing", parts.scheduler.run())
+        self._tasks.essential("the check of the reference", parts.reference.run())
+        self._tasks.essential("delivery", parts.dispatcher.run())
+        self._tasks.essential("reporting", self._report_loop())
+        self._tasks.essential("evaluation", self._pass_loop())
+        self._tasks.essential("alerting without a majority", self._notices.run())
+        self._tasks.essential("measuring lag", self._lag_loop())
         try:
             await self._stopping.wait()
             if not self._fatal:
                 await self._shutdown.leave()
         finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await self._tasks.stop()
 
-    def _on_loop_end(self, task: asyncio.Task[None]) -> None:
+    def _on_loop_end(self, reason: str) -> None:
         """Every loop must run until the peer stops."""
-        if not task.cancelled() and not self._stopping.is_set():
-            log.error("the loop %s ended", task.get_name(), exc_info=task.exception())
-            self.on_fatal(f"its {task.get_name()} loop ended: {task.exception()!r}")
+        if not self._stopping.is_set():
+            self.on_fatal(reason)
 
     # ---- Loops
 
@@ -442,7 +443,7 @@ class Peer:
         state = self._parts.cluster.state
         if now.boot >= self._idle_until_boot or not is_as_before(self._evaluated, state):
             self._evaluate(state, now)
-        self._spawn(self._step_lease(state, now))
+        self._tasks.once("proposing the lease", self._step_lease(state, now))
 
     def _evaluate(self, state: State, now: Instant) -> None:
         parts = self._parts
@@ -455,13 +456,14 @@ class Peer:
         self._view = replace(self._view, namesakes=self._namesakes(), has_quorum=has_quorum)
         held_verdicts = evaluate.observe(state, self._settings, self._view, now)
         self._view = replace(self._view, held_verdicts=held_verdicts)
-        parts.web.on_verdicts(held_verdicts)
+        with self._tasks.contained("the event stream"):
+            parts.web.on_verdicts(held_verdicts)
         is_free = self._deciding is None or self._deciding.done()
         may_decide = parts.lease.is_held(now) and not self._shutdown.phase and is_free
         commands = decide(state, self._settings, self._view, now) if may_decide else ()
         if commands:  # nothing new is decided until all of them are applied or given up
             work = propose(commands, parts.cluster.submit, lambda: bool(self._shutdown.phase))
-            self._deciding = self._spawn(work)
+            self._deciding = self._tasks.once("proposing decisions", work)
         elif is_free and is_idle(state, held_verdicts):
             self._idle_until_boot = now.boot + PASS_AT_LEAST_EVERY_S
 
@@ -499,17 +501,6 @@ class Peer:
             self._loop_lag_s = max(0.0, loop.time() - due)
             self._parts.vantage.note_loop_lag(self._loop_lag_s, self._clock.now())
             self._parts.vantage.note_trouble(self._parts.scheduler.trouble())
-
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = asyncio.create_task(work)
-        self._submissions.add(task)
-        task.add_done_callback(self._on_submission_end)
-        return task
-
-    def _on_submission_end(self, task: asyncio.Task[None]) -> None:
-        self._submissions.discard(task)
-        if not task.cancelled() and task.exception() is not None:
-            log.error("internal error while sending a change to the cluster", exc_info=task.exception())
 
     def _session(self, state: State) -> int:
         """Our session number; 0 while this boot has not joined."""

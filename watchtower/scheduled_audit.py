@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import logging
 from collections.abc import Callable
 from typing import Final
 
@@ -16,10 +15,9 @@ from watchtower.core.sent_audit import AUDITS_SINCE, SentAudit
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot, Submit
 
-log = logging.getLogger(__name__)
-
 CHECK_EVERY_S: Final = 10.0
 RETRY_S: Final = 3_600.0
+"""The pause after an internal error."""
 LINES_MAX: Final = 10
 KEYS_MAX: Final = 3_000
 """So that the command fits into one log entry."""
@@ -28,16 +26,11 @@ _LINE_CHARS_MAX: Final = 280
 
 async def send_audits(snapshot: Callable[[], Snapshot], submit: Submit) -> None:
     """Propose each audit that is due while this peer is the alerter, until cancelled."""
-    pause_s = CHECK_EVERY_S
     while True:
-        await asyncio.sleep(pause_s)  # noqa: TID251 - a periodic task
-        snap, pause_s = snapshot(), CHECK_EVERY_S
-        try:
-            if snap.is_alerter and is_due(snap.state, snap.settings, snap.now.wall):
-                await submit(await asyncio.to_thread(audit_command, snap.state, snap.settings, snap.now.wall))
-        except Exception:  # task root: monitoring goes on without the audit
-            log.exception("internal error in the scheduled audit")
-            pause_s = RETRY_S
+        await asyncio.sleep(CHECK_EVERY_S)  # noqa: TID251 - a periodic task
+        snap = snapshot()
+        if snap.is_alerter and is_due(snap.state, snap.settings, snap.now.wall):
+            await submit(await asyncio.to_thread(audit_command, snap.state, snap.settings, snap.now.wall))
 
 
 def is_due(state: State, settings: Settings, now_wall: float) -> bool:

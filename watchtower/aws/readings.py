@@ -9,6 +9,7 @@ import asyncio
 import ipaddress
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -26,6 +27,7 @@ from watchtower.core.model import FINDINGS_SINCE, Layout, Reading, Side, State
 from watchtower.core.settings import Settings
 from watchtower.core.status import Clock, Submit
 from watchtower.core.verdicts.route53 import NOT_FOUND
+from watchtower.supervision import TaskSupervisor
 
 log = logging.getLogger(__name__)
 
@@ -220,20 +222,20 @@ class Poller:
 
     async def run(self) -> None:
         """Start and stop polling as the lease and the configuration change, until cancelled."""
-        polling: asyncio.Task[None] | None = None
+        tasks = TaskSupervisor()
         polled_for: Settings | None = None
         try:
             while True:
                 is_due = self._is_alerter() and self._state().gate >= FINDINGS_SINCE
                 wanted = self._settings() if is_due else None
                 if wanted is not polled_for:
-                    if polling is not None:
-                        polling.cancel()
-                    polling, polled_for = asyncio.create_task(self._poll(wanted)) if wanted else None, wanted
+                    await tasks.stop()
+                    polled_for = wanted
+                    if wanted is not None:
+                        tasks.restarted("reading from AWS", partial(self._poll, wanted), POLL_MAX_S)
                 await asyncio.sleep(_TICK_S)  # noqa: TID251 - a periodic task
         finally:
-            if polling is not None:
-                polling.cancel()
+            await tasks.stop()
 
     async def _poll(self, settings: Settings) -> None:
         services = [one for one in settings.services.values() if one.target.aws_record()]
@@ -245,12 +247,8 @@ class Poller:
             await asyncio.sleep(pause_s)  # noqa: TID251 - a periodic task
             # During an incident people change records.
             is_urgent = any(self._state().open_incident(one.name) for one in services)
-            try:
-                is_stored = await self._round(keys, every_s if is_urgent else every_s * POLLS_PER_INVENTORY)
-                pause_s = every_s if is_stored else POLL_MIN_S
-            except Exception:  # task root: the next round may work
-                log.exception("internal error while reading from AWS")
-                pause_s = POLL_MAX_S
+            is_stored = await self._round(keys, every_s if is_urgent else every_s * POLLS_PER_INVENTORY)
+            pause_s = every_s if is_stored else POLL_MIN_S
 
     async def _round(self, keys: Sequence[str], max_age_s: float) -> bool:
         before = self._state().readings or {}

@@ -23,6 +23,7 @@ from watchtower.aws.deployments import (
     nat_of_vpc,
 )
 from watchtower.core.status import Clock
+from watchtower.supervision import TaskSupervisor
 
 RATE_PER_S: Final = 2.0
 BURST: Final = 10
@@ -55,6 +56,7 @@ class Region:
     def __init__(self, name: str, clock: Clock) -> None:
         self._name, self._clock = name, clock
         self._client = AwsClient(clock, rate_per_s=RATE_PER_S, burst=BURST, attempts=2)
+        self._supervisor = TaskSupervisor()
         self._tasks: dict[Kind, asyncio.Task[None]] = {}
         self._readings: dict[Kind, tuple[float, list[Deployment] | AwsError]] = {}
 
@@ -77,7 +79,7 @@ class Region:
         """As `read`, but shared by all callers. A reading that takes too long goes on for the next call."""
         if self._age_s(kind) > FRESH_S:
             if kind not in self._tasks or self._tasks[kind].done():
-                self._tasks[kind] = asyncio.create_task(self._refresh(kind))
+                self._tasks[kind] = self._supervisor.once("reading a region of AWS", self._refresh(kind))
             await asyncio.wait([self._tasks[kind]], timeout=within_s)
         if self._age_s(kind) > STALE_S:
             raise AwsError(Trouble.UNREACHABLE, kind, "AWS did not answer within the timeout")

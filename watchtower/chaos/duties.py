@@ -70,11 +70,8 @@ class Duties:
         """Until cancelled. `is_used` spares a cluster without experiments the snapshots."""
         while True:
             await asyncio.sleep(STEP_EVERY_S)  # noqa: TID251 - a periodic task
-            try:
-                if is_used():
-                    await self.step()
-            except Exception:  # task root: monitoring goes on
-                log.exception("internal error in the supervision of experiments")
+            if is_used():
+                await self.step()
 
     async def step(self) -> None:
         """Do what is due now. For a scheduled experiment, that is its whole run."""

@@ -37,6 +37,7 @@ from watchtower.core.model import Level
 from watchtower.core.settings import Settings
 from watchtower.core.status import Clock
 from watchtower.errors import WatchtowerError
+from watchtower.supervision import TaskSupervisor
 
 POLL_S: Final = 0.5
 GONE_WITHIN_S: Final = 10.0
@@ -134,6 +135,7 @@ class Runner:
         self._events: list[RunEvent] = []
         self._stopped: RunUpdate | None = None
         self._wake = asyncio.Event()
+        self._tasks = TaskSupervisor()
         self._rev = 0
         self._fault_boot = self._written_boot = self._seen_boot = clock.now().boot
 
@@ -153,7 +155,7 @@ class Runner:
             await _check_resource(fault_of(experiment, settings, run.id))
         fault = fault_of(experiment, settings, run.id)
         run = await self._start(run)
-        renewing = asyncio.create_task(self._renew(run))
+        renewing = self._tasks.once("renewing a run", self._renew(run))
         try:
             result = await self._experiment(experiment, settings, before, fault)
         finally:
@@ -164,7 +166,7 @@ class Runner:
     async def run_builtin(self, run: Run, *, by: str, forced: str = "") -> Run:
         """Run a built-in experiment. The peers inject and end its fault themselves, from the record."""
         run = await self._start(replace(run, id=secrets.token_hex(4), by=by, forced=forced))
-        renewing = asyncio.create_task(self._renew(run))
+        renewing = self._tasks.once("renewing a run", self._renew(run))
         try:
             result = await self._follow(run)
         finally:

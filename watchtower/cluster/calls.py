@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import Final
 
 from watchtower.cluster.frames import CALL_BYTES_MAX, Message
+from watchtower.supervision import TaskSupervisor
 
 _log = logging.getLogger(__name__)
 
@@ -36,7 +37,7 @@ class Calls:
         self._new_id = new_id
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[tuple[str, str], asyncio.Future[bytes]] = {}
-        self._serving: set[asyncio.Task[None]] = set()
+        self._serving = TaskSupervisor()
         self.handler: Handler
 
     async def call(self, peer: str, body: bytes, timeout_s: float) -> bytes:
@@ -64,9 +65,7 @@ class Calls:
         elif len(self._serving) >= SERVED_MAX:
             self._reply(peer, message, b"")
         else:
-            task = asyncio.create_task(self._serve(peer, message))
-            self._serving.add(task)
-            task.add_done_callback(self._serving.discard)
+            self._serving.once("a request of a peer", self._serve(peer, message))
 
     async def _serve(self, peer: str, call: Message) -> None:
         try:

@@ -18,6 +18,7 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, Protocol
 from weakref import WeakSet
 
@@ -31,6 +32,7 @@ from watchtower.cluster.frames import FRAME_BYTES_MAX, FrameError, Message
 from watchtower.cluster.trust import Trust
 from watchtower.core.settings import LAN, PeerSettings
 from watchtower.errors import ClusterError
+from watchtower.supervision import TaskSupervisor
 
 _log = logging.getLogger(__name__)
 
@@ -104,7 +106,7 @@ class Links:
         self._session: aiohttp.ClientSession | None = None
         self._links: dict[str, _Link] = {}
         self._dialling: dict[str, asyncio.Task[None]] = {}
-        self._asking: asyncio.Task[None] | None = None
+        self._tasks = TaskSupervisor()
         self._cut_until_s = 0.0
 
     @property
@@ -129,7 +131,7 @@ class Links:
         connector = aiohttp.TCPConnector(ssl=self._trust.client, force_close=True, ttl_dns_cache=5, limit=0)
         self._session = aiohttp.ClientSession(connector=connector, trust_env=False)
         self._dial_all(self._session)
-        self._asking = asyncio.create_task(self._ask_who_is_linked(self._session))
+        self._tasks.restarted("looking for duplicate peers", partial(self._ask_who_is_linked, self._session))
 
     def relink(self, peers: tuple[PeerSettings, ...]) -> None:
         """Apply new peer addresses, and close the links of peers that moved or were removed."""
@@ -155,14 +157,12 @@ class Links:
         """Dial the peers with lower names, so that each pair has one link."""
         for name, peer in self._partners.items():
             if name < self._me and name not in self._dialling:
-                self._dialling[name] = asyncio.create_task(self._keep_dialling(session, peer))
+                dial = partial(self._keep_dialling, session, peer)
+                self._dialling[name] = self._tasks.restarted(f"connecting to peer {name}", dial, _REDIAL_S)
 
     async def stop(self) -> None:
         """Close every link and the listener."""
-        tasks = [*self._dialling.values(), *([self._asking] if self._asking else [])]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await self._tasks.stop()
         for link in list(self._links.values()):
             await link.close()
         await self._listener.stop()
@@ -222,11 +222,7 @@ class Links:
         """Keep a link to `peer` until cancelled."""
         logged = ""
         while True:
-            try:
-                trouble = "cut by an experiment" if self._is_cut() else await self._dial(session, peer)
-            except Exception:  # noqa: BLE001 - one failed attempt must not end the loop
-                _log.exception("connecting to peer %s failed", peer.name)
-                trouble = "it failed here, see above"
+            trouble = "cut by an experiment" if self._is_cut() else await self._dial(session, peer)
             if trouble and trouble != logged:
                 _log.info("link to peer %s: %s", peer.name, trouble)
             logged = trouble
@@ -408,10 +404,9 @@ class Listener:
         self._answer = answer
         self._rejections = rejections
         self._handshakes: dict[asyncio.Task[None], socket.socket] = {}
-        self._ending: set[asyncio.Task[None]] = set()
         self._open: WeakSet[asyncio.Transport] = WeakSet()
         self._welcome: set[asyncio.BaseTransport] = set()
-        self._tasks: list[asyncio.Task[None]] = []
+        self._accepting, self._admitting = TaskSupervisor(), TaskSupervisor()
         self._sockets: list[socket.socket] = []
 
     async def start(self) -> None:
@@ -424,18 +419,17 @@ class Listener:
                 "Is another process using the port? `raft:` of this peer names host and port."
             ) from error
         self._server = web.Server(self._answer, access_log=None)
-        self._tasks = [asyncio.create_task(self._accept(listening)) for listening in self._sockets]
+        for listening in self._sockets:
+            self._accepting.restarted("accepting peers", partial(self._accept, listening), _PAUSE_S)
 
     async def stop(self) -> None:
         """Stop accepting and close what is open."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._accepting.stop()
         for listening in self._sockets:
             listening.close()
         while self._handshakes:
             self._give_up_oldest()
-        await asyncio.gather(*self._ending, return_exceptions=True)
+        await self._admitting.wait()
         if self._sockets:
             await self._server.shutdown(timeout=1.0)
         for transport in self._open:
@@ -465,7 +459,7 @@ class Listener:
                 caller.close()
                 continue
             caller.setblocking(False)
-            task = asyncio.create_task(self._admit(caller, str(address[0])))
+            task = self._admitting.once("a handshake with a peer", self._admit(caller, str(address[0])))
             self._handshakes[task] = caller
             task.add_done_callback(self._handshake_done)
 
@@ -483,13 +477,11 @@ class Listener:
         # Cancelling its task instead could leak the socket.
         task, caller = next(iter(self._handshakes.items()))
         del self._handshakes[task]
-        self._ending.add(task)
         with suppress(OSError):
             caller.shutdown(socket.SHUT_RDWR)
 
     def _handshake_done(self, task: asyncio.Task[None]) -> None:
         self._handshakes.pop(task, None)
-        self._ending.discard(task)
 
     async def _admit(self, caller: socket.socket, address: str) -> None:
         """Authenticate one caller. Not a byte is parsed before that, and none at all if it fails."""

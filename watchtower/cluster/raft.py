@@ -33,6 +33,7 @@ from watchtower.core.model import Checkpoint, State
 from watchtower.core.settings import PeerSettings, Settings
 from watchtower.core.status import Clock, ClusterStatus
 from watchtower.errors import ClusterError
+from watchtower.supervision import TaskSupervisor
 
 _log = logging.getLogger(__name__)
 
@@ -86,7 +87,7 @@ class Cluster:
         self._answered: list[tuple[PendingAnswer, Answer | None]] = []
         self._settled: deque[tuple[PendingAnswer, Answer | None]] = deque()
         self._fatal = ""
-        self._watchdog: asyncio.Task[None] | None = None
+        self._tasks = TaskSupervisor(self._end)
 
     @property
     def state(self) -> State:
@@ -108,13 +109,11 @@ class Cluster:
         self._loop = asyncio.get_running_loop()
         await asyncio.wrap_future(self._raft.start(self._ticked, self._faulted))
         self._deliver()
-        self._watchdog = asyncio.create_task(self._watch())
+        self._tasks.essential("watching the Raft thread", self._watch())
 
     async def stop(self) -> None:
         """Hand leadership over and close everything. Pending submits time out."""
-        if self._watchdog is not None:
-            self._watchdog.cancel()
-            await asyncio.gather(self._watchdog, return_exceptions=True)
+        await self._tasks.stop()
         await self._raft.stop()
         self._deliver()
 

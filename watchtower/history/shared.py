@@ -30,6 +30,7 @@ from watchtower.history.recording import STEP_S, Recorder
 from watchtower.history.rollups import BUCKET_MAX, Rollup, figures, merged, percentile_ms
 from watchtower.history.span_file import SpanFile
 from watchtower.history.store import STOP_S, History
+from watchtower.supervision import TaskSupervisor
 
 log = logging.getLogger(__name__)
 
@@ -104,6 +105,7 @@ class SharedHistory(LatencyReader):
         self._saved = Cursor()
         self._cursors: dict[str, tuple[str, Cursor]] = {}
         self._failures: dict[str, int] = {}
+        self._tasks = TaskSupervisor()
         self._pulls: dict[str, asyncio.Task[None]] = {}
         self._saving: asyncio.Task[None] | None = None
         self._latencies: dict[tuple[str, float], asyncio.Task[Latencies]] = {}
@@ -129,10 +131,7 @@ class SharedHistory(LatencyReader):
     async def run(self) -> None:
         """Record, exchange and save until cancelled."""
         while True:
-            try:
-                await self._turn(self._snapshot())
-            except Exception:  # task root: history must never stop the monitoring
-                log.exception("internal error in the uptime history")
+            await self._turn(self._snapshot())
             wait_s = until_tick(asyncio.get_running_loop().time(), 1.0 if self._is_loaded else 0.1)
             await asyncio.sleep(wait_s)  # noqa: TID251 - a periodic task
 
@@ -147,11 +146,11 @@ class SharedHistory(LatencyReader):
         for peer in _linked(snap):
             pull = self._pulls.get(peer.name)
             if pull is None or (is_due and pull.done()):
-                self._pulls[peer.name] = asyncio.create_task(self.pull(peer))
+                self._pulls[peer.name] = self._tasks.once("fetching uptime history", self.pull(peer))
         if is_due:
             self.spans.trim()
             if self._saving is None or self._saving.done():
-                self._saving = asyncio.create_task(self.save())
+                self._saving = self._tasks.once("saving the uptime history", self.save())
 
     async def close(self) -> None:
         """Save the rest, after `run` was cancelled."""

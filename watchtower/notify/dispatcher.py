@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeVar
 
@@ -29,6 +29,7 @@ from watchtower.notify.message import Message, direct
 from watchtower.notify.recorder import Ending, Found, Recorder, Trace, own_fault
 from watchtower.notify.render import opened, render
 from watchtower.notify.transport import Transport
+from watchtower.supervision import TaskSupervisor
 
 log = logging.getLogger(__name__)
 
@@ -73,7 +74,7 @@ class Dispatcher:
         self._notified: frozenset[tuple[str, str]] | None = frozenset()
         self._changed = asyncio.Event()
         self._idle = asyncio.Event()
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = TaskSupervisor()
         self.paths = Paths(settings, clock.now())
         self._stats = DeliveryStats()
         self.redactor = Redactor(settings.channels.values(), settings)
@@ -105,7 +106,7 @@ class Dispatcher:
         self._settings = settings
         self.redactor.learn(settings.channels.values(), settings)
         self.paths.reload(settings, self._clock.now())
-        self._spawn(self._warm())
+        self._tasks.once("loading the channels", self._warm())
         self._changed.set()
 
     async def run(self) -> None:
@@ -175,14 +176,15 @@ class Dispatcher:
             full |= self._settings.channels.keys()
         notified = self._notified or ()
         orders = self._claims.step(self._state, self._session, self._settings, now, full, notified=notified)
+        # If one of these tasks fails, its claim expires and is taken over.
         for claim in orders.claims:
-            self._spawn(self._propose(claim))
+            self._tasks.once("a claim", self._propose(claim))
         for settle in orders.settles:
-            self._spawn(self._propose(settle))
+            self._tasks.once("a settlement", self._propose(settle))
         for search in orders.searches:
-            self._spawn(self._search(search))
+            self._tasks.once("a search", self._search(search))
         for sending in orders.sends:
-            self._spawn(self._send(sending))
+            self._tasks.once("a delivery", self._send(sending))
         if self._claims.is_idle:
             self._idle.set()
         return orders.wake_boot
@@ -283,17 +285,6 @@ class Dispatcher:
     async def _warm(self) -> None:
         for reason in (await self._transport.warm(self._settings.channels.values())).values():
             log.error("channel unusable: %s", reason)
-
-    def _spawn(self, work: Coroutine[object, object, None]) -> None:
-        task = asyncio.get_running_loop().create_task(self._guarded(work))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    async def _guarded(self, work: Coroutine[object, object, None]) -> None:
-        try:
-            await work
-        except Exception:  # the root of a task: its claim expires and is taken over
-            log.exception("internal error in a delivery task")
 
     def _count(self, channel: str, outcome: Outcome, ending: Ending) -> None:
         key = (channel, outcome.value)

@@ -30,6 +30,7 @@ from watchtower.core.settings import (
 from watchtower.core.status import Clock, ProbeFunction, ProbeStats, Trouble
 from watchtower.probes.net.connection import is_address
 from watchtower.probes.probe import Resources
+from watchtower.supervision import TaskSupervisor
 
 log = logging.getLogger(__name__)
 
@@ -88,6 +89,7 @@ class Scheduler:
         self._schedule = Schedule(settings, clock.now())
         self._admission = Admission(settings.probe.concurrency, settings.probe.per_host)
         self._hosts = Hosts()
+        self._tasks = TaskSupervisor()
         self._in_flight: dict[str, _RunningProbe] = {}
         self._lookups: dict[str, asyncio.Task[None]] = {}
         self._recent: deque[tuple[float, str, int]] = deque()
@@ -137,10 +139,7 @@ class Scheduler:
                 self._report_unanswered()
                 await self._sleep()
         finally:
-            tasks = (*(running.task for running in self._in_flight.values()), *self._lookups.values())
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await self._tasks.stop()
 
     async def _sleep(self) -> None:
         """Sleep until the next slot with a due probe, or until woken."""
@@ -165,7 +164,9 @@ class Scheduler:
             elif due.name in self._lookups:
                 self.stats.stale_total += not due.is_extra
             elif self._needs_lookup(service):
-                self._lookups[due.name] = asyncio.create_task(self._resolve_host(service, due))
+                self._lookups[due.name] = self._tasks.once(
+                    "resolving a host", self._resolve_host(service, due)
+                )
             else:
                 self._admit(due, service)
         self._start_admitted()
@@ -191,7 +192,7 @@ class Scheduler:
                 continue
             self.stats.started_total += 1
             self.stats.lag_s = max(0.0, now_boot - due.at_boot)
-            task = asyncio.create_task(self._run_probe(service, due.number, host))
+            task = self._tasks.once("a probe", self._run_probe(service, due.number, host))
             self._in_flight[due.name] = _RunningProbe(task, due.number, host, due.is_extra)
             self._recent.append((now_boot, due.name, due.number))
         self.stats.in_flight = len(self._in_flight)

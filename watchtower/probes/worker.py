@@ -35,6 +35,7 @@ from watchtower.probes import kinds
 from watchtower.probes.scheduler import Scheduler
 from watchtower.probes.subprocesses import can_find_orphans
 from watchtower.process import end_with
+from watchtower.supervision import TaskSupervisor
 
 if TYPE_CHECKING:
     from watchtower.probes.prober import Prober
@@ -95,10 +96,10 @@ class Worker:
         self._dropped_total = 0
         self._measure_boot = 0.0
         self._rss_bytes = self._open_files = 0
-        self._error: BaseException | None = None
+        self._fatal = ""
         self._scheduler: Scheduler | None = None
         self._prober: Prober | None = None
-        self._tasks: list[asyncio.Task[None]] = []
+        self._tasks = TaskSupervisor(self._on_fatal)
         self._pipe: Pipe
 
     async def run(self) -> None:
@@ -111,14 +112,12 @@ class Worker:
         try:
             await self._stopping.wait()
         finally:
-            for task in self._tasks:
-                task.cancel()
-            await asyncio.gather(*self._tasks, return_exceptions=True)
+            await self._tasks.stop()
             if self._prober is not None:
                 await self._prober.close()
             self._pipe.close()
-        if self._error is not None:
-            raise self._error
+        if self._fatal:
+            raise SystemExit(self._fatal)
 
     def _handle(self, request: Request) -> None:
         match request:
@@ -156,10 +155,8 @@ class Worker:
             on_unanswered=self._note_unanswered,
         )
         self._prober, self._scheduler = prober, scheduler
-        for work in (scheduler.run(), self._send_loop(scheduler)):
-            task = asyncio.create_task(work)
-            task.add_done_callback(self._on_task_end)
-            self._tasks.append(task)
+        self._tasks.essential("scheduling probes", scheduler.run())
+        self._tasks.essential("sending results", self._send_loop(scheduler))
 
     def _on_result(self, result: Result) -> None:
         """Queue a result. One for a service that stays up waits for the next periodic batch."""
@@ -177,11 +174,10 @@ class Worker:
         self._unanswered.append(name)
         self._flush.set()
 
-    def _on_task_end(self, task: asyncio.Task[None]) -> None:
-        """Exit if a task ends: both must run forever."""
-        if not task.cancelled() and not self._stopping.is_set():
-            self._error = task.exception()
-            self._stopping.set()
+    def _on_fatal(self, reason: str) -> None:
+        """Exit, so that the peer starts another worker. No further batch will carry the log."""
+        self._fatal = "\n".join((reason, *(line.trace for line in self._logs if line.trace)))
+        self._stopping.set()
 
     async def _send_loop(self, scheduler: Scheduler) -> None:
         """Send a batch soon after a change, and periodically as a keepalive."""

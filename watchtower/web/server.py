@@ -24,6 +24,7 @@ from watchtower.core.settings import Settings
 from watchtower.core.status import ClusterStatus, HistoryReader, Snapshot
 from watchtower.core.view import HeldVerdict
 from watchtower.errors import ClusterError
+from watchtower.supervision import TaskSupervisor
 from watchtower.web.api.alertmanager import AlertmanagerApi
 from watchtower.web.api.builtin import BuiltinApi
 from watchtower.web.api.chaos import ChaosApi
@@ -123,7 +124,7 @@ class WebServer:
         self._state: State | None = None
         self._verdicts: Mapping[str, HeldVerdict] = {}
         self._runner: web.AppRunner | None = None
-        self._poller: asyncio.Task[None] | None = None
+        self._tasks = TaskSupervisor()
         self._stopping = asyncio.Event()
 
         status, stream = StatusCache(snapshot), EventStream(self._ring)
@@ -199,15 +200,14 @@ class WebServer:
             self._ring.start(snap.cluster.applied_index)
             self._state = snap.state
         self._verdicts = self._verdicts or snap.view.held_verdicts
-        self._poller = asyncio.create_task(self._watch_cluster())
+        self._tasks.restarted("the event stream", self._watch_cluster)
         log.info("HTTP listens on %s:%d", self._address[0], self.port)
 
     async def stop(self) -> None:
         """End the event streams, finish the requests in progress, and close the port."""
         self._stopping.set()
         self._ring.close()
-        if self._poller is not None:
-            await self._poller
+        await self._tasks.stop()
         if self._runner is not None:
             await self._listener.stop()
             await self._runner.cleanup()
@@ -348,7 +348,7 @@ class Listener:
         files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         self.connections_max = min(CONNECTIONS_MAX, files // 2)
         self._sockets: list[socket.socket] = []
-        self._admissions: set[asyncio.Task[None]] = set()
+        self._admissions = TaskSupervisor()
         self._arriving = 0
         self._idle: dict[web.RequestHandler, None] = {}
         """Ordered, longest idle first."""
@@ -384,7 +384,7 @@ class Listener:
     async def stop(self) -> None:
         """Stop accepting. The server closes the open connections."""
         self._close()
-        await asyncio.gather(*self._admissions, return_exceptions=True)
+        await self._admissions.wait()
 
     @contextmanager
     def busy(self, request: web.Request) -> Iterator[None]:
@@ -438,9 +438,7 @@ class Listener:
                 continue
             client.setblocking(False)
             self._arriving += 1
-            task = self._loop.create_task(self._admit(client))
-            self._admissions.add(task)
-            task.add_done_callback(self._admissions.discard)
+            self._admissions.once("accepting an HTTP connection", self._admit(client))
 
     def _make_room(self) -> bool:
         """At the limit, close an idle connection. False if none is idle."""
