@@ -56,7 +56,7 @@ class TaskSupervisor:
 
     @contextmanager
     def contained(self, name: str) -> Iterator[None]:
-        """For a call from the alert path to what is beside it: a failure is logged, and the caller goes on."""
+        """For a call from the alert path to what is beside it: log a failure, and let the caller go on."""
         try:
             yield
         except Exception as error:  # noqa: BLE001 - logged with its traceback

@@ -290,6 +290,6 @@ def may_claim(state: State, settings: Settings, view: View, now: Instant, *, unh
 
 
 def _can_decide(context: Context) -> bool:
-    """True if this peer's config is in force, none is yet, or it would put its own in force as the alerter."""
+    """True if this peer's config is in force, none is yet, or it would put its own in force."""
     in_force, own = context.state.config.hash, context.settings.reported_hash(context.state.gate)
     return in_force in ("", own) or _wanted_hash(context) == own

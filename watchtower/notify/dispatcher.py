@@ -22,11 +22,11 @@ from watchtower.core.commands import Answer, Claim, Settle
 from watchtower.core.model import Instant, NoticeKind, Notification, Outcome, State
 from watchtower.core.settings import Channel, Settings
 from watchtower.core.status import BreakerView, Clock, DeliveryStats, Outgoing, Submit
-from watchtower.notify import quorum_loss
+from watchtower.notify import plain_form, quorum_loss
 from watchtower.notify.channels import Redactor, restrict_library_logs
 from watchtower.notify.claims import HOLD_S, SEARCH_S, Claims, Search, Sending, hold_s
 from watchtower.notify.message import Message, direct
-from watchtower.notify.recorder import Ending, Found, Recorder, Trace, own_fault
+from watchtower.notify.recorder import Ending, Found, Recorder, Trace, is_own_fault, own_fault
 from watchtower.notify.render import opened, render
 from watchtower.notify.transport import Transport
 from watchtower.supervision import TaskSupervisor
@@ -38,6 +38,7 @@ _BREAKER_EVENTS: Final = {
     Event.HALF_OPEN: "half-open: trying one request",
     Event.CLOSE: "closed: works again",
 }
+_UNRENDERED: Final = "internal error while writing notification %s; it is sent in its plain form"
 
 STEP_AT_LEAST_S: Final = 1.0
 DETAIL_MAX: Final = 200
@@ -154,7 +155,11 @@ class Dispatcher:
                 return Outcome.ACCEPTED
             may_repeat = found.trace is Trace.UNKNOWN
         now_wall = self._clock.now().wall
-        message = quorum_loss.describe(outgoing, self._settings, now_wall, may_repeat=may_repeat)
+        try:
+            message = quorum_loss.describe(outgoing, self._settings, now_wall, may_repeat=may_repeat)
+        except Exception:  # an alert without its details is better than none
+            log.exception(_UNRENDERED, outgoing.id)
+            message = plain_form.of_outgoing(outgoing, self._settings, now_wall, may_repeat=may_repeat)
         return (await self._direct(name, message)).outcome
 
     async def _direct(self, name: str, message: Message) -> Ending:
@@ -235,8 +240,7 @@ class Dispatcher:
             self._stats.takeovers_total += 1
         recorder = Recorder(partial(self._may_send, order), redact=self.redactor.redact)
         left_s = order.ends_boot - self._clock.now().boot
-        rendered = partial(render, order.item, self._state, self._settings, may_repeat=order.may_repeat)
-        ending = await self._attempt(left_s, order.channel, rendered, recorder)
+        ending = await self._attempt(left_s, order.channel, partial(self._message, order), recorder)
         outcome = self._claims.ended(order, ending, self._clock.now())
         is_refused = ending.is_permanent and ending.outcome is Outcome.REJECTED
         if is_refused and order.channel.fallback:
@@ -244,6 +248,18 @@ class Dispatcher:
         self._count(order.channel.name, outcome, ending)
         self._log(order, outcome, ending)
         self._changed.set()
+
+    def _message(self, order: Sending) -> Message:
+        """The full message, or its plain form if that cannot be made or broke the previous attempt."""
+        item, state, settings = order.item, self._state, self._settings
+        try:
+            message = render(item, state, settings, may_repeat=order.may_repeat)
+        except Exception:  # an alert without its details is better than none
+            log.exception(_UNRENDERED, item.id)
+            return plain_form.of_notification(item, state, settings, may_repeat=order.may_repeat)
+        # After a request, the transport could not try the plain form itself: that might have been a copy.
+        has_broken = any(is_own_fault(one.outcome, one.detail) for one in item.attempts[-1:])
+        return plain_form.of_message(message) if has_broken else message
 
     def _may_send(self, order: Sending) -> bool:
         """Called from a channel's thread: reads only references that are replaced whole."""
@@ -349,10 +365,10 @@ class Paths:
 
     @staticmethod
     def ended(trip: Trip, ending: Ending | None, now: Instant) -> None:
-        """Count the result. None says nothing about the path, as after an internal error."""
+        """Count the result. None and an internal error say nothing about the path."""
         if trip.call is None:
             return
-        if ending is None or ending.is_fenced:
+        if ending is None or ending.is_fenced or is_own_fault(ending.outcome, ending.detail):
             trip.breaker.cancel(trip.call, now.boot)
         elif is_failure(ending):
             trip.breaker.fail(trip.call, now.boot, ending.detail)

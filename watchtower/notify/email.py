@@ -7,6 +7,7 @@ reply is a rejection, no reply after the message is ambiguous, and any earlier f
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import re
 import smtplib
@@ -18,6 +19,7 @@ from email.headerregistry import Address
 from email.message import EmailMessage
 from email.policy import SMTP
 from email.utils import formatdate
+from itertools import groupby
 from pathlib import Path
 from typing import Any, Final
 
@@ -96,7 +98,12 @@ OWN_HEADERS: Final = frozenset(
     ("message-id", "date", "from", "to", "subject", "references", "in-reply-to", "auto-submitted", "list-id",
      "mime-version", "content-type", "content-transfer-encoding", "x-watchtower-delivery-id")
 )  # fmt: skip
-_POLICY: Final = SMTP.clone(cte_type="7bit")
+_POLICY: Final = SMTP.clone(cte_type="7bit", refold_source="none")
+_LINE_MAX: Final = 76
+"""Of a header line with an encoded word (RFC 2047 section 2)."""
+_WORD_BYTES_MAX: Final = 39
+"""Encoded, this many fit behind `Subject: `."""
+_NOT_IN_ID: Final = re.compile(r"[^A-Za-z0-9_.-]+")
 _LEADING_DOT: Final = re.compile(rb"(?m)^\.")
 
 
@@ -120,34 +127,76 @@ def _anchor(url: str) -> str:
     return str(Markup('<a href="{0}">{0}</a>').format(url))
 
 
-def compose(message: Message, plugin: NotifyEmail) -> EmailMessage:
-    """The mail itself: deterministic ids, threading, automatic-mail marks, a text and an HTML part."""
+def compose(message: Message, plugin: NotifyEmail) -> bytes:
+    """The mail itself: deterministic ids, threading, automatic-mail marks, a text and an HTML part.
+
+    Only what the channel's URL says is assigned to a header. The library decodes RFC 2047 words in such a
+    value, line breaks included, and encodes long ids, so whatever comes from `message` is written raw.
+    """
     parts = mail_parts(message)
     mail = EmailMessage(policy=_POLICY)
-    mail["Subject"] = clean(parts.subject, 200)
+    mail.set_raw("Subject", _subject(parts.subject))
     mail["From"] = _address(plugin.from_addr[0] or "watchtower", plugin.from_addr[1])
     mail["To"] = _address(plugin.targets[0][0] or "", plugin.targets[0][1])
     if plugin.reply_to:
         mail["Reply-To"] = ", ".join(sorted(plugin.reply_to))
-    mail["Date"] = formatdate(message.at_wall, usegmt=True)
-    mail["Message-ID"] = message_id(message)
-    root = f"<{message.thread}@{domain(message)}>"
-    mail["In-Reply-To"] = root
-    mail["References"] = root
-    mail["Auto-Submitted"] = "auto-generated"  # RFC 3834: no out-of-office answers
-    mail["List-Id"] = f"<alerts.{domain(message)}>"  # RFC 2919
-    mail["X-Watchtower-Delivery-Id"] = message.delivery_id
+    mail.set_raw("Date", formatdate(message.at_wall or None, usegmt=True))
+    mail.set_raw("Message-ID", message_id(message))
+    root = f"<{_id(message.thread)}@{domain(message)}>"
+    mail.set_raw("In-Reply-To", root)
+    mail.set_raw("References", root)
+    mail.set_raw("Auto-Submitted", "auto-generated")  # RFC 3834: no out-of-office answers
+    mail.set_raw("List-Id", f"<alerts.{domain(message)}>")  # RFC 2919
+    mail.set_raw("X-Watchtower-Delivery-Id", _id(message.delivery_id))
     for name, value in plugin.headers.items():
         if name.lower() not in OWN_HEADERS:
             mail[name] = clean(value, 500)
-    mail.set_content(parts.text, cte="quoted-printable")
-    mail.add_alternative(parts.html, subtype="html", cte="quoted-printable")
-    return mail
+    mail.set_content(_encodable(parts.text), cte="quoted-printable")
+    mail.add_alternative(_encodable(parts.html), subtype="html", cte="quoted-printable")
+    return mail.as_bytes()
+
+
+def _subject(text: str) -> str:
+    """The folded value of the header, which a mail client shows as `text`, whatever that contains."""
+    words: list[str] = []
+    for is_plain, run in groupby(clean(text, 200).split(), _is_plain_word):
+        some = list(run)
+        words += some if is_plain else _encoded_words(" ".join(some))
+    lines = ["Subject:"]
+    for word in words:
+        if len(lines[-1]) + 1 + len(word) > _LINE_MAX:
+            lines.append("")
+        lines[-1] += f" {word}"
+    return "\r\n".join(lines).removeprefix("Subject:").lstrip(" ")
+
+
+def _is_plain_word(word: str) -> bool:
+    """False for what is not ASCII, does not fit on a line, or could be taken for an encoded word."""
+    return word.isascii() and len(word) <= _LINE_MAX - len("Subject: ") and "=?" not in word
+
+
+def _encoded_words(text: str) -> list[str]:
+    """RFC 2047 words, each with whole characters. A reader drops the spaces between them."""
+    pieces = [b""]
+    for character in map(str.encode, text):
+        if len(pieces[-1]) + len(character) > _WORD_BYTES_MAX:
+            pieces.append(b"")
+        pieces[-1] += character
+    return [f"=?utf-8?b?{base64.b64encode(piece).decode()}?=" for piece in pieces]
+
+
+def _encodable(text: str) -> str:
+    """`text` with `?` for each lone surrogate."""
+    return text.encode(errors="replace").decode()
+
+
+def _id(text: str) -> str:
+    return _NOT_IN_ID.sub("-", text)[:200]
 
 
 def message_id(message: Message) -> str:
     """The same for every attempt, from every peer."""
-    return f"<{message.delivery_id}@{domain(message)}>"
+    return f"<{_id(message.delivery_id)}@{domain(message)}>"
 
 
 def domain(message: Message) -> str:
@@ -225,11 +274,14 @@ class Mail(NotifyEmail):  # type: ignore[no-untyped-call] # apprise is untyped
         recorder = current()
         if self.message is None or recorder is None:
             return False
+        mail = compose(self.message, self)
         exchange, began = recorder.begin(), time.monotonic()
         try:
-            self.ended = self._converse(recorder, self.message)
+            self.ended = self._converse(recorder, mail, message_id(self.message))
         except smtplib.SMTPResponseException as error:
-            self.ended = recorder.refused_by_mail(error)
+            refused = recorder.refused_by_mail(error)
+            # Sender and recipient were accepted before the message left: this is a filter's answer.
+            self.ended = replace(refused, is_about_content=refused.is_permanent and exchange.has_left)
         except (OSError, smtplib.SMTPException) as error:
             is_unsupported = isinstance(error, smtplib.SMTPNotSupportedError)
             exchange.error = "the server offers no STARTTLS or no login" if is_unsupported else phrase(error)
@@ -239,8 +291,7 @@ class Mail(NotifyEmail):  # type: ignore[no-untyped-call] # apprise is untyped
                 self.ended = replace(self.ended, detail=SLOW)
         return self.ended.outcome is Outcome.ACCEPTED
 
-    def _converse(self, recorder: Recorder, message: Message) -> Ending:
-        mail = compose(message, self)
+    def _converse(self, recorder: Recorder, mail: bytes, receipt: str) -> Ending:
         smtp = self._greeted()
         recorder.watch(smtp.sock)
         try:
@@ -253,7 +304,7 @@ class Mail(NotifyEmail):  # type: ignore[no-untyped-call] # apprise is untyped
             smtp.close()
             raise
         # Accepted from here on, however long QUIT takes.
-        recorder.settled = Ending(outcome=Outcome.ACCEPTED, detail="accepted", receipt=message_id(message))
+        recorder.settled = Ending(outcome=Outcome.ACCEPTED, detail="accepted", receipt=receipt)
         _quit(smtp)
         return recorder.settled
 
@@ -305,9 +356,7 @@ def _quit(smtp: smtplib.SMTP) -> None:
     smtp.close()
 
 
-def hand_over(
-    smtp: smtplib.SMTP, sender: str, recipient: str, mail: EmailMessage, recorder: Recorder
-) -> None:
+def hand_over(smtp: smtplib.SMTP, sender: str, recipient: str, mail: bytes, recorder: Recorder) -> None:
     """MAIL, RCPT, DATA and the message (RFC 5321 section 3.3).
 
     Raises Refused for a reply that is a refusal, Fenced when the fence refused, OSError or
@@ -317,7 +366,7 @@ def hand_over(
     _want("25", smtp.mail(sender))
     _want("25", smtp.rcpt(recipient))
     _want("354", smtp.docmd("DATA"))
-    body = _LEADING_DOT.sub(b"..", mail.as_bytes())
+    body = _LEADING_DOT.sub(b"..", mail)
     recorder.pass_fence(smtp.sock)
     smtp.send(body if body.endswith(b"\r\n") else body + b"\r\n")
     smtp.send(b".\r\n")

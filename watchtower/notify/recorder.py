@@ -9,6 +9,7 @@ also chooses the proxy of every request.
 from __future__ import annotations
 
 import contextlib
+import errno
 import inspect
 import json
 import logging
@@ -48,6 +49,7 @@ _PROXY_LOGIN: Final = 407
 _TUNNEL_STATUS: Final = re.compile(r"Tunnel connection failed: ([0-9]{3})")
 """http.client reports the proxy's answer to CONNECT only in this text."""
 SLOW: Final = "the mail server was too slow to be sent the message; raise the channel's `timeout`"
+OWN_FAULT: Final = "watchtower itself failed"
 
 _installed = threading.Lock()
 _is_installed = False
@@ -63,6 +65,8 @@ _SEVEN_OK: Final = "100"
 
 _EARLY: Final = frozenset(("connect", "starttls", "login", "register", "join"))
 """Functions of non-HTTP libraries that run before the message is sent."""
+_BUFFERING: Final = frozenset(("putrequest", "putheader"))
+"""Functions of http.client that only fill its buffer."""
 
 
 class Fenced(OSError):  # noqa: N818 - it is a decision, not a fault
@@ -77,12 +81,14 @@ class Ending(Struct, frozen=True, kw_only=True):
     """The result of one attempt. `detail` and `receipt` must be redacted before they are shown.
 
     `is_permanent`: a retry would be rejected too (a wrong token, an unknown mailbox).
+    `is_about_content`: it was rejected for what it says, so its plain form may be accepted.
     """
 
     outcome: Outcome
     detail: str
     is_permanent: bool = False
     is_fenced: bool = False
+    is_about_content: bool = False
     retry_after_s: float = 0.0
     receipt: str = ""
 
@@ -175,6 +181,11 @@ class Recorder:
         self.exchanges.append(Exchange())
         return self.last
 
+    def start_over(self) -> None:
+        """Forget the exchanges so far, none of which may have delivered anything."""
+        with self._lock:
+            self.exchanges, self._socket = [], None
+
     def broke(self, error: BaseException) -> None:
         """Record the exception that ended the attempt, unless a network error preceded it."""
         if not self.exchanges:
@@ -197,7 +208,7 @@ class Recorder:
             unseen.refused = self.refused_by_mail(error)
             return
         # If an earlier try may have sent the message, a failed retry does not change that.
-        unseen.has_left = not _is_early(error) or (unseen.has_left and bool(unseen.error))
+        unseen.has_left = not _is_raised_in(error, _EARLY) or (unseen.has_left and bool(unseen.error))
         unseen.error = phrase(error)
 
     def refused_by_mail(self, error: smtplib.SMTPResponseException) -> Ending:
@@ -415,7 +426,13 @@ def _hook_connection() -> None:
                 # Plain HTTP would connect only while sending; a refused connection must stay "not sent".
                 self.connect()
             recorder.pass_fence(self.sock)
-        original(self, *args, **kwargs)
+        try:
+            original(self, *args, **kwargs)
+        except ValueError as error:
+            # A path or header that cannot be encoded is found before the first byte is written.
+            if recorder is not None and _is_raised_in(error, _BUFFERING):
+                recorder.last.has_left = False
+            raise
 
     urllib3.connection.HTTPConnection.request = request  # type: ignore[method-assign] # a hook is put in on purpose
 
@@ -512,10 +529,10 @@ def retry_after_s(value: str, now_wall: float) -> float:
 # Exceptions
 
 
-def _is_early(error: BaseException) -> bool:
-    """True when the exception came out of connecting or logging in."""
+def _is_raised_in(error: BaseException, functions: frozenset[str]) -> bool:
+    """True when the exception came out of one of these functions."""
     frames = (frame for cause in _causes(error) for frame, _ in traceback.walk_tb(cause.__traceback__))
-    return any(frame.f_code.co_name in _EARLY for frame in frames)
+    return any(frame.f_code.co_name in functions for frame in frames)
 
 
 _PHRASES: Final[tuple[tuple[type[BaseException], str], ...]] = (
@@ -567,9 +584,15 @@ def own_fault(error: BaseException) -> str:
     """Like `phrase`, but reports anything other than a network error as an internal error."""
     if isinstance(error, DeliveryError):
         return str(error)
-    if isinstance(error, OSError):
+    # The C library reports a time that no calendar has as EOVERFLOW.
+    if isinstance(error, OSError) and error.errno != errno.EOVERFLOW:
         return phrase(error)
-    return f"watchtower itself failed ({type(error).__name__})"
+    return f"{OWN_FAULT} ({type(error).__name__})"
+
+
+def is_own_fault(outcome: Outcome, detail: str) -> bool:
+    """True if an attempt ended with an internal error. The detail of a rejection is the channel's text."""
+    return outcome in (Outcome.NOT_SENT, Outcome.AMBIGUOUS) and OWN_FAULT in detail
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:

@@ -1,7 +1,7 @@
 """One attempt at a channel: apply its template, choose a format, and call its plugin in a thread.
 
 Each channel has its own daemon threads, so a hanging Slack delays neither mail nor shutdown. Nothing is
-retried here; claims.py decides what a result means for the notification.
+retried here but in a simpler form; claims.py decides what a result means for the notification.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from watchtower.core.formatting import rounded_duration, utc_and_local
 from watchtower.core.model import Outcome
 from watchtower.core.settings import Channel
 from watchtower.errors import DeliveryError
-from watchtower.notify import channels, pagers, slack
+from watchtower.notify import channels, pagers, plain_form, slack
 from watchtower.notify.email import Mail
 from watchtower.notify.message import (
     SHORT_MAX,
@@ -50,6 +50,7 @@ from watchtower.notify.recorder import (
     Recorder,
     Trace,
     install,
+    is_own_fault,
     recording,
 )
 from watchtower.notify.slack import Slack
@@ -188,16 +189,28 @@ class ThreadTransport:
 
 
 def attempt(channel: Channel, message: Message, recorder: Recorder) -> Ending:
-    """Send `message` once, if the fence of `recorder` allows it. Blocks and never raises."""
+    """Send `message` once, if the fence of `recorder` allows it. Blocks and never raises.
+
+    If its content keeps it from being sent or accepted, its plain form is sent instead.
+    """
+    ending = _attempt(channel, apply_template(message, channel), recorder)
+    # A plugin that catches its own error returns without a request.
+    is_unwritten = is_own_fault(ending.outcome, ending.detail) or not recorder.exchanges
+    if not ending.is_about_content and not (is_unwritten and ending.outcome is Outcome.NOT_SENT):
+        return ending
+    log.warning("message %s to %s is tried in its plain form", message.delivery_id, channel.name)
+    recorder.start_over()
+    second = _attempt(channel, plain_form.of_message(message), recorder)
+    return ending if ending.is_about_content and second.outcome is Outcome.NOT_SENT else second
+
+
+def _attempt(channel: Channel, templated: Message, recorder: Recorder) -> Ending:
     try:
         plugin = channels.build(channel)
     except DeliveryError as error:
         return Ending(outcome=Outcome.REJECTED, detail=str(error), is_permanent=True)
     try:
         with recording(recorder):
-            templated = apply_template(message, channel)
-            if channels.proof_of(plugin) is Proof.NONE and not isinstance(plugin, Mail):
-                recorder.begin_unseen()
             is_accepted = _send(plugin, templated, recorder) and _closed(channel, plugin, templated, recorder)
     except Fenced:
         is_accepted = False
@@ -246,6 +259,8 @@ def _send(plugin: NotifyBase, message: Message, recorder: Recorder, ended: str =
         pagers.join(plugin, message, ended)
         kind = NotifyType.SUCCESS if ended else pagers.event_of(message)
     first = fit(plugin, message)
+    if channels.proof_of(plugin) is Proof.NONE and not isinstance(plugin, Mail):
+        recorder.begin_unseen()
     if _notify(plugin, kind, first):
         return True
     # Our own plugins handle a rejected format themselves, or have no simpler one.

@@ -39,6 +39,8 @@ class MailSink:
         self.memory = Memory()
         self.mode = "ok"
         self.late_s = LATE_S
+        self.spam = b""
+        """A mail that contains this is refused."""
         self.port = port or free_port()
         self._tls = tls
         self._is_implicit = implicit
@@ -133,6 +135,8 @@ class MailSink:
         if self.mode == "451":
             return "451 try again later"
         raw, at_wall = envelope.original_content or b"", time.time()
+        if self.spam and self.spam in raw:
+            return "554 looks like spam"
         self.memory.take(str(message_from_bytes(raw, policy=policy.default)["Message-ID"] or ""), at_wall)
         self.log.add(
             Received(

@@ -17,7 +17,8 @@ from watchtower.core.settings import BreakerSettings, Channel
 from watchtower.notify.claims import BUDGET_S, HOLD_S
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.message import Message
-from watchtower.notify.recorder import Ending, Fenced, Found, Recorder, Trace
+from watchtower.notify.plain_form import SUMMARY
+from watchtower.notify.recorder import Ending, Fenced, Found, Recorder, Trace, own_fault
 
 REFUSED = Ending(outcome=Outcome.NOT_SENT, detail="connection refused")
 
@@ -336,5 +337,44 @@ def test_new_breaker_settings_reset_the_breakers() -> None:
             assert list(table.dispatcher.blocked()) == ["chat"]
             table.dispatcher.reload(replace(settings(service("web")), breakers=BreakerSettings(reset_s=5.0)))
             assert table.dispatcher.blocked() == {}
+
+    asyncio.run(scenario())
+
+
+def test_what_cannot_be_rendered_is_sent_in_its_plain_form() -> None:
+    """A time that no calendar has: one attempt, delivered, and nothing counts against the channel."""
+
+    async def scenario() -> None:
+        table = Table()
+        table.book.opened()
+        (item,) = table.book.items(1)
+        broken = replace(item, notice=replace(item.notice, since_wall=1e18))
+        table.book.state = replace(table.book.state, notifications={item.id: broken})
+        running = asyncio.create_task(table.dispatcher.run())
+        await table.later(0.0)
+        ((message, _, future),) = table.hands.posts
+        assert (message.delivery_id, message.subject) == (item.id, "[DOWN] web - test")
+        future.set_result(ACCEPTED)
+        await table.turns()
+        assert table.book.item(item).stage is Stage.DELIVERED
+        running.cancel()
+
+    asyncio.run(scenario())
+
+
+def test_a_plugin_that_breaks_opens_no_breaker_and_gets_the_plain_form_next() -> None:
+    """It may have sent a request before it broke, so that takes another attempt."""
+
+    async def scenario() -> None:
+        async with working() as table:
+            broken = Ending(outcome=Outcome.AMBIGUOUS, detail=f"sent, then {own_fault(KeyError())}")
+            table.hands.posts[0][2].set_result(broken)
+            await table.later(0.0)
+            await table.later(17.0)
+            table.hands.searches[0][2].set_result(Found(trace=Trace.UNKNOWN))
+            await table.turns()
+            assert [message.summary == SUMMARY for message, _, _ in table.hands.posts] == [False, True]
+            (view,) = table.dispatcher.stats.breakers
+            assert view.totals["failure"] == 0
 
     asyncio.run(scenario())
