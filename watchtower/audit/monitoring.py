@@ -10,6 +10,7 @@ from watchtower.audit.evidence import NAMES_MAX
 from watchtower.audit.findings import Finding, Gap, Outcomes, Passed
 from watchtower.core import oncall
 from watchtower.core.alerting import routing
+from watchtower.core.channels import read_by_people
 from watchtower.core.formatting import listed
 from watchtower.core.model import Severity
 from watchtower.core.settings import Channel, ClusterSettings, Settings
@@ -71,9 +72,13 @@ def _channels(settings: Settings, now_wall: float) -> Outcomes:
     if not settings.alert_channels:
         yield _finding("no-channel", "no channel is configured", "add two channels under `notify:`")
         return
+    people = read_by_people(settings)
     ways = {
         one.name: _ways(
-            settings, (call.channel for call in routing.of_service(one, settings, now_wall).calls), now_wall
+            settings,
+            (call.channel for call in routing.of_service(one, settings, now_wall).calls),
+            now_wall,
+            people,
         )
         for one in settings.watched
     }
@@ -91,15 +96,15 @@ def _channels(settings: Settings, now_wall: float) -> Outcomes:
         yield _finding("no-channel", f"nobody is notified about {listed(silent, NAMES_MAX)}", fix)
 
 
-def _ways(settings: Settings, channels: Iterable[str], now_wall: float) -> set[str]:
-    """The independent ways among these channels and their fallbacks."""
+def _ways(settings: Settings, channels: Iterable[str], now_wall: float, people: tuple[str, ...]) -> set[str]:
+    """The independent ways among these channels and their fallbacks that `people` read."""
     reached: dict[str, Channel] = {}
     for first in channels:
         name = first
         while name in settings.channels and name not in reached:
             reached[name] = settings.channels[name]
             name = oncall.fallback_of(name, settings, (), now_wall)
-    return {_vendor(channel) or f"channel ({name})" for name, channel in reached.items()}
+    return {_vendor(channel) or f"channel ({name})" for name, channel in reached.items() if name in people}
 
 
 def _vendor(channel: Channel) -> str:

@@ -22,6 +22,7 @@ from watchtower.config.sources import Sources
 from watchtower.config.values import weakness
 from watchtower.core import matching
 from watchtower.core.alerting import muting, routing
+from watchtower.core.channels import read_by_people
 from watchtower.core.formatting import listed, plural
 from watchtower.core.ledger.peers import HEARTBEATS_MAX_AT_FIRST
 from watchtower.core.model import Matcher, Severity, State
@@ -170,12 +171,16 @@ def _unchecked_statuses(settings: Settings) -> Iterator[str]:
 
 
 def _single_channel(settings: Settings) -> Iterator[str]:
-    if len(settings.alert_channels) == 1:
-        (name,) = settings.alert_channels
+    people = read_by_people(settings)
+    switches = listed([name for name in settings.alert_channels if name not in people], _NAMES_SHOWN_MAX)
+    if len(people) == 1:
+        besides = f" besides a dead man's switch ({switches})" if switches else ""
         yield (
-            f"notify.{name} is the only channel: while it cannot be reached, nobody is notified. "
-            "Add another one as its `fallback`."
+            f"notify.{people[0]} is the only channel{besides}: while it cannot be reached, "
+            "nobody is notified. Add another one as its `fallback`."
         )
+    elif switches and not people:
+        yield f"every channel is a dead man's switch ({switches}): add one that people read."
 
 
 def _unrouted_services(settings: Settings) -> Iterator[str]:

@@ -13,7 +13,13 @@ from typing import Final
 
 from watchtower.core import selfcheck
 from watchtower.core.alerting.announce import announcements, flap_window_s
-from watchtower.core.alerting.assignment import fallbacks, senders, successors, unsendable_tests
+from watchtower.core.alerting.assignment import (
+    fallbacks,
+    senders,
+    stranded_channel_alerts,
+    successors,
+    unsendable_tests,
+)
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.grouping import digests
 from watchtower.core.alerting.incidents import orphans, transitions
@@ -68,6 +74,7 @@ def decide(state: State, settings: Settings, view: View, now: Instant) -> tuple[
         _orphans,  # close the incidents of what is no longer configured
         announcements,  # mute, unmute, remind and escalate
         fallbacks,  # copy to the fallback what a channel does not accept
+        stranded_channel_alerts,  # notify a working channel of a broken one
         successors,  # redirect the recoveries of a removed channel
         missed_summaries,  # summarize the outages that ended before their alert was sent
         senders,  # assign a live peer to every unfinished notification

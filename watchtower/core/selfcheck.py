@@ -1,7 +1,7 @@
 """Checks of the alerting itself: channel health, fire drills, the watchdog and readiness.
 
 A channel is down if it rejects everything, no peer reaches it, or it has delivered nothing for too long. That
-is an ordinary incident of the subject `channel/<name>`, notified on another channel.
+is an ordinary incident of the subject `channel/<name>`, notified on another channel that people read.
 
 A fire drill is an incident of the subject `drill/<channel>`, notified on that channel only and confirmed by
 the link in its message. After a missed drill the channel is degraded until one is confirmed, so that an
@@ -10,10 +10,11 @@ outage is still notified as a change for the worse.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 from watchtower.core import oncall, schedules
+from watchtower.core.channels import read_by_people
 from watchtower.core.commands import StartDrill
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.peers import outsider
@@ -65,12 +66,32 @@ def channel_verdicts(state: State, settings: Settings, now: Instant) -> Iterator
             yield subject, Verdict(level=Level.UP, reason="it delivers again")
 
 
-def listeners(channel: str, settings: Settings) -> tuple[str, ...]:
-    """Where a failure of `channel` is notified: on its fallback, or else the first other channel."""
-    own = settings.channels.get(channel)
-    if own is not None and own.fallback:
-        return (own.fallback,)
-    return tuple(name for name in settings.alert_channels if name != channel)[:1]
+def listeners(channel: str, settings: Settings, broken: Collection[str] = ()) -> tuple[str, ...]:
+    """Where a failure of `channel` is notified: on a fallback, or else another channel that people read.
+
+    The first that is not `broken` is chosen, if there is one.
+    """
+    people, fallbacks, here = read_by_people(settings), list[str](), channel
+    while here in settings.channels and (here := settings.channels[here].fallback) not in ("", *fallbacks):
+        fallbacks.append(here)
+    usable = [name for name in fallbacks if name in people or name in settings.rotations]
+    others = [name for name in (*usable, *people) if name != channel]
+    return tuple([name for name in others if name not in broken] or others)[:1]
+
+
+def broken_channels(state: State, settings: Settings, at_wall: float) -> tuple[str, ...]:
+    """The channels with a permanent error or an open incident, and the rotations in which one is on call."""
+    broken = [
+        name
+        for name in settings.channels
+        if (name in state.channels and state.channels[name].trouble)
+        or state.service(f"{CHANNEL_PREFIX}{name}").open
+    ]
+    swaps = state.swaps
+    on_call = (
+        one for one in settings.rotations if oncall.channel_of(one, settings, swaps, at_wall) in broken
+    )
+    return (*broken, *on_call)
 
 
 def _trouble(
@@ -259,7 +280,8 @@ def nobody_reached(snap: Snapshot) -> str:
             if snap.is_notice_undelivered
             else ""
         )
-    if _dead(state, snap.now.wall).issuperset(channels):
+    dead = _dead(state, snap.now.wall)
+    if dead and dead.issuperset(read_by_people(snap.settings) or channels):
         return "no channel works"
     return _unattended(snap)
 

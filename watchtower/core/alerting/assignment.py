@@ -10,13 +10,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.alerting import muting, routing
+from watchtower.core.alerting import announce, muting, routing
 from watchtower.core.alerting.context import Context, is_full, per_pass
 from watchtower.core.alerting.delivery import ChannelState, NextAttempt, channel_states, next_attempt
 from watchtower.core.commands import Assign, Command, Draft
 from watchtower.core.formatting import duration
 from watchtower.core.ledger import outbox
 from watchtower.core.model import NoticeKind, Notification, Stage, State
+from watchtower.core.settings import CHANNEL_PREFIX
 from watchtower.core.verdicts import quorum
 
 SUCCEEDS_WITHIN_S: Final = 900.0
@@ -132,6 +133,27 @@ def successors(context: Context) -> Iterator[Command]:
             queued.add(key)
             found = NextAttempt(peer=context.view.me, channel=name, at_wall=context.now.wall, reason=reason)
             yield context.enqueue(item.incident, _copy(state, item, found, 0))
+
+
+def stranded_channel_alerts(context: Context) -> Iterator[Command]:
+    """Notify a working channel of a broken one, if that alert is stuck on another broken one."""
+    state, broken = context.state, routing.broken_channels(context)
+    # What waits on a channel with a fallback is copied there.
+    last = [name for name, one in context.settings.channels.items() if name in broken and not one.fallback]
+    for name in broken if last else ():
+        incident = state.open_incident(f"{CHANNEL_PREFIX}{name}")
+        if incident is None or announce.mute_reason(context, incident) is not None:
+            continue
+        items = [item for item in state.notifications.values() if item.incident == incident.number]
+        is_stuck = any(item.channel in last and outbox.announces(state, item) for item in items)
+        if not is_stuck or any(outbox.has_arrived(state, item) for item in items):
+            continue
+        for channel in routing.channels(context, incident):
+            if channel not in broken and all(item.channel != channel for item in items):
+                number = str(incident.number)
+                yield from announce.enqueued(
+                    context, incident, NoticeKind.FIRING, number, channel, items=items
+                )
 
 
 def _due_for_fallback(context: Context) -> list[tuple[Notification, NextAttempt]]:

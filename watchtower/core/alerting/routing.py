@@ -6,7 +6,7 @@ A service's own `alert:` wins. Otherwise the first matching route applies, and l
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -75,9 +75,10 @@ def audience(
     at_wall: float,
     alert: Alert | None = None,
     swaps: Swaps = (),
+    broken: Collection[str] = (),
 ) -> Audience:
-    """The audience of an incident of `subject` at `at_wall`."""
-    named = by_subject(subject, settings)
+    """The audience of an incident of `subject` at `at_wall`. That of a channel avoids the `broken` ones."""
+    named = by_subject(subject, settings, broken)
     if named is None:
         named = by_routes(matching.facts(subject, level, severity, settings, alert), settings, at_wall)
     return resolved(named, settings, swaps, at_wall)
@@ -98,9 +99,9 @@ def resolved(named: Audience, settings: Settings, swaps: Swaps, at_wall: float) 
     return replace(named, calls=tuple(calls.values()))
 
 
-def by_subject(subject: str, settings: Settings) -> Audience | None:
+def by_subject(subject: str, settings: Settings, broken: Collection[str] = ()) -> Audience | None:
     """The audience of a subject that bypasses the routes, else None. It is not `resolved` yet."""
-    fixed = _fixed(subject, settings)
+    fixed = _fixed(subject, settings, broken)
     return _merge((fixed,), settings) if fixed is not None else None
 
 
@@ -166,7 +167,14 @@ def _audience_now(context: Context, subject: str, level: Level, severity: Severi
         at_wall=context.now.wall,
         alert=(context.state.alerts or {}).get(subject),
         swaps=context.state.swaps,
+        broken=broken_channels(context),
     )
+
+
+@per_pass
+def broken_channels(context: Context) -> tuple[str, ...]:
+    """The channels that are known not to work."""
+    return selfcheck.broken_channels(context.state, context.settings, context.now.wall)
 
 
 def channels(context: Context, incident: Incident) -> tuple[str, ...]:
@@ -196,11 +204,11 @@ def of_service(service: Service, settings: Settings, at_wall: float, swaps: Swap
     )
 
 
-def _fixed(subject: str, settings: Settings) -> _Match | None:
+def _fixed(subject: str, settings: Settings, broken: Collection[str] = ()) -> _Match | None:
     """Failing channels, drills and services with their own `alert:` bypass the routes."""
     repeat_s = settings.alerting.repeat_s
     if subject.startswith(CHANNEL_PREFIX):
-        others = selfcheck.listeners(subject.removeprefix(CHANNEL_PREFIX), settings)
+        others = selfcheck.listeners(subject.removeprefix(CHANNEL_PREFIX), settings, broken)
         reason = "the other channels" if others else "there is no other channel"
         return _Match(reason=reason, notify=others, repeat_s=repeat_s)
     if subject.startswith(DRILL_PREFIX):

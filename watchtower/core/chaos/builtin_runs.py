@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from watchtower.core import oncall
 from watchtower.core.alerting import routing
+from watchtower.core.channels import read_by_people
 from watchtower.core.chaos.builtin import (
     BREAK_CHANNEL,
     KILL_ALERTER,
@@ -111,7 +112,7 @@ def _peer_refusal(name: str, target: str, snap: Snapshot) -> str:
 
 def _default_target(name: str, snap: Snapshot) -> str:
     if name == BREAK_CHANNEL:
-        return next(iter(_routed(snap) or snap.settings.alert_channels), "")
+        return next(iter(_routed(snap) or read_by_people(snap.settings)), "")
     alerter = snap.state.lease.holder
     others = [peer for peer in snap.state.members if peer != alerter]
     # Not the peer that is asked, if possible: the caller may reach no other.

@@ -21,6 +21,7 @@ from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.delivery import ChannelState, next_attempt
 from watchtower.core.alerts import ALERT_PREFIX, alert_title
+from watchtower.core.channels import read_by_people
 from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.commands import StartDrill, TryChannels
 from watchtower.core.formatting import shown_key, suggestion, to_datetime
@@ -321,7 +322,7 @@ class NotificationsApi(Resource):
         body, snap = await json_body(request, DrillBody), self._snapshot()
         planned = snap.settings.watchdog.drill
         channel = body.channel or (
-            planned.channel if planned else next(iter(snap.settings.alert_channels), "")
+            planned.channel if planned else next(iter(read_by_people(snap.settings)), "")
         )
         if not channel:
             raise HttpError(409, "no drill", "no channel is configured: add one under `notify:`")
