@@ -10,7 +10,9 @@ from __future__ import annotations
 import asyncio
 import base64
 import logging
+import math
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 import aiohttp
@@ -20,12 +22,14 @@ from cryptography.fernet import Fernet, InvalidToken, MultiFernet
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from msgspec import Struct
+from msgspec.structs import replace
 
 from watchtower import __version__
 from watchtower.clock import until_tick
 from watchtower.cluster.disk import AlertFile
 from watchtower.cluster.raft import Cluster
 from watchtower.core.alerting.context import Context
+from watchtower.core.commands import Retract
 from watchtower.core.formatting import listed
 from watchtower.core.model import Outcome
 from watchtower.core.quorum_loss import QuorumLoss
@@ -47,7 +51,12 @@ from watchtower.probes.votes import Vantage
 
 log = logging.getLogger(__name__)
 
-_CONTENT: Final = {Content.NO_MAJORITY: "no quorum", Content.DOWN: "down", Content.RESOLVED: "resolved"}
+_CONTENT: Final = {
+    Content.NO_MAJORITY: "no quorum",
+    Content.DOWN: "down",
+    Content.RESOLVED: "resolved",
+    Content.MISSED: "missed",
+}
 
 STEP_EVERY_S: Final = 1.0
 PROBE_AGAIN_S: Final = 5.0
@@ -91,8 +100,8 @@ class QuorumLossNotices:
         self._loss = QuorumLoss(settings().me, new_id)
         self._seal = Seal(settings().cluster)
         self._answer = PeerAnswer(has_quorum=False)
-        self._saved: tuple[Alert, ...] = ()
-        self._is_asking = False
+        self._saved = SavedAlerts(format=FORMAT, cluster=settings().cluster.name, alerts=())
+        self._is_asking = self._is_retracting = False
         self._probed_boot = 0.0
         self.sealed = ""
 
@@ -110,7 +119,10 @@ class QuorumLossNotices:
         """Step once a second until cancelled. A message in flight then counts as possibly delivered."""
         self._dispatcher.on_notified(self._loss.notified)
         self._saved = kept(await self._file.load(), self._settings().cluster.name)
-        self._loss = QuorumLoss(self._settings().me, self._new_id, self._saved)
+        away_s = self._clock.now().wall - self._saved.current_wall
+        self._loss = QuorumLoss(
+            self._settings().me, self._new_id, self._saved.alerts, away_s if away_s >= 0 else math.inf
+        )
         self._publish()
         loop = asyncio.get_running_loop()
         async with asyncio.TaskGroup() as group:
@@ -121,7 +133,8 @@ class QuorumLossNotices:
     def _step(self, group: asyncio.TaskGroup) -> None:
         loss, now, status = self._loss, self._clock.now(), self._cluster.status()
         is_idle = status.has_quorum and loss.is_idle
-        own = OwnVotes() if is_idle else self._vantage.own_votes(loss.services, now)
+        watched = () if status.has_quorum else (service.name for service in self._settings().watched)
+        own = OwnVotes() if is_idle else self._vantage.own_votes(watched, now)
         if own.probe_again and not status.has_quorum and now.boot - self._probed_boot >= PROBE_AGAIN_S:
             self._probed_boot = now.boot
             self._probe_now(own.probe_again)
@@ -129,13 +142,22 @@ class QuorumLossNotices:
         messages = loss.step(context, status, own)
         for outgoing in messages:
             group.create_task(self._send(outgoing))
-        if not messages and loss.alerts != self._saved:
+        if not messages and self._content() != self._saved:
             # What other peers have sent, or the ledger has taken over, must also survive a restart.
             group.create_task(self._save())
         if not self._is_asking and loss.asks(now):
             self._is_asking = True
             group.create_task(self._ask())
+        if not self._is_retracting and (retraction := loss.retraction(now)):
+            self._is_retracting = True
+            group.create_task(self._retract(retraction))
         self._publish()
+
+    async def _retract(self, command: Retract) -> None:
+        try:
+            await self._cluster.submit(command)
+        finally:
+            self._is_retracting = False
 
     def _publish(self) -> None:
         """Share the sent alerts with the other peers and the local dispatcher."""
@@ -165,7 +187,7 @@ class QuorumLossNotices:
         try:
             await self._save()
             for channel in outgoing.channels:
-                outcome = await self._dispatcher.notify(channel, outgoing)
+                outcome = await self._dispatcher.notify(channel, outgoing, partial(self._is_wanted, outgoing))
                 log.warning(
                     "no quorum: notification %s to %s %s: %s",
                     outgoing.id,
@@ -183,32 +205,41 @@ class QuorumLossNotices:
         self._publish()
         await self._save()
 
+    def _is_wanted(self, outgoing: Outgoing) -> bool:
+        """Once the quorum is back, the ledger alerts. Called from a channel's thread."""
+        return outgoing.content is not Content.DOWN or not self._cluster.status().has_quorum
+
+    def _content(self) -> SavedAlerts:
+        current_wall = self._clock.now().wall if self._loss.is_current else 0.0
+        return replace(self._saved, alerts=self._loss.alerts, current_wall=current_wall)
+
     async def _save(self) -> None:
-        self._saved = self._loss.alerts
-        content = SavedAlerts(format=FORMAT, cluster=self._settings().cluster.name, alerts=self._saved)
-        await self._file.save(msgspec.json.encode(content))
+        self._saved = self._content()
+        await self._file.save(msgspec.json.encode(self._saved))
 
 
 class SavedAlerts(Struct, frozen=True, kw_only=True):
-    """The content of the alert file."""
+    """The content of the alert file. `current_wall`: when the alerts were last known to be up to date."""
 
     format: int
     cluster: str
     alerts: tuple[Alert, ...]
+    current_wall: float = 0.0
 
 
-def kept(content: bytes, cluster: str) -> tuple[Alert, ...]:
+def kept(content: bytes, cluster: str) -> SavedAlerts:
     """Parse the alert file. A damaged, newer or foreign file is ignored, so that the peer still starts."""
+    empty = SavedAlerts(format=FORMAT, cluster=cluster, alerts=())
     if not content:
-        return ()
+        return empty
     try:
         found = msgspec.json.decode(content, type=SavedAlerts)
     except _BAD_JSON:
         found = None
     if found is None or (found.format, found.cluster) != (FORMAT, cluster):
         log.warning("the file of notifications sent without quorum is damaged; it is replaced")
-        return ()
-    return found.alerts
+        return empty
+    return found
 
 
 # ---- Exchange with the other peers

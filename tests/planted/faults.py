@@ -43,7 +43,6 @@ from watchtower.core.settings import Settings
 from watchtower.core.status import Content
 from watchtower.core.verdicts import evaluate, quorum
 from watchtower.notify import claims, watchdog
-from watchtower.notify import claims as senders
 from watchtower.notify.claims import Claims, Timers
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.recorder import Ending, Found, Trace
@@ -388,7 +387,6 @@ def _(patch):
         return {}
 
     patch(outbox, "lane_heads", none)
-    patch(senders, "lane_heads", none)
 
 
 @fault("a refusal clears doubt", Walk("protocol-stormy", 156))
@@ -884,7 +882,7 @@ def _(patch):
     wanted = QuorumLoss._wanted
 
     def blind_only(self, now):
-        return (one for one in wanted(self, now) if one[0] is Content.NO_MAJORITY)
+        return (one for one in wanted(self, now) if one.content is Content.NO_MAJORITY)
 
     patch(QuorumLoss, "_wanted", blind_only)
 
@@ -940,7 +938,8 @@ def _(patch):
 @fault("forgets-at-restart", PlanFile("without-a-file-of-alerts"))
 def _(patch):
     """A new process does not know which alerts the last one sent."""
-    patch(notices, "kept", lambda *_: ())
+    kept = notices.kept
+    patch(notices, "kept", lambda _content, cluster: kept(b"", cluster))
 
 
 @fault("keeps-to-itself", PlanFile("without-sharing-alerts"))

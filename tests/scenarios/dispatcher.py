@@ -7,14 +7,13 @@ very one, fence, send once, settle until it shows. The channels answer as the sc
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from functools import partial
 from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerting import muting
-from watchtower.core.alerting.delivery import ChannelState, channel_states, is_hopeless, next_attempt, turn
+from watchtower.core.alerting import muting, queue
+from watchtower.core.alerting.delivery import ChannelState, channel_states, is_hopeless, next_attempt
 from watchtower.core.commands import Answer, Claim, Command, Settle
 from watchtower.core.ledger import outbox
 from watchtower.core.model import (
@@ -149,13 +148,13 @@ class Dispatcher:
     def _due(
         self, state: State, session: int, channels: dict[str, ChannelState], now: Instant
     ) -> Iterator[Notification]:
-        items = sorted(state.notifications.values(), key=partial(turn, state))
+        items = queue.sendable(state)
         for item in () if self.is_draining or session == 0 else items:
             is_mine = item.sender == self._me and not item.stage.finished and item.id not in self._held
             is_free = item.stage is Stage.PENDING or now.boot >= self._seen[item.id][1] + RIVAL_WAITS_S
             channel = replace(channels[item.channel], fallback="")
             is_due = next_attempt(item, channel, now.wall).at_wall <= now.wall
-            if not (is_mine and is_free and is_due and outbox.head_of_lane(state, item)):
+            if not (is_mine and is_free and is_due):
                 continue
             if not (outbox.is_waiting(item) and muting.unwanted(state, self._settings, item, now.wall)):
                 yield item

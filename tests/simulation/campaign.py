@@ -6,6 +6,7 @@ order of the seeds. shrink.py reports a failing run.
 
 from __future__ import annotations
 
+import gc
 import os
 import time
 from collections import Counter
@@ -74,7 +75,7 @@ def run(
     if jobs == 1:
         outcomes = [outcome.run(plan) for plan in drawn]
     else:
-        with ProcessPoolExecutor(jobs) as pool:
+        with ProcessPoolExecutor(jobs, initializer=gc.freeze) as pool:
             outcomes = list(pool.map(outcome.run, drawn, chunksize=CHUNK))
     return Campaign(name=name, outcomes=outcomes, took_s=time.monotonic() - began)
 

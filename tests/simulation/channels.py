@@ -295,7 +295,7 @@ def _pager() -> NotifyBase:
 def _about(message: Message) -> tuple[tuple[str, str], ...]:
     # A digest begins with what is most urgent; here the latest message on a service comes last.
     ordered = sorted(message.members, key=lambda one: (one.incident, one.kind == NoticeKind.RESOLVED))
-    about = tuple((one.service, one.kind) for one in ordered)
+    about = tuple((one.service, one.kind) for one in ordered if one.kind != NoticeKind.MISSED)
     if "MONITORING IS BLIND" in message.subject:
         about += ((CLUSTER_SUBJECT, NoticeKind.FIRING),)
     elif "Monitoring has a majority again" in message.subject:

@@ -679,6 +679,7 @@ class Injector:
         """A channel takes `much` seconds for each request."""
         channel = self._world.channels[who[0]]
         channel.slow_s = fault.much
+        self._world.history.peak("seconds for a request", fault.much)
         self._later(fault, setattr, channel, "slow_s", 0.0)
         return ""
 

@@ -137,6 +137,9 @@ def run(plan: Plan, *, keeps_trace: bool = False) -> Outcome:
     began = time.process_time()
     is_ideal = plan.level == "ideal"
     with ExitStack() as stack:
+        # A run leaves few cycles, and looking for them took a third of its time.
+        gc.disable()
+        stack.callback(gc.enable)
         if is_ideal:
             stack.enter_context(paced())
         for name in plan.without:
@@ -145,8 +148,7 @@ def run(plan: Plan, *, keeps_trace: bool = False) -> Outcome:
         # Replayed by the same code that ran: a broken ledger must be noticed by what it does.
         outcome = _outcome(plan, history, Replay(history))
     outcome.cpu_s = time.process_time() - began
-    if not is_ideal:
-        gc.collect()
+    gc.collect()
     return outcome
 
 

@@ -46,6 +46,7 @@ from watchtower.peer import Parts, Peer
 from watchtower.probes.scheduler import Scheduler
 from watchtower.probes.votes import Vantage
 from watchtower.revisions import RevisionFollower, Start
+from watchtower.web.refused_pings import RefusedPings
 
 
 class Host:
@@ -179,6 +180,7 @@ class Process:
             has_lost_lease=self.lease.has_run_out,
         )
         self.watchdog = Watchdog(clock, self.peer.snapshot, lambda: self.dispatcher.paths.breakers)
+        self.refused_pings = RefusedPings(self._submit)
         self.peer.attach(
             Parts(
                 clock=clock,
@@ -224,6 +226,7 @@ class Process:
     def _on_applied(self, state: State, index: int) -> None:
         self.peer.on_applied(state, index)
         self.follower.on_state(state)
+        self.refused_pings.on_state(state)
 
     def _reachable(self) -> list[Stored]:
         others = (host for host in self._world.hosts.values() if host is not self.host)

@@ -12,7 +12,7 @@ from simulation.history import Applied, History
 
 from watchtower.core import commands as c
 from watchtower.core.ledger import state_machine
-from watchtower.core.model import Level, NoticeKind, Opinion, Outcome, State
+from watchtower.core.model import Level, NoticeKind, Opinion, Outcome, Stage, State
 
 
 class Opened(Struct, frozen=True, kw_only=True):
@@ -90,6 +90,8 @@ class Replay:
         self.items: dict[str, Item] = {}
         self.digest_of: dict[str, str] = {}
         """Which digest contains a notification, by ids."""
+        self.cancelled: set[str] = set()
+        self.retracted: set[str] = set()
         self.claims: list[Claimed] = []
         self.settles: list[Settled] = []
         self.strangers: list[str] = []
@@ -127,6 +129,10 @@ class Replay:
             self.digest_of |= dict.fromkeys(command.members, command.draft.id)
         elif isinstance(command, c.ClaimLease):
             self._lease(before, applied)
+        if self.state.notifications is not before.notifications:
+            items = self.state.notifications.values()
+            self.cancelled.update(one.id for one in items if one.stage is Stage.CANCELLED)
+            self.retracted.update(one.id for one in items if one.is_retracted)
         if self.state.notifications.keys() != before.notifications.keys():
             self._write(before)
 

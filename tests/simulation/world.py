@@ -262,10 +262,15 @@ class World:
                 process.loop.call_soon(self._receive_ping, process)
 
     def _receive_ping(self, process: Process) -> None:
+        process.loop.create_task(self._record_ping(process))
+
+    async def _record_ping(self, process: Process) -> None:
         """Like the HTTP handler, which refuses pings while its clock is off."""
         snap = process.peer.snapshot()
-        if not is_clock_off(process.name, snap.view):
-            process.loop.create_task(process.cluster.submit(Ping(service="nightly", at_wall=snap.now.wall)))
+        is_off = is_clock_off(process.name, snap.view)
+        ping = Ping(service="nightly", at_wall=self.true_wall if is_off else snap.now.wall)
+        if is_off or await process.cluster.submit(ping) is None:
+            process.refused_pings.keep(ping)
 
     def _sample(self) -> None:
         """Sizes and outages, once a second; and who has got its memory back."""

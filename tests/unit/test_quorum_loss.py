@@ -65,7 +65,7 @@ def test_the_alerts_of_other_peers_are_saved_once_for_each_change() -> None:
                 notices._step(group)
 
     asyncio.run(main())
-    assert [kept(call.args[0], "test") for call in file.save.await_args_list] == [(ALERT,), (resolved,)]
+    assert [kept(call.args[0], "test").alerts for call in file.save.await_args_list] == [(ALERT,), (resolved,)]
 
 
 def test_a_disk_that_takes_nothing_is_reported_once_and_costs_nothing(
@@ -123,5 +123,5 @@ def test_a_disk_that_hangs_is_not_waited_for(tmp_path: Path, monkeypatch: pytest
 )
 def test_a_file_that_cannot_be_used_is_as_none(content: bytes) -> None:
     """Torn, rotten, of a newer release or of another cluster: the peer starts, and speaks."""
-    assert kept(content, "test") == ()
-    assert kept(WHOLE, "test") == (ALERT,)
+    assert kept(content, "test").alerts == ()
+    assert kept(WHOLE, "test").alerts == (ALERT,)

@@ -1,10 +1,13 @@
-"""Alerting without a quorum: which peer sends what, and when.
+"""Alerting without a quorum: which peer sends, and what it has sent.
 
-Nothing can be written to the log then, so one peer reports its own probe results, marked as unconfirmed.
-`step` compares the alerts sent so far with the current state and returns the missing messages: loss of
-quorum, outages, recoveries. Among the peers that reach each other over HTTP, the first by name that can send
-does so; all know its alerts, so that another can continue. When the quorum returns, the ledger takes over
-what is still down (`notified` prevents duplicates), and the other recoveries are sent from here.
+Nothing can be written to the log then, so one peer reports its own probe results, marked as unconfirmed. Who
+must be notified of what follows from the usual rules (local_incidents.py). `step` compares that with the
+alerts sent so far and returns the missing messages: loss of quorum, outages, recoveries, missed outages. Among
+the peers that reach each other over HTTP, the first by name that can send does so; all know its alerts, so
+that another can continue.
+
+When the quorum returns, the ledger takes over what is still down (`notified` prevents duplicates), learns
+which of its own alerts were ended from here (`retraction`), and the other recoveries are sent from here.
 
 Peers that cannot reach each other each report the same outage. An isolated peer reports what it cannot reach,
 though others may see it up.
@@ -15,16 +18,20 @@ from __future__ import annotations
 import hashlib
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import islice
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core import oncall
-from watchtower.core.alerting import dependencies, muting, routing
 from watchtower.core.alerting.context import Context
+from watchtower.core.alerting.missed import summary_channel
+from watchtower.core.channels import read_by_people
+from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
-from watchtower.core.model import Incident, Instant, Level, NoticeKind, State
+from watchtower.core.local_incidents import Announced, Due, LocalIncidents
+from watchtower.core.model import Instant, Level, Notification, State, Vote
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes, PeerAnswer
 
@@ -49,38 +56,10 @@ OTHERS_MAX: Final = 5
 """Other channels to try when the primary one and its fallbacks fail."""
 ENDED_KEPT: Final = 200
 """Resolved alerts are kept so that a peer that returns late does not send them again."""
-MERGING: Final = (
-    "pagerduty", "opsgenie", "jira", "splunk", "victorops", "ilert", "pagertree", "squadcast", "incidentio",
-    "firehydrant", "signl4", "goalert", "goalerts", "opsimate", "opsimates",
-)  # fmt: skip
-"""Schemas of channels that merge messages with the same key into an incident, which must be closed."""
-
-
-class Ledger:
-    """The alerts and recoveries that the ledger has delivered, by service and channel."""
-
-    def __init__(self, state: State) -> None:
-        arrived = [item for item in state.notifications.values() if outbox.has_arrived(state, item)]
-        is_open = {number for number, incident in state.incidents.items() if incident.is_open}
-        self.announced = {
-            (item.service, item.channel)
-            for item in arrived
-            if item.incident in is_open
-            and item.kind is not NoticeKind.RESOLVED
-            # An earlier incident of the cluster is not about this loss of quorum.
-            and item.service != CLUSTER_SUBJECT
-        }
-        self.known = {service for service, _ in self.announced}
-        self._ended_wall: dict[tuple[str, str], float] = {}
-        for item in arrived:
-            if item.kind is NoticeKind.RESOLVED:
-                key = item.service, item.channel
-                self._ended_wall[key] = max(item.notice.at_wall, self._ended_wall.get(key, 0.0))
-
-    def has_taken_over(self, service: str, alert: Alert) -> bool:
-        """True if the ledger has delivered an alert or a recovery of `service` where `alert` went."""
-        key = service, alert.taken_by
-        return key in self.announced or self._ended_wall.get(key, 0.0) > alert.at_wall
+AWAY_S: Final = 8.0
+"""A peer that did not run for longer cannot know what the others have reported meanwhile."""
+RETRACTED_MAX: Final = 1_000
+"""Ids in one command, so that it fits into an entry."""
 
 
 class _Reply(Struct, frozen=True, kw_only=True):
@@ -97,7 +76,7 @@ class _Now(Struct, frozen=True, kw_only=True):
     context: Context
     status: ClusterStatus
     own: OwnVotes
-    ledger: Ledger
+    ledger: Announced
     first: str
     elsewhere: tuple[str, ...]
 
@@ -113,14 +92,22 @@ class _Now(Struct, frozen=True, kw_only=True):
 class QuorumLoss:
     """The alerts sent without a quorum, and what peer `me` knows of the other peers.
 
-    `new_id` returns a random identifier; `alerts` are those saved before a restart.
+    `new_id` returns a random identifier; `alerts` are those saved before a restart, `away_s` ago.
     """
 
-    def __init__(self, me: str, new_id: Callable[[], str], alerts: Iterable[Alert] = ()) -> None:
+    def __init__(
+        self, me: str, new_id: Callable[[], str], alerts: Iterable[Alert] = (), away_s: float = math.inf
+    ) -> None:
         self._me = me
         self._new_id = new_id
         self._alerts = {alert.id: alert for alert in alerts}
-        self._merging: frozenset[str] = frozenset()
+        self._pagers: frozenset[str] = frozenset()
+        self._incidents = LocalIncidents()
+        self._ledger = Announced(State(), frozenset())
+        # after an absence: what this peer knows of the ledger, and these alerts, may be outdated
+        self._away_s = away_s
+        self._is_behind = False
+        self._doubted: frozenset[str] = frozenset()
         # the other peers
         self._answers: dict[str, _Reply] = {}
         self._absent: frozenset[str] = frozenset()
@@ -136,11 +123,16 @@ class QuorumLoss:
         self._is_refused = False
         self._refused_boot = -math.inf
         self._noticed_boot = -math.inf
-        self._down_boot: dict[str, float] = {}
         # by a message's first channel: alerts in flight, the rate limit, failed attempts
         self._sending: dict[str, tuple[str, ...]] = {}
         self._limit_boot: dict[str, float] = {}
         self._retries: dict[str, tuple[int, float]] = {}
+        self._forwarded: set[tuple[str, str]] = set()
+        """Recoveries, by alert and subject, that another channel has got while their own one failed."""
+        # outages that wait for their message, by service and channel; those that ended so, by channel
+        self._waiting_wall: dict[tuple[str, str], float] = {}
+        self._missed: dict[str, dict[str, tuple[float, float]]] = {}
+        self._summary_boot: dict[str, float] = {}
 
     @property
     def alerts(self) -> tuple[Alert, ...]:
@@ -148,27 +140,36 @@ class QuorumLoss:
         return tuple(alert for alert in self._alerts.values() if alert.taken_by or alert.maybe_delivered)
 
     @property
-    def services(self) -> frozenset[str]:
-        """The services with an alert and no recovery yet."""
-        return frozenset(one for alert in self.alerts for one in alert.subjects) - {CLUSTER_SUBJECT}
+    def is_current(self) -> bool:
+        """True while there are open alerts without a quorum, and no absence has put them in doubt."""
+        return not (self._has_quorum or self._is_behind) and any(alert.subjects for alert in self.alerts)
 
     @property
     def is_idle(self) -> bool:
         """True while there is a quorum and nothing is left to do from its loss."""
-        return self._has_quorum and not self._must_ask and not any(alert.subjects for alert in self.alerts)
+        is_left = any(alert.subjects or alert.replaces for alert in self.alerts)
+        return self._has_quorum and not (self._must_ask or is_left or self._waiting_wall or self._missed)
 
     @property
     def notified(self) -> frozenset[tuple[str, str]] | None:
-        """The (service, channel) pairs alerted from here; None until the other peers have been asked."""
-        if self._must_ask:
+        """The (service, channel) pairs whose last word is an alert from here.
+
+        None until the other peers have been asked, and the ledger knows which of its alerts have ended.
+        """
+        if self._must_ask or any(alert.replaces for alert in self._alerts.values()):
             return None
         return frozenset(
             (service, alert.taken_by)
             for alert in self._alerts.values()
-            if alert.taken_by and alert.taken_by not in self._merging and not alert.copy_of
-            for service in alert.subjects
-            if service != CLUSTER_SUBJECT
+            if alert.taken_by and alert.taken_by not in self._pagers and not alert.copy_of
+            for service in _unended(alert)
+            if service != CLUSTER_SUBJECT and not self._ledger.contradicts(service, alert)
         )
+
+    def retraction(self, now: Instant) -> Retract | None:
+        """The command that tells the ledger which of its alerts were ended from here, while it must."""
+        ids = tuple(islice((id_ for alert in self._alerts.values() for id_ in alert.replaces), RETRACTED_MAX))
+        return Retract(ids=ids, at_wall=now.wall) if ids and self._has_quorum else None
 
     @property
     def _has_quorum(self) -> bool:
@@ -263,19 +264,35 @@ class QuorumLoss:
     def step(self, context: Context, status: ClusterStatus, own: OwnVotes) -> tuple[Outgoing, ...]:
         """The messages that are missing now. For each of them `sent` must follow."""
         self._observe(context, status, own)
+        if self.is_idle:
+            return ()
+        self._note_retracted(context.state)
+        replaced = {id_ for alert in self._alerts.values() for id_ in alert.replaces}
+        self._ledger = Announced(context.state, replaced)
         first = _primary_channel(context)
-        if self.is_idle or not (first and status.had_quorum):
-            return ()  # idle, no channel, or a new cluster that never had a quorum
+        if not (first and status.had_quorum):
+            return ()  # no channel, or a new cluster that never had a quorum
+        if not self._has_quorum:
+            self._incidents.advance(context, own)
         now = _Now(
             context=context,
             status=status,
             own=own,
-            ledger=Ledger(context.state),
+            ledger=self._ledger,
             first=first,
             elsewhere=self._elsewhere(context.now.boot),
         )
         self._tidy(now)
-        return (*self._ends(now), *self._news(now))
+        self._note_missed(now)
+        self._follow_ledger(now)
+        # A pager takes one request for each page that is closed: new alerts do not wait for those.
+        wanted = tuple(self._wanted(now))
+        return (
+            *self._news(now, (one for one in wanted if one.channel in self._pagers)),
+            *self._ends(now),
+            *self._news(now, (one for one in wanted if one.channel not in self._pagers)),
+            *self._summaries(now),
+        )
 
     def sent(
         self, message: Outgoing, taken_by: str, now: Instant, maybe_delivered: tuple[str, ...] = ()
@@ -283,31 +300,47 @@ class QuorumLoss:
         """Record which channel accepted the message ("" if none), and which may have got it too."""
         first = message.channels[0]
         self._sending.pop(first, None)
+        if message.content is Content.RESOLVED and taken_by not in ("", first):
+            # The channel that has the alert still needs its end.
+            self._forwarded |= {(alert.id, one) for alert in message.alerts for one in message.subjects}
+            taken_by = ""
         if taken_by:
-            self._is_refused = False
-            self._retries.pop(first, None)
-            if message.content is Content.NO_MAJORITY:
-                self._noticed_boot = now.boot
-            if message.content is Content.DOWN:
-                self._limit_boot[first] = max(self._limit_boot.get(first, 0.0), now.boot) + NEWS_EVERY_S
+            self._note_accepted(message, now)
         else:
             failures, _ = self._retries.get(first, (0, 0.0))
             self._retries[first] = failures + 1, now.boot + RETRY_S[min(failures, len(RETRY_S) - 1)]
             if message.content is Content.NO_MAJORITY:
                 self._is_refused, self._refused_boot = True, now.boot
-        for original in message.alerts:
+        for original in () if message.content is Content.MISSED else message.alerts:
             alert = self._alerts.get(original.id, original)
             perhaps = tuple(dict.fromkeys((*original.maybe_delivered, *maybe_delivered)))
             if not taken_by:
-                alert = replace(alert, maybe_delivered=perhaps)
+                ending = alert.ending if first in maybe_delivered else original.ending
+                alert = replace(alert, maybe_delivered=perhaps, ending=ending)
             elif message.content is Content.RESOLVED:
-                left = tuple(one for one in alert.subjects if one not in message.subjects)
-                alert = replace(alert, subjects=left, maybe_delivered=())
+                alert = replace(_without(alert, message.subjects), maybe_delivered=())
             else:
                 # It may have arrived after the ledger's recovery, so it is dated now.
                 alert = replace(alert, taken_by=taken_by, maybe_delivered=(), at_wall=now.wall)
                 self._note_copies(alert, perhaps)
             self._alerts[alert.id] = alert
+
+    def _note_accepted(self, message: Outgoing, now: Instant) -> None:
+        first = message.channels[0]
+        self._is_refused = False
+        self._retries.pop(first, None)
+        if message.content is Content.NO_MAJORITY:
+            self._noticed_boot = now.boot
+        elif message.content is Content.DOWN:
+            self._limit_boot[first] = max(self._limit_boot.get(first, 0.0), now.boot) + NEWS_EVERY_S
+        elif message.content is Content.MISSED:
+            self._summary_boot[first] = now.boot
+            left = {
+                one: span
+                for one, span in self._missed.pop(first, {}).items()
+                if message.periods.get(one) != span
+            }
+            self._missed |= {first: left} if left else {}
 
     def _note_copies(self, alert: Alert, channels: tuple[str, ...]) -> None:
         """Record a copy for each channel that may have got the alert, so that it gets the recovery."""
@@ -321,13 +354,18 @@ class QuorumLoss:
     def _observe(self, context: Context, status: ClusterStatus, own: OwnVotes) -> None:
         """Update the time without a quorum, and whether this peer can notify."""
         boot, cluster = context.now.boot, context.settings.cluster
-        channels = context.settings.channels.values()
-        self._merging = frozenset(channel.name for channel in channels if channel.schema in MERGING)
+        self._pagers = frozenset(name for name, one in context.settings.channels.items() if one.is_pager)
         passed_s, self._stepped_boot = boot - self._stepped_boot, boot
         is_paused = passed_s > PAUSED_S
+        if (self._away_s if passed_s == math.inf else passed_s) > AWAY_S:
+            self._is_behind, self._doubted = True, frozenset(self._alerts)
         if status.has_quorum:
             self._back_boot = boot if is_paused else min(self._back_boot, boot)
             self._without_s = 0.0 if self._is_back(boot) else self._without_s
+            if boot - self._back_boot >= LOST_S:
+                self._is_behind, self._doubted = False, frozenset()
+            if self._is_back(boot):
+                self._incidents = LocalIncidents()
         else:
             self._lost_boot = boot if self._has_quorum else self._lost_boot
             self._back_boot = math.inf
@@ -341,10 +379,18 @@ class QuorumLoss:
             not own.unhealthy_reason and not self._is_refused and self._me not in cluster.witness_names
         )
         self._able_boot = min(self._able_boot, boot) if is_due and has_ledger and is_healthy else math.inf
-        self._down_boot = {name: self._down_boot.get(name, boot) for name in own.down}
 
     def _is_back(self, boot: float) -> bool:
         return boot - self._back_boot >= BACK_S
+
+    def _note_retracted(self, state: State) -> None:
+        """Forget the ids that the ledger has retracted or no longer has."""
+        for alert in [one for one in self._alerts.values() if one.replaces and self._has_quorum]:
+            items = filter(None, map(state.notifications.get, alert.replaces))
+            left = tuple(item.id for item in items if not item.is_retracted)
+            self._alerts[alert.id] = replace(
+                alert, replaces=left if state.gate >= outbox.RETRACTS_SINCE else ()
+            )
 
     def _tidy(self, now: _Now) -> None:
         """Drop undelivered alerts that are resolved, and subjects that need no recovery from here."""
@@ -353,23 +399,25 @@ class QuorumLoss:
             if alert.id in in_flight:
                 continue
             if alert.taken_by:
-                left = tuple(one for one in alert.subjects if not self._is_settled(now, one, alert))
-                self._alerts[alert.id] = replace(alert, subjects=left)
+                settled = [one for one in alert.subjects if self._is_settled(now, one, alert)]
+                self._alerts[alert.id] = _without(alert, settled)
             elif alert.by in present or any(self._lasts(now, subject) for subject in alert.subjects):
                 continue  # left to its sender
             else:
                 self._note_copies(alert, alert.maybe_delivered)
                 del self._alerts[alert.id]
-        ended = [alert.id for alert in self._alerts.values() if not alert.subjects]
+        ended = [alert.id for alert in self._alerts.values() if not (alert.subjects or alert.replaces)]
         for old in ended[: max(0, len(ended) - ENDED_KEPT)]:
             del self._alerts[old]
+        unended = {alert.id for alert in self._alerts.values() if alert.subjects}
+        self._forwarded = {pair for pair in self._forwarded if pair[0] in unended}
 
     def _lasts(self, now: _Now, subject: str) -> bool:
         return not self._is_back(now.boot) if subject == CLUSTER_SUBJECT else subject in now.own.down
 
     def _is_settled(self, now: _Now, subject: str, alert: Alert) -> bool:
         """True if the ledger has taken over, or it is resolved and recoveries are turned off."""
-        if subject == CLUSTER_SUBJECT or alert.taken_by in self._merging:
+        if subject == CLUSTER_SUBJECT or alert.taken_by in self._pagers:
             return False
         if self._has_quorum and now.ledger.has_taken_over(subject, alert):
             return True
@@ -381,12 +429,47 @@ class QuorumLoss:
     def _begun(self, message: Outgoing) -> Outgoing:
         """Mark the message as in flight: until `sent`, it may have been delivered."""
         self._sending[message.channels[0]] = tuple(alert.id for alert in message.alerts)
-        for alert in message.alerts:
+        ends = set(message.subjects if message.content is Content.RESOLVED else ())
+        for alert in () if message.content is Content.MISSED else message.alerts:
             perhaps = dict.fromkeys((*alert.maybe_delivered, message.channels[0]))
-            self._alerts[alert.id] = replace(alert, maybe_delivered=tuple(perhaps))
+            ending = tuple(filter(ends.union(alert.ending).__contains__, alert.subjects))
+            self._alerts[alert.id] = replace(alert, maybe_delivered=tuple(perhaps), ending=ending)
         return message
 
     # Recoveries
+
+    def _follow_ledger(self, now: _Now) -> None:
+        """Take over the end of the ledger's alerts whose services this peer sees up."""
+        settings = now.settings
+        can_retract = now.context.state.gate >= outbox.RETRACTS_SINCE
+        if not (can_retract and settings.alerting.resolved and self._reports_services(now)):
+            return
+        pages: dict[tuple[str, str], list[Notification]] = {}
+        for channel, page, items in now.ledger.unended():
+            if channel in self._pagers and page:
+                pages.setdefault((channel, page), []).extend(items)
+            elif (
+                channel in settings.alert_channels and channel not in self._pagers and self._is_up(now, items)
+            ):
+                pages.setdefault((channel, ""), []).extend(items)
+        for (channel, page), items in pages.items():
+            if not self._is_up(now, items):
+                continue
+            is_single = len({item.incident for item in items}) == 1
+            alert = Alert(
+                id=self._new_id(),
+                by=self._me,
+                channel=channel,
+                taken_by=channel,
+                subjects=tuple(dict.fromkeys(item.service for item in items)),
+                at_wall=now.context.now.wall,
+                replaces=tuple(item.id for item in items),
+                key=page or (outbox.incident_key(now.context.state, items[0].incident) if is_single else ""),
+            )
+            self._alerts[alert.id] = alert
+
+    def _is_up(self, now: _Now, items: list[Notification]) -> bool:
+        return all(item.service in now.own.up and self._is_resolved(now, item.service) for item in items)
 
     def _ends(self, now: _Now) -> Iterator[Outgoing]:
         by_channel: dict[str, list[Alert]] = {}
@@ -396,32 +479,38 @@ class QuorumLoss:
         for channel, alerts in by_channel.items():
             if not self._is_free(now, channel):
                 continue
-            if channel in self._merging:
-                message = next(filter(None, (self._closing(now, alert) for alert in alerts)), None)
+            if channel not in self._pagers:
+                message = self._end(now, channel, alerts)
             else:
-                message = self._end(now, alerts)
+                message = next(filter(None, (self._closing(now, alert) for alert in alerts)), None)
             if message is not None:
-                # The channel that got the alert is tried twice before the recovery falls back.
-                chain = message.channels if channel in self._retries else message.channels[:1]
-                yield self._begun(replace(message, channels=chain))
+                yield self._begun(message)
 
-    def _end(self, now: _Now, alerts: list[Alert]) -> Outgoing | None:
-        """One message with all recoveries for one channel."""
-        resolved = {one: None for alert in alerts for one in alert.subjects if self._is_resolved(now, one)}
-        about = tuple(alert for alert in alerts if not resolved.keys().isdisjoint(alert.subjects))
-        if not resolved:
+    def _end(self, now: _Now, channel: str, alerts: list[Alert]) -> Outgoing | None:
+        """One message with all recoveries for one channel.
+
+        If that has failed before, other channels get those that none has got yet. A pager would show nothing.
+        """
+        pairs = [(alert, one) for alert in alerts for one in alert.subjects if self._is_resolved(now, one)]
+        unsent = [(alert, one) for alert, one in pairs if (alert.id, one) not in self._forwarded]
+        falls_back = bool(unsent) and channel in self._retries
+        pairs = unsent if falls_back else pairs
+        if not pairs:
             return None
-        return replace(_message(now, Content.RESOLVED, about, tuple(resolved)), is_confirmed=self._has_quorum)
+        about = tuple({alert.id: alert for alert, _ in pairs}.values())
+        message = _message(now, Content.RESOLVED, about, tuple(dict.fromkeys(one for _, one in pairs)))
+        others = (name for name in message.channels[1:] if falls_back and name not in self._pagers)
+        return replace(message, is_confirmed=self._has_quorum, channels=(channel, *others))
 
     def _closing(self, now: _Now, alert: Alert) -> Outgoing | None:
-        """Close a MERGING channel's incident once all its subjects are resolved or taken over."""
+        """Close a page once all its subjects are resolved or taken over."""
         goes_on = tuple(
             one for one in alert.subjects if self._has_quorum and now.ledger.has_taken_over(one, alert)
         )
         if not all(one in goes_on or self._is_resolved(now, one) for one in alert.subjects):
             return None
         message = _message(now, Content.RESOLVED, (alert,), alert.subjects)
-        return replace(message, is_confirmed=self._has_quorum, goes_on=goes_on)
+        return replace(message, is_confirmed=self._has_quorum, goes_on=goes_on, channels=message.channels[:1])
 
     def _is_resolved(self, now: _Now, subject: str) -> bool:
         """By the verdict once the quorum is stable; without a quorum by this peer's own probes."""
@@ -431,91 +520,193 @@ class QuorumLoss:
             held = now.context.view.held_verdicts.get(subject)
             is_up = held is None or held.level is held.verdict.level is Level.UP
             return self._is_back(now.boot) and is_up
-        is_up = subject in now.own.up or subject not in now.settings.services
+        is_up = subject in now.own.up and not self._incidents.is_open(subject)
+        is_up = is_up or subject not in now.settings.services
         return is_up and not now.elsewhere
 
     # New alerts
 
-    def _news(self, now: _Now) -> Iterator[Outgoing]:
-        quorum = now.settings.cluster.without_quorum
-        is_due = not self._has_quorum and self._without_s >= quorum.after_s
+    def _is_sender(self, now: _Now) -> bool:
+        is_due = not self._has_quorum and self._without_s >= now.settings.cluster.without_quorum.after_s
         # First ask the other peers whether they have a quorum.
-        if not is_due or self._answered_boot < self._lost_boot + LOST_S or not self._is_my_turn(now.boot):
-            return
-        known = now.ledger.announced | {
-            (one, channel)
-            for alert in self._alerts.values()
-            if alert.taken_by
-            for one in alert.subjects
-            for channel in (alert.channel, alert.taken_by)
-        }
-        for content, channel, subjects in self._wanted(now):
-            new = tuple(one for one in subjects if (one, channel) not in known)
-            ahead_s = self._limit_boot.get(channel, -math.inf) - now.boot
+        return is_due and self._answered_boot >= self._lost_boot + LOST_S and self._is_my_turn(now.boot)
+
+    def _reports_services(self, now: _Now) -> bool:
+        is_wanted = now.settings.cluster.without_quorum.policy == "alert"
+        return is_wanted and not now.elsewhere and self._is_sender(now)
+
+    def _news(self, now: _Now, wanted: Iterable[_Wanted]) -> Iterator[Outgoing]:
+        for one in wanted:
+            ahead_s = self._limit_boot.get(one.channel, -math.inf) - now.boot
             is_unproven = now.own.is_cut_off and now.boot - self._noticed_boot < PROBED_S
             is_early = is_unproven or ahead_s > (NEWS_BURST - 1) * NEWS_EVERY_S
-            if not new or (content is Content.DOWN and is_early) or not self._is_free(now, channel):
+            if (one.content is Content.DOWN and is_early) or not self._is_free(now, one.channel):
                 continue
-            alert = self._draft(now, channel, new)
+            alert = self._draft(now, one)
             message = replace(
-                _message(now, content, (alert,), alert.subjects),
-                seen={one: now.own.down[one] for one in alert.subjects if one in now.own.down},
+                _message(now, one.content, (alert,), alert.subjects),
+                seen=self._seen(now, alert.subjects),
                 is_cut_off=now.own.is_cut_off,
                 missing=tuple(sorted(peer for peer, is_up in now.status.links.items() if not is_up)),
                 elsewhere=now.elsewhere,
                 disk_trouble=now.status.trouble,
+                is_again=one.is_again,
             )
-            yield self._begun(message)
+            yield self._begun(
+                replace(message, channels=_own_chain(now, one.channel)) if one.is_forwarded else message
+            )
 
-    def _draft(self, now: _Now, channel: str, new: tuple[str, ...]) -> Alert:
+    def _seen(self, now: _Now, subjects: tuple[str, ...]) -> dict[str, Vote]:
+        votes = {one: now.own.down[one] for one in subjects if one in now.own.down}
+        return {
+            one: replace(vote, text=f"flapping; {vote.text}") if self._incidents.is_flapping(one) else vote
+            for one, vote in votes.items()
+        }
+
+    def _draft(self, now: _Now, wanted: _Wanted) -> Alert:
         """The undelivered alert, or a new one. One that may have been delivered is repeated unchanged."""
-        is_loss = CLUSTER_SUBJECT in new
+        is_loss = wanted.content is Content.NO_MAJORITY
         for alert in self._alerts.values():
-            is_same = alert.channel == channel and (CLUSTER_SUBJECT in alert.subjects) is is_loss
+            is_same = alert.channel == wanted.channel and (CLUSTER_SUBJECT in alert.subjects) is is_loss
             if is_same and not alert.taken_by:
-                return alert if alert.maybe_delivered else replace(alert, subjects=new)
-        at_wall = now.context.now.wall
-        return Alert(id=self._new_id(), by=self._me, channel=channel, subjects=new, at_wall=at_wall)
+                return (
+                    alert
+                    if alert.maybe_delivered
+                    else replace(alert, subjects=wanted.subjects, step=wanted.step)
+                )
+        return Alert(
+            id=self._new_id(),
+            by=self._me,
+            channel=wanted.channel,
+            subjects=wanted.subjects,
+            at_wall=now.context.now.wall,
+            step=wanted.step,
+        )
 
-    def _wanted(self, now: _Now) -> Iterator[tuple[Content, str, tuple[str, ...]]]:
-        """What each channel should be notified of: the loss of quorum, then the outages."""
-        yield Content.NO_MAJORITY, now.first, (CLUSTER_SUBJECT,)
-        if now.settings.cluster.without_quorum.policy != "alert" or now.elsewhere:
+    def _wanted(self, now: _Now) -> Iterator[_Wanted]:
+        """What each channel lacks: the loss of quorum, then the outages, step by step."""
+        if not self._is_sender(now):
             return
-        wanted: dict[str, dict[str, None]] = {now.first: {}}
-        for name, channels in self._failing(now):
-            # The primary channel gets every outage that was not notified before the loss.
-            first = () if name in now.ledger.known else (now.first,)
-            for channel in (*first, *channels):
-                wanted.setdefault(channel, {})[name] = None
-        for channel, names in wanted.items():
-            yield Content.DOWN, channel, tuple(names)
+        sent = _Sent(now, self._alerts.values(), self._doubted)
+        notice = CLUSTER_SUBJECT, now.first
+        # The notice says where alerts come from, so it waits while that is known only from an earlier round.
+        is_known = all(self._answers[peer].boot >= self._answered_boot for peer in now.elsewhere)
+        if is_known and notice not in sent.steps and notice not in sent.forwarded:
+            yield _Wanted(Content.NO_MAJORITY, now.first, (CLUSTER_SUBJECT,), is_again=notice in sent.perhaps)
+        lacking: dict[tuple[bool, bool, int, bool, str], list[str]] = {}
+        for due in self._due(now, sent) if self._reports_services(now) else ():
+            service, key = due.incident.service, (due.incident.service, due.channel)
+            is_announced = now.ledger.covers(due)
+            if sent.steps.get(key, -1) >= due.step or (is_announced and not self._is_behind):
+                continue
+            is_again = is_announced or key in sent.perhaps
+            if not (is_again or key in sent.forwarded):
+                self._waiting_wall.setdefault(key, due.incident.since_wall)
+            kind = due.channel != now.first, key in sent.forwarded, due.step, is_again, due.channel
+            lacking.setdefault(kind, []).append(service)
+        for (_, is_forwarded, step, is_again, channel), services in sorted(lacking.items()):
+            yield _Wanted(Content.DOWN, channel, tuple(dict.fromkeys(services)), step, is_again, is_forwarded)
 
-    def _failing(self, now: _Now) -> Iterator[tuple[str, tuple[str, ...]]]:
-        """The failing services that are not muted, each with the channels that are due."""
-        settings, own = now.settings, now.own
-        causes = dependencies.Causes(dependencies.graph_of(settings), dict.fromkeys(own.down, Level.DOWN))
-        for name, vote in own.down.items():
-            service = settings.services.get(name)
-            lasts_s = now.boot - self._down_boot[name]
-            if service is None or causes.roots(name, Level.DOWN):
+    def _due(self, now: _Now, sent: _Sent) -> Iterator[Due]:
+        """The primary channel also gets every outage that was not announced before the loss."""
+        for due in self._incidents.due(now.own, sent.first_wall):
+            if self._is_behind or due.incident.number not in now.ledger.incidents:
+                yield Due(due.incident, now.first, 0)
+            yield due
+
+    # Outages that ended before their message
+
+    def _summaries(self, now: _Now) -> Iterator[Outgoing]:
+        """One message a minute for each channel."""
+        for channel, periods in tuple(self._missed.items()):
+            if channel not in now.settings.alert_channels:
+                del self._missed[channel]
+            elif (
+                self._is_free(now, channel)
+                and now.boot - self._summary_boot.get(channel, -math.inf) >= NEWS_EVERY_S
+            ):
+                at_wall = now.context.now.wall
+                alert = Alert(id=self._new_id(), by=self._me, channel=channel, subjects=(), at_wall=at_wall)
+                message = _message(now, Content.MISSED, (alert,), tuple(periods))
+                yield self._begun(
+                    replace(
+                        message,
+                        channels=tuple(name for name in message.channels if name not in self._pagers),
+                        periods=dict(periods),
+                        seen=self._seen(now, tuple(periods)),
+                        is_again=channel in self._retries,
+                    )
+                )
+
+    def _note_missed(self, now: _Now) -> None:
+        """An outage waits no longer once it is in an alert, is an incident in the ledger, or has ended."""
+        alerts = [alert for alert in self._alerts.values() if alert.taken_by]
+        alerted = {(one, alert.taken_by) for alert in alerts for one in _unended(alert)}
+        routed = {(one, alert.channel) for alert in alerts for one in _unended(alert)}
+        anywhere = {service for service, _ in alerted}
+        sending = {
+            one for id_ in self._in_flight if id_ in self._alerts for one in self._alerts[id_].subjects
+        }
+        for (service, channel), since_wall in tuple(self._waiting_wall.items()):
+            target = summary_channel(now.settings, channel, is_mentioned=service in anywhere)
+            is_in_ledger = self._is_back(now.boot) and now.context.state.service(service).open
+            if not target or (service, target) in alerted or (service, channel) in routed or is_in_ledger:
+                del self._waiting_wall[service, channel]
+            elif service not in sending and self._is_resolved(now, service):
+                del self._waiting_wall[service, channel]
+                periods = self._missed.setdefault(target, {})
+                periods[service] = min(since_wall, *periods.get(service, (math.inf,))), now.context.now.wall
+
+
+class _Wanted(Struct, frozen=True):
+    """A message that a channel lacks. `is_forwarded`: another channel has got it as a last resort."""
+
+    content: Content
+    channel: str
+    subjects: tuple[str, ...]
+    step: int = 0
+    is_again: bool = False
+    is_forwarded: bool = False
+
+
+class _Sent:
+    """What the alerts without a quorum have told each channel, by subject and channel.
+
+    `steps`: the latest step that it, or its fallback, has got. `perhaps`: what it may have got, or may have
+    seen ended. `forwarded`: what only a last resort has got. `first_wall`: by subject, the first alert.
+    """
+
+    def __init__(self, now: _Now, alerts: Iterable[Alert], doubted: frozenset[str]) -> None:
+        self.steps: dict[tuple[str, str], int] = {}
+        self.perhaps: set[tuple[str, str]] = set()
+        self.forwarded: set[tuple[str, str]] = set()
+        self.first_wall: dict[str, float] = {}
+        for alert in (one for one in alerts if one.taken_by and one.subjects):
+            self.perhaps |= {
+                (one, name) for one in alert.subjects for name in (alert.channel, alert.taken_by)
+            }
+            if alert.copy_of or alert.id in doubted:
                 continue
-            if service.needs and lasts_s < settings.alerting.hold_s:
-                continue  # its cause may show
-            incident = Incident(
-                number=0,
-                service=name,
-                level=Level.DOWN,
-                reason=vote.text,
-                since_wall=vote.since_wall,
-                opened_wall=now.context.now.wall,
-                severity=service.severity,
-            )
-            if muting.silence_or_maintenance(now.context.state, settings, incident, now.context.now.wall):
-                continue
-            calls = routing.of(now.context, incident).calls
-            if calls:
-                yield name, tuple(call.channel for call in calls if call.after_s <= lasts_s)
+            is_own = alert.taken_by in _own_chain(now, alert.channel)
+            for one in _unended(alert):
+                self.first_wall[one] = min(alert.at_wall, self.first_wall.get(one, math.inf))
+                self.steps.setdefault((one, alert.taken_by), 0)
+                if is_own:
+                    self.steps[one, alert.channel] = max(alert.step, self.steps.get((one, alert.channel), 0))
+                else:
+                    self.forwarded.add((one, alert.channel))
+
+
+def _unended(alert: Alert) -> list[str]:
+    """Its subjects whose recovery has certainly not been delivered."""
+    ending = set(alert.ending)
+    return [one for one in alert.subjects if one not in ending]
+
+
+def _without(alert: Alert, subjects: Iterable[str]) -> Alert:
+    gone = set(subjects)
+    left, ending = (tuple(one for one in some if one not in gone) for some in (alert.subjects, alert.ending))
+    return replace(alert, subjects=left, ending=ending) if gone else alert
 
 
 def _message(now: _Now, content: Content, alerts: tuple[Alert, ...], subjects: tuple[str, ...]) -> Outgoing:
@@ -534,29 +725,35 @@ def _message(now: _Now, content: Content, alerts: tuple[Alert, ...], subjects: t
     )
 
 
-def _fallback_chain(now: _Now, channel: str) -> tuple[str, ...]:
-    """The channel and its fallbacks. The primary channel replaces a removed one and falls back to any."""
+def _own_chain(now: _Now, channel: str) -> tuple[str, ...]:
+    """The channel and its fallbacks. The primary channel replaces a removed one."""
     channels, chain = now.settings.alert_channels, dict[str, None]()
     here = channel if channel in channels else now.first
-    is_first = here == now.first
     while here in channels and here not in chain:
         chain[here] = None
         here = oncall.fallback_of(here, now.settings, now.context.state.swaps, now.context.now.wall)
-    if is_first:
-        chain.update(dict.fromkeys([name for name in channels if name not in chain][:OTHERS_MAX]))
     return tuple(chain)
+
+
+def _fallback_chain(now: _Now, channel: str) -> tuple[str, ...]:
+    """Its own chain. The last resort of the primary channel is any other that people read."""
+    chain = _own_chain(now, channel)
+    others = (
+        (name for name in read_by_people(now.settings) if name not in chain) if chain[0] == now.first else ()
+    )
+    return (*chain, *islice(others, OTHERS_MAX))
 
 
 def _primary_channel(context: Context) -> str:
     """The primary channel, which gets every message; "" if there is no channel."""
     settings, swaps = context.settings, context.state.swaps
     named = oncall.channel_of(settings.cluster.without_quorum.notify, settings, swaps, context.now.wall)
-    return named if named in settings.alert_channels else next(iter(settings.alert_channels), "")
+    return named if named in settings.alert_channels else next(iter(read_by_people(settings)), "")
 
 
 def _merged(mine: Alert, other: Alert) -> Alert:
-    """Merge two peers' records of one alert: a subject is resolved if it is in either."""
+    """Merge two peers' records of one alert: a subject is resolved, or may be, if it is in either."""
     if not (mine.taken_by and other.taken_by):
         return other if other.taken_by else mine
-    left = tuple(one for one in mine.subjects if one in other.subjects)
-    return replace(mine, subjects=left)
+    both = replace(mine, ending=tuple(dict.fromkeys((*mine.ending, *other.ending))))
+    return _without(both, {*mine.subjects, *other.subjects} - ({*mine.subjects} & {*other.subjects}))

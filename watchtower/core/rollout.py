@@ -11,6 +11,7 @@ from typing import Final
 from watchtower.core import oncall
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import Context
+from watchtower.core.channels import read_by_people
 from watchtower.core.commands import AcceptRevision, Command, EnactRevision, RefuseRevision
 from watchtower.core.formatting import duration
 from watchtower.core.ledger import peers, revisions
@@ -124,7 +125,7 @@ def channels_to_notify(old: Settings, new: Settings) -> tuple[str, ...]:
 
 
 def _without_quorum(settings: Settings) -> str:
-    return settings.cluster.without_quorum.notify or next(iter(settings.alert_channels), "")
+    return settings.cluster.without_quorum.notify or next(iter(read_by_people(settings)), "")
 
 
 def _rules(settings: Settings) -> object:

@@ -276,6 +276,9 @@ class Alert(Struct, frozen=True, kw_only=True):
     `channel`: where it is routed; `taken_by`: the channel that accepted it, or "".
     `maybe_delivered`: the channels that may have got the latest message about it.
     `copy_of`: the id of an alert that another channel accepted after this one may have got it too.
+    `step`: of the escalation. `ending`: the subjects whose recovery may have been delivered.
+    `replaces`: the ids of alerts in the ledger whose end is reported from here, until the ledger knows that;
+    `key`: their page or mail thread.
     """
 
     id: str
@@ -286,6 +289,15 @@ class Alert(Struct, frozen=True, kw_only=True):
     taken_by: str = ""
     maybe_delivered: tuple[str, ...] = field(default=(), name="in_doubt")
     copy_of: str = ""
+    step: int = 0
+    ending: tuple[str, ...] = ()
+    replaces: tuple[str, ...] = ()
+    key: str = ""
+
+    @property
+    def thread(self) -> str:
+        """The page and mail thread of all messages about it."""
+        return self.key or f"unconfirmed-{self.copy_of or self.id}"
 
 
 class Content(StrEnum):
@@ -294,6 +306,7 @@ class Content(StrEnum):
     NO_MAJORITY = "no majority"
     DOWN = "down"
     RESOLVED = "over"
+    MISSED = "missed"
 
 
 class Outgoing(Struct, frozen=True, kw_only=True):
@@ -303,6 +316,7 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     `seen`, `is_cut_off`: the evidence, as in OwnVotes.
     `missing`: peers without a link; `elsewhere`: peers that claim a quorum; `disk_trouble`: this peer's.
     `is_confirmed`: a quorum agrees with the recovery; `goes_on`: what still fails and passes to the ledger.
+    `is_again`: the channel may know of it under another id. `periods`: of the missed outages.
     """
 
     id: str
@@ -318,6 +332,8 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     disk_trouble: str = ""
     is_confirmed: bool = False
     goes_on: tuple[str, ...] = ()
+    is_again: bool = False
+    periods: Mapping[str, tuple[float, float]] = {}
 
 
 class QuorumDoc(Struct, frozen=True, kw_only=True):

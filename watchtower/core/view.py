@@ -41,6 +41,7 @@ class View(Struct, frozen=True, kw_only=True):
 
     `reported_boot`, `joined_boot`, `left_boot`: when its latest report, join or planned stop was applied.
     `resumed_boot`: when reports resumed after a loss of quorum or a restart.
+    `regained_boot`: the same, but only for a loss that this process has lived through.
     `report_marks`, `lease_mark`, `incidents`: as last seen; (session, sequence) and (epoch, renewals).
     `clock_samples_s`: its wall clock minus ours.
     `alerted_boot`: when a peer with the config in force last took or renewed the lease, or the first pass.
@@ -58,6 +59,7 @@ class View(Struct, frozen=True, kw_only=True):
     reported_boot: dict[str, float] = {}
     joined_boot: dict[str, float] = {}
     resumed_boot: float = float("-inf")
+    regained_boot: float = float("-inf")
     report_marks: dict[str, tuple[int, int]] | None = None
     clock_samples_s: dict[str, tuple[float, ...]] = {}
     held_verdicts: dict[str, HeldVerdict] = {}
@@ -126,6 +128,7 @@ def listen(view: View, state: State, now: Instant) -> View:
         joined_boot=joined,
         starts_boot=starts,
         resumed_boot=now.boot if is_resumed else view.resumed_boot,
+        regained_boot=now.boot if is_resumed and view.reported_boot else view.regained_boot,
         clock_samples_s=samples,
     )
 

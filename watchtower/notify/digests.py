@@ -124,7 +124,10 @@ def ended_keys(members: Iterable[Notification], state: State) -> tuple[str, ...]
 
     A pager gets recoveries in a digest only from the alerter of an earlier release, during an upgrade.
     """
-    ends = [one.incident for one in members if one.kind is NoticeKind.RESOLVED]
+    alone = {one.incident for one in state.notifications.values() if one.kind.is_alert and not one.digest}
+    ends = sorted(
+        (one.incident for one in members if one.kind is NoticeKind.RESOLVED), key=lambda one: one not in alone
+    )
     return tuple(outbox.incident_key(state, number) for number in ends[:ENDED_MAX])
 
 
@@ -165,7 +168,7 @@ def _labels(subject: str, incident: Incident | None, settings: Settings) -> Mapp
     if incident is not None and incident.alert:
         return incident.alert.labels
     service = settings.services.get(subject)
-    return service.labels if service else {}
+    return dict(service.labels) if service else {}
 
 
 def _alerts(rows: Iterable[_Row]) -> list[_Row]:
@@ -349,7 +352,7 @@ def missed(item: Notification, state: State, settings: Settings) -> Message:
 
 def _missed_line(row: _Row, state: State, settings: Settings) -> str:
     incident = state.incidents[row.item.incident]
-    what = f"{row.full} {wording.level_word(row.item.service, row.item.notice.level)}"
+    what = f"{row.full} {wording.level_word(row.item.service, incident.level)}"
     line = f"{what} {wording.period(incident.since_wall, incident.closed_wall, settings)}"
-    line += f", {row.end.lower()}" * (_ENDS[row.end] is not _RECOVERED)
+    line += f", {row.end.lower()}" * (_ENDS.get(row.end, _RECOVERED) is not _RECOVERED)
     return line + ", and fails again now" * (state.open_incident(row.item.service) is not None)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeVar
@@ -73,6 +74,7 @@ class Dispatcher:
         self._state = State()
         self._session = 0
         self._notified: frozenset[tuple[str, str]] | None = frozenset()
+        self._notifying: Counter[str] = Counter()
         self._changed = asyncio.Event()
         self._idle = asyncio.Event()
         self._tasks = TaskSupervisor()
@@ -146,8 +148,21 @@ class Dispatcher:
         ending = await self._direct(channel, message)
         return "" if ending.outcome is Outcome.ACCEPTED else f"{ending.outcome.value}: {ending.detail}"
 
-    async def notify(self, name: str, outgoing: Outgoing) -> Outcome:
-        """Send a quorum-loss notification outside the ledger."""
+    async def notify(
+        self, name: str, outgoing: Outgoing, fence: Callable[[], bool] = lambda: True
+    ) -> Outcome:
+        """Send a quorum-loss notification outside the ledger, if `fence` holds before its first byte.
+
+        Nothing is claimed for the channel meanwhile: its outcome decides what the ledger must still send.
+        """
+        self._notifying[name] += 1
+        try:
+            return await self._notify(name, outgoing, fence)
+        finally:
+            self._notifying -= Counter((name,))
+            self._changed.set()
+
+    async def _notify(self, name: str, outgoing: Outgoing, fence: Callable[[], bool]) -> Outcome:
         channel, may_repeat = self._settings.channels.get(name), outgoing.may_repeat
         if may_repeat and channel is not None:
             found = await self._found(channel, outgoing.id, outgoing.alerts[0].at_wall, within_s=SEARCH_S)
@@ -160,15 +175,15 @@ class Dispatcher:
         except Exception:  # an alert without its details is better than none
             log.exception(_UNRENDERED, outgoing.id)
             message = plain_form.of_outgoing(outgoing, self._settings, now_wall, may_repeat=may_repeat)
-        return (await self._direct(name, message)).outcome
+        return (await self._direct(name, message, fence)).outcome
 
-    async def _direct(self, name: str, message: Message) -> Ending:
+    async def _direct(self, name: str, message: Message, fence: Callable[[], bool] = lambda: True) -> Ending:
         channel = self._settings.alert_channels.get(name)
         if channel is None or name in self._transport.full:
             why = "is not configured" if channel is None else "is still busy with sends that hang"
             ending = Ending(outcome=Outcome.NOT_SENT, detail=f"channel {name} {why}")
         else:
-            recorder = Recorder(lambda: True, redact=self.redactor.redact)
+            recorder = Recorder(fence, redact=self.redactor.redact)
             ending = await self._attempt(hold_s(channel), channel, lambda: message, recorder)
         self._count(name, ending.outcome, ending)
         log.debug("message to %s %s (%s)", name, _shown(ending.outcome), ending.detail)
@@ -176,7 +191,7 @@ class Dispatcher:
 
     def _step(self) -> float:
         now = self._clock.now()
-        full = self._transport.full | self.paths.shut(now)
+        full = self._transport.full | self.paths.shut(now) | frozenset(self._notifying)
         if self._notified is None:
             full |= self._settings.channels.keys()
         notified = self._notified or ()

@@ -20,9 +20,10 @@ from watchtower.core.posts import PostStatus
 from watchtower.core.settings import Settings
 from watchtower.core.status import Content, Outgoing
 from watchtower.core.verdicts.alerts import EXPIRED
+from watchtower.notify.digests import ended_keys
 from watchtower.notify.message import SUBJECT_MAX, Member, Message, Tone
 from watchtower.notify.quorum_loss import MEMBERS_MAX, NOTICE
-from watchtower.notify.render import opened
+from watchtower.notify.render import opened, thread_of
 
 SUMMARY: Final = "The full text of this message could not be sent."
 REPEAT_NOTE: Final = "This may be a repeat."
@@ -100,7 +101,14 @@ def of_notification(item: Notification, state: State, settings: Settings, *, may
     if item.kind is NoticeKind.DIGEST:
         message = _as_digest(message, item, state)
     elif item.kind.is_of_incident:
-        message = _as_incident(message, item, state)
+        message = replace(_as_incident(message, item, state), root=thread_of(item, state, settings))
+    elif item.kind is NoticeKind.MISSED:
+        members = filter(None, map(state.notifications.get, item.members))
+        message = replace(
+            message, members=tuple(replace(_as_member(one, state), kind=item.kind.value) for one in members)
+        )
+    elif item.kind is NoticeKind.REVISION:
+        message = replace(message, ended=(message.root,))
     return of_message(message)
 
 
@@ -112,18 +120,19 @@ def of_outgoing(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_r
         subject="",
         summary="",
         delivery_id=outgoing.id,
-        is_repeat=may_repeat,
+        is_repeat=may_repeat or outgoing.is_again,
         cluster=settings.cluster.name,
         peer=settings.me,
         kind=NOTICE,
         title=f"peer {settings.me} has no majority",
         at_wall=at_wall,
-        root=f"unconfirmed-{outgoing.alerts[0].copy_of or outgoing.alerts[0].id}",
+        root=outgoing.alerts[0].thread,
     )
     if outgoing.content is Content.NO_MAJORITY:
         return of_message(message)
     is_down = outgoing.content is Content.DOWN
     kind, level = (NoticeKind.FIRING, Level.DOWN) if is_down else (NoticeKind.RESOLVED, Level.UP)
+    kind = NoticeKind.MISSED if outgoing.content is Content.MISSED else kind
     names = [name for name in outgoing.subjects if name not in outgoing.goes_on]
     severities = {name: settings.services[name].severity.value for name in names if name in settings.services}
     members = tuple(
@@ -135,6 +144,10 @@ def of_outgoing(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_r
     if is_down:
         worst = next((one for one in Severity if one in severities.values()), Severity.CRITICAL)
         message = replace(message, severity=worst.value)
+    if kind is NoticeKind.MISSED:
+        return of_message(
+            replace(message, state="MISSED", tone=Tone.INFO, level=level.value, members=members)
+        )
     state = "DOWN" if is_down else "RECOVERED" if members else "CLOSED"
     title = "a confirmed alert has taken over"
     return of_message(
@@ -157,7 +170,6 @@ def _as_incident(message: Message, item: Notification, state: State) -> Message:
         state=word,
         tone=tone,
         service=item.service,
-        root=outbox.incident_key(state, item.incident),
         opened=opened(item, state),
     )
 
@@ -166,14 +178,14 @@ def _as_digest(message: Message, item: Notification, state: State) -> Message:
     ordered = sorted(outbox.worth_sending(state, item), key=lambda one: one.order)
     latest = {one.incident: _as_member(one, state) for one in ordered}.values()
     failing = [one for one in latest if one.kind != NoticeKind.RESOLVED]
-    keys = [outbox.incident_key(state, one.incident) for one in latest if one.kind == NoticeKind.RESOLVED]
+    keys = ended_keys(ordered, state)
     root = outbox.incident_key(state, failing[0].incident) if failing else next(iter(keys), message.root)
     tone = Tone.FAILURE if any(one.level == Level.DOWN for one in failing) else Tone.WARNING
     return replace(
         message,
         tone=tone if failing else Tone.SUCCESS,
         members=tuple(latest),
-        root=root,
+        root=item.notice.page or root,
         ended=tuple(key for key in keys if key != root),
     )
 
@@ -209,6 +221,7 @@ def _member(one: Member) -> Member:
         kind=one.kind,
         level=one.level,
         severity=one.severity,
+        state=one.state,
     )
 
 

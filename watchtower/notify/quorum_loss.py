@@ -1,4 +1,4 @@
-"""The messages that a peer sends without a quorum: quorum lost, services down, recovered.
+"""The messages that a peer sends without a quorum: quorum lost, services down, recovered, missed.
 
 They are rare, so each one explains that it is unconfirmed and why.
 """
@@ -10,41 +10,53 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.formatting import listed, utc_and_local
+from watchtower.core.formatting import listed, plural, utc_and_local
 from watchtower.core.model import Level, NoticeKind, Severity, Vote
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Content, Outgoing
 from watchtower.notify.message import LINE_MAX, SUBJECT_MAX, Group, Member, Message, PeerEvidence, Tone, clean
 from watchtower.notify.render import UNDELIVERED_NOTE
-from watchtower.notify.wording import NAME_MAX, and_more, links, name_of, overview, shortly, subject_line
+from watchtower.notify.wording import (
+    NAME_MAX,
+    NAMED_MAX,
+    and_more,
+    links,
+    name_of,
+    overview,
+    period,
+    shortly,
+    subject_line,
+)
 
 NOTICE: Final = "notice"
 MEMBERS_MAX: Final = 1_000
 LISTED_WHEN_CUT_OFF_MAX: Final = 3
 """If every probe fails, the peer's own network is the likely cause, and a long list would mislead."""
 REPEAT_NOTE: Final = "This may be a repeat: the first attempt was not confirmed."
+AGAIN_NOTE: Final = "This may be a repeat: this peer cannot know what the last message about it said."
 _SEVERITIES: Final = tuple(Severity)
 
 
 def describe(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_repeat: bool) -> Message:
     """The message for `outgoing`. Never raises."""
-    build = {Content.NO_MAJORITY: _no_majority, Content.DOWN: _down}.get(outgoing.content, _resolved)
-    message = build(outgoing, settings)
+    builders = {Content.NO_MAJORITY: _no_majority, Content.DOWN: _down, Content.MISSED: _missed}
+    message = builders.get(outgoing.content, _resolved)(outgoing, settings)
+    repeat = (REPEAT_NOTE,) if may_repeat else (AGAIN_NOTE,) if outgoing.is_again else ()
     me, cluster = settings.me, settings.cluster.name
     gone = tuple(f"(peer {peer})" for peer in outgoing.missing)
     return replace(
         message,
         links=tuple(link for link in message.links if not link.label.endswith(gone)),
-        notes=(*((REPEAT_NOTE,) if may_repeat else ()), *message.notes),
+        notes=(*repeat, *message.notes),
         footer=clean(f"sent by peer {me} | cluster {cluster} | delivery {outgoing.id}", LINE_MAX),
         delivery_id=outgoing.id,
-        is_repeat=may_repeat,
+        is_repeat=bool(repeat),
         cluster=cluster,
         peer=me,
         kind=NOTICE,
         title=message.subject,
         at_wall=at_wall,
-        root=f"unconfirmed-{outgoing.alerts[0].copy_of or outgoing.alerts[0].id}",
+        root=outgoing.alerts[0].thread,
         timezone=settings.alerting.timezone,
     )
 
@@ -95,7 +107,9 @@ def _down(outgoing: Outgoing, settings: Settings) -> Message:
     first, count = outgoing.seen.get(names[0]), len(names)
     cause = shortly(first.text) if first else ""
     parts = [f"[DOWN] {name_of(names[0], settings)}", f"({cause})" if cause else "", _and_more(count)]
-    groups = _listing(f"Down from peer {me}", [_line(one, outgoing, settings) for one in names])
+    groups = _listing(
+        f"Down from peer {me}", names, [_line(one, outgoing, settings) for one in names], settings
+    )
     summary = f"Seen by peer {me} alone: there is no majority that could confirm it."
     if outgoing.is_cut_off:
         summary = f"No probe of peer {me} gets an answer: all services are down, or the network of {me} is."
@@ -143,10 +157,34 @@ def _resolved(outgoing: Outgoing, settings: Settings) -> Message:
         subject=subject,
         summary=clean(summary, LINE_MAX),
         notes=(UNDELIVERED_NOTE,) if all(alert.copy_of for alert in outgoing.alerts) else (),
-        groups=_listing("Up again", shown) if is_back or len(names) > 1 else (),
+        groups=_listing("Up again", names, shown, settings) if is_back or len(names) > 1 else (),
         members=_members(names, NoticeKind.RESOLVED, Level.UP, settings),
         links=overview(settings),
         level=Level.UP.value,
+    )
+
+
+def _missed(outgoing: Outgoing, settings: Settings) -> Message:
+    """Outages that ended while their alert waited for the channel."""
+    names, much = outgoing.subjects, plural(len(outgoing.subjects), "outage")
+    lines = [
+        f"{name_of(one, settings)} DOWN {period(*outgoing.periods[one], settings)}"
+        + ", and fails again now" * (one in outgoing.seen)
+        for one in names
+    ]
+    headline = (
+        f"[MISSED] {much} ended before {'their alerts were' if len(names) > 1 else 'its alert was'} sent,"
+    )
+    return Message(
+        state="MISSED",
+        tone=Tone.INFO,
+        subject=subject_line([headline, _unconfirmed(settings)], settings),
+        summary=f"All of these have ended. Seen by peer {settings.me} alone: there was no majority.",
+        groups=_listing("Outages", names, lines, settings),
+        members=_members(names, NoticeKind.MISSED, Level.UP, settings),
+        links=overview(settings),
+        level=Level.UP.value,
+        severity=Severity.INFO.value,
     )
 
 
@@ -159,8 +197,10 @@ def _and_more(count: int) -> str:
     return f"and {count - 1} more," if count > 1 else ""
 
 
-def _listing(title: str, lines: list[str]) -> tuple[Group, ...]:
-    return (Group(title=f"{title} ({len(lines)})", lines=and_more(lines, len(lines))),) if lines else ()
+def _listing(title: str, names: Sequence[str], lines: list[str], settings: Settings) -> tuple[Group, ...]:
+    unlisted = tuple(name_of(one, settings) for one in names[NAMED_MAX:]) if len(names) <= MEMBERS_MAX else ()
+    group = Group(title=f"{title} ({len(lines)})", lines=and_more(lines, len(lines)), unlisted=unlisted)
+    return (group,) if lines else ()
 
 
 def _line(name: str, outgoing: Outgoing, settings: Settings) -> str:
@@ -188,6 +228,8 @@ def _members(names: Sequence[str], kind: NoticeKind, level: Level, settings: Set
             kind=kind.value,
             level=level.value,
             severity=settings.services[name].severity.value if name in settings.services else "",
+            state=Level.DOWN.upper() if level is Level.DOWN else "RECOVERED",
+            labels=dict(settings.services[name].labels) if name in settings.services else {},
         )
         for name in names[:MEMBERS_MAX]
     )

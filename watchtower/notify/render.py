@@ -333,7 +333,9 @@ def _has_failed_back(it: _Context) -> bool:
     if it.incident is None or service is None or not service.target.has_findings:
         return False
     is_said = any(one.text.startswith(failover.FAILED_BACK) for one in it.item.notice.evidence)
-    finding = finding_of(it.incident.evidence)
+    # A closed incident has the evidence of its worst level; this is about its last finding.
+    changes = (step.finding for step in reversed(it.incident.timeline) if step.finding)
+    finding = next(changes, finding_of(it.incident.evidence))
     return finding in failover.ON_SECONDARY or (is_said and finding != failover.Finding.STANDBY_DOWN)
 
 

@@ -1,7 +1,8 @@
 """Heartbeat pings, in the format of Healthchecks: `/ping/{ping_key}/{service}/{signal}`.
 
 A wrong key, service or signal all get the same 404, so that names cannot be guessed. Concurrent pings share
-one log entry and a repeat within a second is dropped, so that a runaway job cannot flood the log.
+one log entry and a repeat within a second is dropped, so that a runaway job cannot flood the log. A ping that
+cannot be recorded now is refused, and recorded later.
 """
 
 from __future__ import annotations
@@ -21,8 +22,9 @@ from watchtower.core.model import RUNS_SINCE, Heartbeat, Signal, run_name
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot, Submit
 from watchtower.core.targets import HeartbeatTarget
-from watchtower.core.verdicts.quorum import is_clock_off
+from watchtower.core.verdicts.quorum import clock_error_s, is_clock_off
 from watchtower.web.auth import Access
+from watchtower.web.refused_pings import RefusedPings
 from watchtower.web.routes import NAME, NotFound, Param, error_response, reading_body, route
 
 SAME_SIGNAL_S: Final = 1.0
@@ -52,6 +54,7 @@ class Heartbeats:
         self._access = access
         self._proposals: dict[tuple[str, Signal, int], asyncio.Task[Answer | None]] = {}
         self._waiting = 0
+        self.refused = RefusedPings(submit)
 
     @route("GET", _PATH, None, "text/plain", is_priority=True, query=_QUERY)
     @route("POST", _PATH, None, "text/plain", is_priority=True, query=_QUERY, body="text/plain")
@@ -72,40 +75,51 @@ class Heartbeats:
         # Read the body first, so that a slow sender does not count towards the limit.
         body = await _end_of_body(request) or request.query.get("msg", "").encode("utf-8", "replace")
         text, run = _last_message(body, self._snapshot().settings), request.query.get("rid", "")
-        if self._waiting >= WAITING_MAX:
-            return error_response(503, "too busy", "too many heartbeats at once", {"Retry-After": "1"})
-        self._waiting += 1
-        try:
-            return await self._record(service, *parsed, text, run if _RUN.fullmatch(run) else "")
-        finally:
-            self._waiting -= 1
+        pings = self._pings(service, *parsed, text, run if _RUN.fullmatch(run) else "")
+        response = await self._record(pings)
+        for ping in pings if response.status != HTTPStatus.OK else ():
+            self.refused.keep(ping)
+        return response
 
     def _is_heartbeat(self, service: str) -> bool:
         known = self._snapshot().settings.services.get(service)
         return known is not None and isinstance(known.target, HeartbeatTarget)
 
-    async def _record(self, service: str, signal: Signal, code: int, text: str, run: str) -> web.Response:
+    def _pings(self, service: str, signal: Signal, code: int, text: str, run: str) -> tuple[Ping, ...]:
+        """The commands for one request, dated by the other peers' clocks if this one is off."""
         snap = self._snapshot()
-        if run and signal is not Signal.LOG and snap.state.gate >= RUNS_SINCE:
-            name = run_name(service, run)
-            if signal is Signal.START:
-                return await self._write(name, signal, 0, "")
-            # End the run even if its start is not applied here yet: another peer may have received it.
-            ended = await self._write(name, Signal.SUCCESS, 0, "")
-            if ended.status != HTTPStatus.OK:
-                return ended
-        return await self._write(service, signal, code, text)
+        me, view = snap.view.me, snap.view
+        at_wall = snap.now.wall - (clock_error_s(me, view) if is_clock_off(me, view) else 0.0)
+        ping = Ping(service=service, at_wall=at_wall, signal=signal, exit=code, text=text)
+        if not run or signal is Signal.LOG or snap.state.gate < RUNS_SINCE:
+            return (ping,)
+        if signal is Signal.START:
+            return (Ping(service=run_name(service, run), at_wall=at_wall, signal=signal),)
+        # End the run even if its start is not applied here yet: another peer may have received it.
+        return Ping(service=run_name(service, run), at_wall=at_wall), ping
 
-    async def _write(self, service: str, signal: Signal, code: int, text: str) -> web.Response:
+    async def _record(self, pings: tuple[Ping, ...]) -> web.Response:
+        if self._waiting >= WAITING_MAX:
+            return error_response(503, "too busy", "too many heartbeats at once", {"Retry-After": "1"})
+        self._waiting += 1
+        try:
+            for ping in pings:
+                response = await self._write(ping)
+                if response.status != HTTPStatus.OK:
+                    return response
+            return _ok()
+        finally:
+            self._waiting -= 1
+
+    async def _write(self, ping: Ping) -> web.Response:
         snap = self._snapshot()
         if is_clock_off(snap.view.me, snap.view):
             return error_response(503, "not recorded", "this peer's clock is off; send it to another peer")
-        if reason := ping_refusal(snap.state, service):
+        if reason := ping_refusal(snap.state, ping.service):
             return error_response(503, "not recorded", f"{reason}; sending it again does not help")
-        last = snap.state.heartbeats.get(service)
-        if last is not None and _is_repeat(last, signal, snap.now.wall):
+        last = snap.state.heartbeats.get(ping.service)
+        if last is not None and _is_repeat(last, ping.signal, ping.at_wall):
             return _ok()
-        ping = Ping(service=service, at_wall=snap.now.wall, signal=signal, exit=code, text=text)
         answer = await self._commit(ping)
         if answer is not None and answer.ok:
             return _ok()

@@ -137,10 +137,11 @@ class WebServer:
         posts = PostsApi(snapshot, control)
         oncall = OnCallApi(snapshot, control)
         config = ConfigApi(snapshot, control)
+        self._heartbeats = Heartbeats(snapshot, control.submit, self._access)
         self._resources = (
             self._health,
             Route53Checks(snapshot),
-            Heartbeats(snapshot, control.submit, self._access),
+            self._heartbeats,
             StatusApi(status),
             ServicesApi(snapshot, control, history),
             BuiltinApi(snapshot, control),
@@ -214,6 +215,7 @@ class WebServer:
 
     def on_state(self, state: State, index: int) -> None:
         """Publish how a newly applied state differs from the previous one."""
+        self._heartbeats.refused.on_state(state)
         before, self._state = self._state, state
         if before is None:
             self._ring.start(index)

@@ -28,8 +28,7 @@ from support.sinks.records import Received
 from watchtower.cli.main import main
 from watchtower.config.loader import load
 from watchtower.core.model import NoticeKind, Notification, Outcome
-from watchtower.core.quorum_loss import MERGING
-from watchtower.core.settings import Channel, Settings
+from watchtower.core.settings import PAGERS, Channel, Settings
 from watchtower.notify import pagers, recorder, transport
 from watchtower.notify.message import Message
 from watchtower.notify.recorder import Ending, Recorder
@@ -291,4 +290,4 @@ def test_a_digest_closes_every_alert_that_is_resolved(providers: Providers, name
 
 def test_the_core_knows_the_same_on_call_services() -> None:
     """An open on-call alert is closed even if the quorum was lost in between."""
-    assert set(MERGING) == set(pagers.KEYS) == set(ON_CALL) | {"goalerts", "opsimates"}
+    assert set(PAGERS) == set(pagers.KEYS) == set(ON_CALL) | {"goalerts", "opsimates"}

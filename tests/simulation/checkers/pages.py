@@ -13,6 +13,7 @@ from typing import Final
 from simulation import audience, configuration
 from simulation.audience import Promise
 from simulation.history import History, Second
+from simulation.plans import NODES
 from simulation.receivers import OWN, Delivery, Pager, Reader, Word, read
 from simulation.replay import Replay
 
@@ -105,6 +106,8 @@ class _Ends:
     def _stale(self, second: Second) -> Iterator[tuple[str, bool, tuple[float, ...]]]:
         """Pages and last words that say DOWN of what is well."""
         found_s = max(promise.found_s for promise in self._promises if not promise.is_step)
+        # Each page takes a request to close.
+        found_s += self._history.peaks["seconds for a request"] * len(NODES)
         probed = {promise.service for promise in self._promises if promise.is_probed}
         for channel, receiver in self._receivers.items():
             for named, by in receiver.claims():

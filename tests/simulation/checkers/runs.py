@@ -15,5 +15,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     yield from replay.overlapping_runs
     for peer, state in history.finals.items():
         for run in state.runs or ():
-            if run.is_active and not state.open_incident(RESTORE_PREFIX + run.experiment):
+            # It waits for minutes for services that are down, and those are alerted themselves.
+            is_awaited = any(map(state.open_incident, run.services))
+            if run.is_active and not is_awaited and not state.open_incident(RESTORE_PREFIX + run.experiment):
                 yield f"{peer} ends with run {run.id} {run.outcome}, restored: {run.restored}"

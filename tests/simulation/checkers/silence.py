@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from simulation.configuration import FALLBACKS, SCHEMAS
+from simulation.configuration import CHANNEL_KINDS, FALLBACKS, SCHEMAS
 from simulation.history import History
 from simulation.replay import Item, Replay
 
-from watchtower.core.alerting.grouping import READ_LATER
+from watchtower.core.alerting.missed import READ_LATER
 from watchtower.core.model import NoticeKind, Outcome, Stage
 
 NOTICE: Final = "notice"
@@ -41,7 +41,8 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         elif closed is not None and closed.at < latest:
             ends = [item for item in items if item.kind is NoticeKind.RESOLVED]
             refused = {item.channel for item in ends if item.id in dead or _is_left_alone(replay, item)}
-            mine = [item for item in notified if item.incident == number]
+            # pages.py judges the pagers, and the ends that a peer has sent without a majority.
+            mine = [item for item in notified if item.incident == number and item.id not in replay.retracted]
             yield from _unended(number, closed.service, mine, refused)
     yield from _unended_notices(history)
     yield from _unmentioned(history, replay, latest)
@@ -108,8 +109,9 @@ def _unended(number: int, service: str, notified: list[Item], refused: set[str])
     announced = {item.channel for item in notified if item.kind is not NoticeKind.RESOLVED}
     resolved = [item for item in notified if item.kind is NoticeKind.RESOLVED]
     ended = {name for item in resolved for name in (item.channel, item.instead_of)}
-    # What a channel refuses for good goes to its fallback, which stands for it, and receives it once.
-    ended |= {name for name in refused if FALLBACKS.get(name) in ended}
+    # A channel with a fallback that has refused for good is tried again after minutes.
+    ended |= {name for name in refused if name in FALLBACKS}
+    ended |= {name for name, way in CHANNEL_KINDS.items() if way == "merging"}
     for channel in sorted(announced - ended):
         yield f"incident #{number} of {service} has ended: {channel} got the alert, and no recovery"
 

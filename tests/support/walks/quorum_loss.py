@@ -7,6 +7,7 @@ without a quorum, so `Partitions` stands in for it, a second at a time.
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import combinations
@@ -26,12 +27,13 @@ from watchtower.core.model import (
     State,
     Verdict,
 )
-from watchtower.core.quorum_loss import ASK_EVERY_S, HANDOVER_S, LOST_S, PRESENT_S, QuorumLoss
+from watchtower.core.quorum_loss import ASK_EVERY_S, AWAY_S, HANDOVER_S, LOST_S, PRESENT_S, QuorumLoss
 from watchtower.core.settings import CLUSTER_SUBJECT, WithoutQuorum
 from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes
 from watchtower.core.view import HeldVerdict, View
 
 SERVICES = ("web", "db")
+ALERTS = (Content.NO_MAJORITY, Content.DOWN)
 SETTLED_S = 2
 """A vote is settled so long after the truth has changed."""
 ANSWERED_S = 1
@@ -98,6 +100,7 @@ class Message:
     alerts: tuple[str, ...]
     channel: str
     may_repeat: bool
+    is_again: bool
 
 
 @dataclass
@@ -122,6 +125,8 @@ class Partitions:
     """Every resolution by the ledger: the service and the time."""
     failed: list[tuple[str, int]] = field(default_factory=list)
     """The start of every outage: the service and the time."""
+    absences: list[tuple[str, int]] = field(default_factory=list)
+    """Who started when, without knowing that its file was up to date."""
     together: list[frozenset[frozenset[str]]] = field(default_factory=list)
     """For each second the groups of those that lived."""
     governed: list[frozenset[str]] = field(default_factory=list)
@@ -137,6 +142,7 @@ class Partitions:
         }
         self.machines: dict[str, QuorumLoss] = {}
         self._files: dict[str, tuple[Alert, ...]] = dict.fromkeys(self.names, ())
+        self._current_at: dict[str, float] = dict.fromkeys(self.names, -math.inf)
         self._due: list[tuple[int, str, QuorumLoss, object]] = []
         self.groups = self.groups or dict.fromkeys(self.names, 0)
         for name in self.names:
@@ -147,7 +153,10 @@ class Partitions:
     def start(self, name: str) -> None:
         """A process of the peer starts, with what its file says."""
         self.dead.discard(name)
-        self.machines[name] = QuorumLoss(name, lambda: f"m{next(self._numbers)}", self._files[name])
+        away_s = self.now - self._current_at[name]
+        self.machines[name] = QuorumLoss(name, lambda: f"m{next(self._numbers)}", self._files[name], away_s)
+        if away_s > AWAY_S:
+            self.absences.append((name, self.now))
 
     def kill(self, name: str) -> None:
         """It is gone, and what it was sending or asking with it."""
@@ -232,7 +241,7 @@ class Partitions:
             down={one: down(WALL + since) for one, since in settled.items()},
             up=frozenset(
                 one
-                for one in machine.services
+                for one in SERVICES
                 if one not in self.failing and self.now - self.recovered.get(one, -99) >= SETTLED_S
             ),
         )
@@ -240,6 +249,7 @@ class Partitions:
         for outgoing in machine.step(context, status, own):
             self._due.append((self.now + SENT_S, name, machine, outgoing))
         self._files[name] = machine.alerts
+        self._current_at[name] = self.now if machine.is_current else -math.inf
         asking = any(isinstance(what, dict) and who == name for _, who, _, what in self._due)
         if not asking and machine.asks(now):
             answers = {one: self.machines[one].answer() for one in self.reached(name)}
@@ -257,7 +267,7 @@ class Partitions:
         if taken_by:
             alerts = tuple(alert.id for alert in what.alerts)
             self.told.append(
-                Message(self.now, name, what.content, what.subjects, alerts, taken_by, what.may_repeat)
+                Message(self.now, name, what.content, what.subjects, alerts, taken_by, what.may_repeat, what.is_again)
             )
 
     # ---- what the ledger does while there is a majority: it notifies what is down, and its end
@@ -329,7 +339,10 @@ def check_sent_once_and_resolved(world: Partitions) -> None:
             continue
         if is_new_outage(world, subject, first, second):
             continue
-        assert first.by != second.by, (first, second)  # however often it was restarted
+        # A peer that was away cannot know whether the others have reported an end meanwhile.
+        if second.is_again and any(who == second.by and first.at - SENT_S <= at <= second.at for who, at in world.absences):
+            continue
+        assert first.by != second.by, (first, second)  # also after a quick restart
         assert not could_know(world, first, second), (first, second)
     for subject, told in news(world):
         is_taken_over = subject != CLUSTER_SUBJECT and subject in world.ledger
@@ -373,7 +386,7 @@ def could_know(world: Partitions, first: Message, second: Message) -> bool:
 def news(world: Partitions) -> list[tuple[str, Message]]:
     """All that was notified as new, by subject."""
     return [
-        (one, told) for told in world.told if told.content is not Content.RESOLVED for one in told.subjects
+        (one, told) for told in world.told if told.content in ALERTS for one in told.subjects
     ]
 
 

@@ -41,7 +41,7 @@ from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Sett
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
 from watchtower.core.verdicts import quorum, route53
 from watchtower.core.verdicts.alerts import alert_verdicts
-from watchtower.core.view import HeldVerdict, View
+from watchtower.core.view import STILL_S, HeldVerdict, View
 
 _DIFFERS: Final = "the state of peers "
 """The prefix by which the incident about diverged ledgers is recognized."""
@@ -62,6 +62,7 @@ STARTS_WITHIN_S: Final = 300.0
 HOLD_LAST_S: Final = 120.0
 UNKNOWN_ALERT_AFTER_S: Final = 300.0
 _SPECIAL_TARGETS: Final = frozenset((HeartbeatTarget, PeerTarget))
+_NO_PING: Final = "no ping for "
 _CANNOT_JUDGE: Final = "cannot judge "
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
 FUTURE_MAX_S: Final = 10.0
@@ -161,8 +162,8 @@ def _verdict(service: Service, voting: _Voters, state: State, view: View, now: I
         if reason := peers.ping_refusal(state, service.name):
             return Verdict(level=None, reason=reason)
         last, running = state.heartbeats.get(service.name), voting.runs.get(service.name, ())
-        verdict = judge_heartbeat(last, target, _watch(state, view, now), now.wall)
-        return judge_runs(verdict, running, last, target, now.wall)
+        verdict = judge_heartbeat(last, target, _ping_watch(state, view, now), now.wall)
+        return judge_runs(_with_absent(verdict, voting, state), running, last, target, now.wall)
     voters = peers.voters(state, service.voters)
     rows = {peer: state.row(peer) for peer in voters}
     votes = [rows[peer].vote(service.name) for peer in voters if peer in voting.eligible]
@@ -243,6 +244,24 @@ def _watch(state: State, view: View, now: Instant) -> Watch:
         return watch
     started_wall = now.wall - (now.boot - view.started_boot)
     return Watch(last_wall=min(watch.last_wall, now.wall), since_wall=min(watch.since_wall, started_wall))
+
+
+def _ping_watch(state: State, view: View, now: Instant) -> Watch:
+    """As `_watch`, but also a short loss of the quorum is a gap. Unlike Prometheus, a job calls only once."""
+    watch = _watch(state, view, now)
+    reported_boot = max(view.reported_boot.values(), default=now.boot)
+    regained_boot = now.boot if now.boot - reported_boot > STILL_S else view.regained_boot
+    return replace(watch, since_wall=max(watch.since_wall, now.wall - (now.boot - regained_boot)))
+
+
+def _with_absent(verdict: Verdict, voting: _Voters, state: State) -> Verdict:
+    """A missing ping may have gone to a peer that is cut off, which then refused it."""
+    absent = [name for name in state.members if name not in (*voting.eligible, *voting.others)]
+    if not absent or not verdict.reason.startswith(_NO_PING):
+        return verdict
+    return replace(
+        verdict, reason=f"{verdict.reason}; one sent to peer {' or '.join(absent)} could not be recorded"
+    )
 
 
 def _is_plain(vote: Vote) -> bool:
@@ -346,7 +365,7 @@ def _awaited(last: Heartbeat, target: HeartbeatTarget, due: float, now_wall: flo
         reason = f"late by {coarse_duration(late_s)}, missing after {coarse_duration(target.grace_s)}"
         return Verdict(level=Level.UP, reason=reason)
     return Verdict(
-        level=Level.DOWN, reason=f"no ping for {coarse_duration(now_wall - last.at_wall)}", since_wall=due
+        level=Level.DOWN, reason=f"{_NO_PING}{coarse_duration(now_wall - last.at_wall)}", since_wall=due
     )
 
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from support.core.builders import WALL, Book, instant, service, settings, view
 
 from watchtower.core.alerting.context import Context
-from watchtower.core.alerting.grouping import MISSED_MAX, NOTED_SINCE, missed_summaries
+from watchtower.core.alerting.missed import MISSED_MAX, NOTED_SINCE, missed_summaries
 from watchtower.core.model import NoticeKind, Notification, Outcome, Stage
 
 SETTINGS = settings(service("web"))

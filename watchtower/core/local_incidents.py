@@ -1,0 +1,204 @@
+"""Incidents without a quorum: those of the last known ledger, continued on this peer's probes alone.
+
+They go through the alerter's own rules for transitions, muting, dependencies, routing and escalation, on a
+private copy of the state. A cause that this peer does not see failing is unknown, and so explains nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Set as AbstractSet
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from watchtower.core.alerting import announce, dependencies, muting, routing
+from watchtower.core.alerting.context import Context
+from watchtower.core.alerting.incidents import STANDS_S, transitions
+from watchtower.core.commands import Close, Command, Open, Shift
+from watchtower.core.ledger import incidents, outbox
+from watchtower.core.ledger.pages import Pages
+from watchtower.core.model import Incident, Level, NoticeKind, Notification, State, Verdict
+from watchtower.core.settings import CLUSTER_SUBJECT
+from watchtower.core.status import Alert, OwnVotes
+from watchtower.core.view import HeldVerdict
+
+
+class Due(Struct, frozen=True):
+    """The latest step of escalation that is due for `incident` on `channel`; 0 is the first alert."""
+
+    incident: Incident
+    channel: str
+    step: int
+
+
+class LocalIncidents:
+    """Call `advance` about once a second while there is no quorum."""
+
+    def __init__(self) -> None:
+        self._origin: Mapping[int, Incident] | None = None
+        self._state = State()
+        self._held: dict[str, HeldVerdict] = {}
+        self._due_boot: dict[int, float] = {}
+        self._context: Context | None = None
+
+    def is_open(self, service: str) -> bool:
+        """True until the service is seen up, and while it flaps."""
+        return self._state.service(service).open
+
+    def is_flapping(self, service: str) -> bool:
+        """True if its incident stays open at any level."""
+        incident = self._state.open_incident(service)
+        return incident is not None and incident.is_flapping
+
+    def advance(self, context: Context, own: OwnVotes) -> None:
+        """Open, change, close and mute incidents. A ledger that has moved on replaces them."""
+        if context.state.incidents is not self._origin:
+            self._origin, self._state, self._due_boot = context.state.incidents, context.state, {}
+        self._held = self._verdicts(context, own)
+        self._state = _applied(self._state, transitions(self._own(context)))
+        local = self._own(context)
+        muted = {
+            number: incidents.with_muting(one, announce.mute_reason(local, one), context.now.wall)
+            for number, one in self._state.incidents.items()
+            if one.is_open and one.service in own.down
+        }
+        self._state = replace(self._state, incidents={**self._state.incidents, **muted})
+        self._context = self._own(context)
+
+    def due(self, own: OwnVotes, alerted_wall: Mapping[str, float]) -> Iterator[Due]:
+        """What is down, not muted and due. `alerted_wall`: by service, its first alert without a quorum."""
+        context = self._context
+        if context is None:
+            return
+        items: dict[int, list[Notification]] = {}
+        for item in context.state.notifications.values():
+            items.setdefault(item.incident, []).append(item)
+        opened = filter(None, map(self._state.open_incident, own.down))
+        unmuted = [one for one in opened if one.muted is None and one.level is Level.DOWN]
+        self._due_boot = {one.number: self._due_boot.get(one.number, context.now.boot) for one in unmuted}
+        for incident in unmuted:
+            first = announce.first_alert(context, incident, items.get(incident.number, []))
+            elapsed_s = max(
+                context.now.boot - self._due_boot[incident.number],
+                context.now.wall - alerted_wall.get(incident.service, context.now.wall),
+                announce.elapsed_since_s(context, first) if first else 0.0,
+            )
+            for call, step in announce.due_steps(incident, routing.of(context, incident), elapsed_s):
+                yield Due(incident, call.channel, step)
+
+    def _own(self, context: Context) -> Context:
+        """The context with this peer's incidents and verdicts, the latter as complete as they will get."""
+        mine = self._state
+        state = replace(
+            context.state, incidents=mine.incidents, services=mine.services, last_incident=mine.last_incident
+        )
+        started_boot = min(context.view.started_boot, context.now.boot - muting.AWAITED_S)
+        view = replace(context.view, held_verdicts=self._held, started_boot=started_boot)
+        return Context(state, context.settings, view, context.now)
+
+    def _verdicts(self, context: Context, own: OwnVotes) -> dict[str, HeldVerdict]:
+        """The own votes as verdicts. They are confirmed by repeated probes, so they stand at once."""
+        opened = {one.service for one in self._state.incidents.values() if one.is_open}
+        needed = dependencies.graph_of(context.settings).dependents
+        verdicts = {
+            **dict.fromkeys(opened, Verdict(level=None, reason="")),
+            **{
+                name: Verdict(level=Level.UP, reason="")
+                for name in own.up
+                if name in opened or name in needed
+            },
+            **{
+                name: Verdict(level=Level.DOWN, reason=vote.text, since_wall=vote.since_wall)
+                for name, vote in own.down.items()
+            },
+        }
+        held, boot = {}, context.now.boot
+        for name, verdict in verdicts.items():
+            level, before = verdict.level or Level.UNKNOWN, self._held.get(name)
+            since_boot = before.since_boot if before and before.level is level else boot - 2 * STANDS_S
+            held[name] = HeldVerdict(verdict=verdict, level=level, since_boot=since_boot, held_boot=boot)
+        return held
+
+
+def _applied(state: State, commands: Iterable[Command]) -> State:
+    """The state after these transitions, without notifications or closed incidents.
+
+    Each is applied to a state with only its own service, so that thousands of them take linear time.
+    """
+    known = {number: one for number, one in state.incidents.items() if one.is_open}
+    rows, last = dict(state.services), state.last_incident
+    for command in commands:
+        if not isinstance(command, Open | Shift | Close):
+            continue
+        name = command.service
+        incident = known.pop(rows[name].incident, None) if name in rows else None
+        one = State(
+            gate=state.gate, last_incident=last, services={name: rows.get(name) or state.service(name)}
+        )
+        if isinstance(command, Open):
+            one = incidents.opened(one, replace(command, drafts=()))
+        elif incident is not None and isinstance(command, Shift):
+            one = incidents.shifted(one, incident, replace(command, drafts=()))
+        elif incident is not None and isinstance(command, Close):
+            one = incidents.closed(one, incident, replace(command, notice=None), sender="")
+        known |= {number: changed for number, changed in one.incidents.items() if changed.is_open}
+        rows |= one.services
+        last = one.last_incident
+    return replace(state, incidents=known, services=rows, last_incident=last)
+
+
+class Announced:
+    """What the ledger has told each channel, except the alerts whose end a peer has taken over (`replaced`)."""
+
+    def __init__(self, state: State, replaced: AbstractSet[str]) -> None:
+        self._state = state
+        self._left: dict[tuple[int, str], list[Notification]] = {}
+        self._open: set[tuple[str, str]] = set()
+        self._steps: dict[tuple[int, str], int] = {}
+        self._ends: dict[tuple[str, str], list[Notification]] = {}
+        for item in state.notifications.values():
+            if item.kind is NoticeKind.RESOLVED and not outbox.is_withdrawn(state, item):
+                self._ends.setdefault((item.service, item.channel), []).append(item)
+            # An earlier incident of the cluster is not about this loss of quorum.
+            elif item.kind.is_alert and item.service != CLUSTER_SUBJECT and item.id not in replaced:
+                self._note_alert(item)
+        self.incidents = {number for number, _ in self._steps}
+        """Those that were announced as down anywhere."""
+
+    def _note_alert(self, item: Notification) -> None:
+        state = self._state
+        if not outbox.has_left(state, item):
+            return
+        self._left.setdefault((item.incident, item.channel), []).append(item)
+        if not (outbox.has_arrived(state, item) and outbox.is_open(state, item)):
+            return
+        self._open.add((item.service, item.channel))
+        if item.notice.level is Level.DOWN and item.kind is not NoticeKind.FLAPPING:
+            step = item.notice.step if item.kind is NoticeKind.ESCALATION else 0
+            for key in ((item.incident, name) for name in (item.channel, item.notice.instead_of) if name):
+                self._steps[key] = max(step, self._steps.get(key, 0))
+
+    def covers(self, due: Due) -> bool:
+        """True if the channel, or its fallback, has got this step."""
+        return self._steps.get((due.incident.number, due.channel), -1) >= due.step
+
+    def has_taken_over(self, service: str, alert: Alert) -> bool:
+        """True if the ledger has delivered an alert or a recovery of `service` where `alert` went."""
+        ends = self._ends.get((service, alert.taken_by), ())
+        return (service, alert.taken_by) in self._open or any(
+            outbox.has_arrived(self._state, end) and end.notice.at_wall > alert.at_wall for end in ends
+        )
+
+    def contradicts(self, service: str, alert: Alert) -> bool:
+        """True if the recovery of an earlier outage reaches the channel after `alert`."""
+        ends = (outbox.message_of(self._state, end) for end in self._ends.get((service, alert.taken_by), ()))
+        return any(not end.stage.finished or end.settled_wall > alert.at_wall for end in ends)
+
+    def unended(self) -> Iterator[tuple[str, str, list[Notification]]]:
+        """The alerts that no recovery has followed yet, with their channel and page, incident by incident."""
+        state, pages = self._state, Pages(self._state)
+        for (number, channel), items in self._left.items():
+            ends = (end for end in self._ends.get((items[0].service, channel), ()) if end.incident == number)
+            if outbox.is_open(state, items[0]) or any(outbox.is_unfinished(state, end) for end in ends):
+                yield channel, pages.opened(number, channel), items

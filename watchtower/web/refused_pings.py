@@ -1,0 +1,48 @@
+"""Pings that this peer could not record. It records them as soon as it can, so that the job is not blamed.
+
+Few jobs send a ping again. Only the end of a run is kept: a late start could begin a run that has ended.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from watchtower.core.commands import Ping
+from watchtower.core.ledger.peers import HEARTBEATS_MAX
+from watchtower.core.model import Heartbeat, Signal, State
+from watchtower.core.status import Submit
+from watchtower.supervision import TaskSupervisor
+
+KEPT_MAX: Final = 2 * HEARTBEATS_MAX
+"""One for each service, and as many for runs with their own id."""
+
+
+class RefusedPings:
+    """The latest refused ping of each job. Call `on_state` with every applied state."""
+
+    def __init__(self, submit: Submit) -> None:
+        self._submit = submit
+        self._pings: dict[str, Ping] = {}
+        self._state = State()
+        self._tasks = TaskSupervisor()
+
+    def keep(self, ping: Ping) -> None:
+        """Remember a ping that was answered with an error."""
+        has_room = ping.service in self._pings or len(self._pings) < KEPT_MAX
+        if has_room and ping.signal in (Signal.SUCCESS, Signal.FAIL):
+            self._pings[ping.service] = ping
+
+    def on_state(self, state: State) -> None:
+        """A new state shows that the log can be written again."""
+        self._state = state
+        if self._pings and not self._tasks:
+            self._tasks.once("the recording of refused pings", self._record())
+
+    async def _record(self) -> None:
+        for name, ping in tuple(self._pings.items()):
+            last = self._state.heartbeats.get(name, Heartbeat())
+            is_outdated = max(last.at_wall, last.started_wall, last.failed_wall) >= ping.at_wall
+            if not is_outdated and await self._submit(ping) is None:
+                return
+            if self._pings.get(name) is ping:
+                del self._pings[name]
