@@ -115,7 +115,9 @@ def test_the_last_peer_reports_outages_and_recoveries(tmp_path: Path) -> None:
             # A peer that dies before that is on its disk cannot know that the message arrived: it repeats it.
             file = cluster.disk("a") / "a" / FILE
             wait_for(
-                lambda: any(one.taken_by and "db" in one.subjects for one in kept(file.read_bytes(), "test").alerts),
+                lambda: any(
+                    one.taken_by and "db" in one.subjects for one in kept(file.read_bytes(), "test").alerts
+                ),
                 10,
                 "what it has sent is on disk",
             )

@@ -25,9 +25,19 @@ from watchtower.core import quorum_loss as loss
 from watchtower.core import selfcheck
 from watchtower.core import selfcheck as rules
 from watchtower.core import view as views
-from watchtower.core.alerting import announce, assignment, context, delivery, grouping, incidents, muting
+from watchtower.core.alerting import (
+    announce,
+    assignment,
+    context,
+    delivery,
+    grouping,
+    incidents,
+    muting,
+    queue,
+)
 from watchtower.core.commands import Answer, ClaimLease, Release
-from watchtower.core.ledger import outbox, peers, state_machine
+from watchtower.core.ledger import incidents as ledger_incidents
+from watchtower.core.ledger import outbox, pages, peers, state_machine
 from watchtower.core.model import (
     Arrival,
     NoticeKind,
@@ -42,7 +52,7 @@ from watchtower.core.quorum_loss import QuorumLoss
 from watchtower.core.settings import Settings
 from watchtower.core.status import Content
 from watchtower.core.verdicts import evaluate, quorum
-from watchtower.notify import claims, watchdog
+from watchtower.notify import claims, digests, watchdog
 from watchtower.notify.claims import Claims, Timers
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.recorder import Ending, Found, Trace
@@ -50,6 +60,7 @@ from watchtower.probes import votes
 from watchtower.probes.votes import Vantage
 from watchtower.web import health
 from watchtower.web.api import status as status_api
+from watchtower.web.refused_pings import RefusedPings
 
 FAULTS: Final[dict[str, Fault]] = {}
 
@@ -666,6 +677,24 @@ def _(patch):
     patch(Vantage, "_dissent", by_all)
 
 
+@fault("late-peer-is-partial", Scenario("verdicts/one_peer_sees_the_recovery_late"))
+def _(patch):
+    """A vote that is left over from an outage makes the service partial at once."""
+    patch(evaluate, "_minority_wall", lambda *_: 0.0)
+
+
+@fault("stale-vote-is-a-failure", Scenario("verdicts/one_peer_probes_again_much_later"))
+def _(patch):
+    """A vote from before the recovery counts although its peer has not probed since."""
+    patch(evaluate, "_probed_within_s", lambda _service: 0.0)
+
+
+@fault("old-report-is-a-recovery", Scenario("peers/dead_peer_loses_a_down_vote"))
+def _(patch):
+    """The last report of a dead peer resolves its incident when a down vote is lost."""
+    patch(evaluate, "_has_reported_since_failing", lambda *_: True)
+
+
 @fault("counts-no-crashes", Scenario("peers/peer_crashes_again_and_again"))
 def _(patch):
     """A peer in a crash loop counts as healthy."""
@@ -685,6 +714,28 @@ def _(patch):
 def _(patch):
     """With three different files nothing is decided."""
     patch(deciding, "_is_in_force_somewhere", lambda _context: True)
+
+
+@fault("waits-for-the-old-file", Scenario("delivery/alerter_dies_during_a_reload"))
+def _(patch):
+    """Peers with a new configuration leave the lease to a dead peer with the old one."""
+
+    def can_decide(context_):
+        own = context_.settings.reported_hash(context_.state.gate)
+        return context_.state.config.hash in ("", own) or not deciding._is_in_force_somewhere(context_)
+
+    patch(deciding, "_can_decide", can_decide)
+    patch(deciding, "_has_missed_lease", lambda *_: False)
+
+
+@fault(
+    "waits-for-the-dead",
+    Scenario("delivery/three_files_and_a_dead_alerter"),
+    Scenario("peers/witness_takes_over_during_a_reload"),
+)
+def _(patch):
+    """A peer that has let the lease stay free is waited for until its report is old."""
+    patch(deciding, "_has_missed_lease", lambda *_: False)
 
 
 @fault("ends-by-own-file", PlanFile("without-waiting-for-agreement"))
@@ -771,6 +822,18 @@ def _(patch):
     patch(deciding, "missed_summaries", lambda _context: iter(()))
 
 
+@fault("notifies-the-switch", Scenario("channels/broken_channel_and_a_dead_mans_switch"))
+def _(patch):
+    """A broken channel is reported to a dead man's switch."""
+    patch(selfcheck, "read_by_people", lambda settings: tuple(settings.alert_channels))
+
+
+@fault("notifies-the-broken", Scenario("channels/next_channel_turns_out_to_be_broken"))
+def _(patch):
+    """A broken channel is reported to another broken one."""
+    patch(selfcheck, "broken_channels", lambda *_: ())
+
+
 @fault("has-one-fallback", Scenario("channels/fallback_of_a_fallback"))
 def _(patch):
     """The fallback of a fallback is not used."""
@@ -797,7 +860,11 @@ def _(patch):
     patch(delivery, "unknown", lambda *_: frozenset())
 
 
-@fault("believes-causes-of-no-route", Scenario("dependencies/a_cause_nobody_hears_hides_nothing"))
+@fault(
+    "believes-causes-of-no-route",
+    Scenario("dependencies/a_cause_nobody_hears_hides_nothing"),
+    PlanFile("unrouted-cause-alone"),
+)
 def _(patch):
     """A cause without a route mutes its dependents."""
     is_heard = muting._may_suppress
@@ -821,7 +888,65 @@ def _(patch):
 )
 def _(patch):
     """After a restart of all peers, incidents escalate before the first probe."""
-    patch(announce, "_is_supported", lambda *_: True)
+    patch(announce, "is_supported", lambda *_: True)
+
+
+@fault("limit-runs-in-maintenance", PlanFile("cause-in-maintenance"), PlanFile("cause-silenced"))
+def _(patch):
+    """Dependents page after the limit although their cause is in maintenance or silenced."""
+    patch(muting, "_by_planned_work", lambda *_: None)
+
+
+@fault("pause-counts", Scenario("dependencies/limit_pauses_during_a_silence"))
+def _(patch):
+    """The time for which a cause was silenced counts towards the limit."""
+    patch(ledger_incidents, "paused_s", lambda *_: 0.0)
+
+
+@fault("acknowledges-no-dependents", PlanFile("cause-acknowledged"))
+def _(patch):
+    """Dependents page after the limit although their cause is acknowledged."""
+    patch(muting, "_by_acknowledgement", lambda *_: None)
+
+
+# ---- pages, and what digests say
+
+
+@fault("digest-has-no-page", PlanFile("page-of-a-digest"))
+def _(patch):
+    """A digest pages under the key of its first member."""
+    patch(grouping, "PAGES_SINCE", math.inf)
+
+
+@fault("first-recovery-closes", PlanFile("page-of-a-digest"))
+def _(patch):
+    """The page of a digest is closed by the recovery of any member."""
+    patch(pages, "stays_open", lambda *_: False)
+
+
+@fault("recoveries-go-first", PlanFile("recoveries-and-alerts"))
+def _(patch):
+    """A new alert waits behind the recoveries of other services."""
+    patch(queue, "_CAN_WAIT", ())
+
+
+@fault("expired-is-recovered", PlanFile("prometheus-dies"))
+def _(patch):
+    """A digest lists expired alerts as recovered."""
+    patch(digests._ENDS, "EXPIRED", digests._RECOVERED)
+
+
+@fault("lines-without-labels", PlanFile("pods-in-a-digest"))
+def _(patch):
+    """The lines of a digest do not say which pod they are about."""
+    patch(digests, "_set_apart", lambda rows: rows)
+
+
+@fault("summarizes-only-failures", PlanFile("short-outages-behind-the-limit"))
+def _(patch):
+    """An outage that ends while a slowed channel waits is never mentioned."""
+    unsent = outbox.ended_unsent
+    patch(outbox, "ended_unsent", lambda state: [item for item in unsent(state) if item.failures])
 
 
 # ---- wall clocks that jump
@@ -952,6 +1077,45 @@ def _(patch):
 def _(patch):
     """Alerts sent without a quorum are sent again when it is back."""
     patch(QuorumLoss, "notified", property(lambda _self: frozenset()))
+
+
+@fault("follows-no-ledger", PlanFile("open-before-the-loss"))
+def _(patch):
+    """An outage that was alerted before the loss of the quorum gets no recovery during it."""
+    patch(QuorumLoss, "_follow_ledger", lambda *_: None)
+
+
+@fault("retracts-nothing", PlanFile("fails-again-during-the-loss"))
+def _(patch):
+    """The ledger does not learn that a peer has reported the end of its alert."""
+    forget = QuorumLoss._note_retracted
+    patch(QuorumLoss, "_note_retracted", lambda self, _state: forget(self, State()))
+
+
+@fault("escalates-alone", PlanFile("acknowledged-before-the-loss"))
+def _(patch):
+    """Without a quorum, what was acknowledged is escalated."""
+    due_steps = announce.due_steps
+    patch(announce, "due_steps", lambda incident, *rest: due_steps(replace(incident, ack=None), *rest))
+
+
+@fault("summarizes-nothing-alone", PlanFile("short-outages-alone"))
+def _(patch):
+    """Without a quorum, an outage that ends behind the rate limit is never mentioned."""
+    patch(QuorumLoss, "_summaries", lambda *_: iter(()))
+
+
+@fault("trusts-old-alerts", PlanFile("second-loss"))
+def _(patch):
+    """A peer that was away takes what it had sent for the last word."""
+    patch(loss, "AWAY_S", math.inf)
+
+
+@fault("blames-the-job", PlanFile("refused-pings"))
+def _(patch):
+    """A ping that was refused during a short loss of the quorum counts as missing."""
+    patch(evaluate, "_awaits_refused_pings", lambda *_: False)
+    patch(RefusedPings, "keep", lambda *_: None)
 
 
 @fault("blames-the-silent", PlanFile("without-time-to-report"))

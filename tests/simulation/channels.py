@@ -3,7 +3,8 @@
 A channel accepts, refuses, hangs, loses its answer, limits the rate, drops packets or cannot be reached, for
 everybody or for some senders; it may be searchable, or make one of what carries the same key. It remembers
 every message it accepted: when, from which process of which peer, under which delivery id, and whether it
-said that it may be a repeat. Its receiver (receivers.py) gets the rendered text. The transport asks the real fence at the moment the first byte leaves.
+said that it may be a repeat. Its receiver (receivers.py) gets the rendered text. The transport
+asks the real fence at the moment the first byte leaves.
 """
 
 from __future__ import annotations

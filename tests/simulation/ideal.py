@@ -125,6 +125,7 @@ class IdealRaft:
         self._is_started = True
         self._log.rafts[self.process.name] = self
         self._show()
+        self._on_tick(self.index)
         self.look()
         started: Future[None] = Future()
         started.set_result(None)

@@ -130,10 +130,6 @@ class Replay:
         elif isinstance(command, c.ClaimLease):
             self._lease(before, applied)
         if self.state.notifications is not before.notifications:
-            items = self.state.notifications.values()
-            self.cancelled.update(one.id for one in items if one.stage is Stage.CANCELLED)
-            self.retracted.update(one.id for one in items if one.is_retracted)
-        if self.state.notifications.keys() != before.notifications.keys():
             self._write(before)
 
     def _check_runs(self, applied: Applied) -> None:
@@ -214,6 +210,10 @@ class Replay:
 
     def _write(self, before: State) -> None:
         for identifier, item in self.state.notifications.items():
+            if item.stage is Stage.CANCELLED:
+                self.cancelled.add(identifier)
+            if item.is_retracted:
+                self.retracted.add(identifier)
             if identifier not in before.notifications:
                 self.items[identifier] = Item(
                     id=identifier,

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from simulation import outcome, plans
+from simulation import outcome, plans, together
 from simulation.outcome import Outcome
 from simulation.shrink import SEEDS
 
@@ -52,6 +52,14 @@ def test_three_peers_on_an_ideal_log(place: int, measured: Callable[[str], None]
     """The same on a log that is never wrong, where what is proposed may be late, lost or doubled."""
     seeds = range(place * 8, place * 8 + 8)
     must_be_good([outcome.run(plans.draw_plan(seed, 3, "ideal")) for seed in seeds], measured)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("place", PLACES)
+def test_all_features_together(place: int, measured: Callable[[str], None]) -> None:
+    """Pagers, chats and mailboxes end up with what is down, whatever people do meanwhile."""
+    levels = enumerate(("raft", "ideal", "ideal"), place * 3)
+    must_be_good([outcome.run(together.draw_plan(seed, 3, level)) for seed, level in levels], measured)
 
 
 @pytest.mark.slow

@@ -63,9 +63,8 @@ def _dependents(random: Random, lasts: float) -> list[Fault]:
             later_s = random.choice((0.0, 0.0, random.uniform(0, for_s)))
             longer_s = random.choice((0.0, 0.0, random.uniform(0, 40)))
             faults.append(_at(at + later_s, "fail", (name, "refuses"), for_s - later_s + longer_s + 0.1))
-        for kind in ("maintenance", "silence"):
-            if random.random() < 0.35:
-                faults.append(_at(max(FIRST_S, at + random.uniform(-8, 15)), kind, (cause,), for_s))
+        kinds = (kind for kind in ("maintenance", "silence") if random.random() < 0.35)
+        faults += (_at(max(FIRST_S, at + random.uniform(-8, 15)), kind, (cause,), for_s) for kind in kinds)
         if random.random() < 0.4:
             faults.append(_at(at + random.uniform(5, 20), "acknowledge", (cause,)))
     if random.random() < 0.6:

@@ -65,7 +65,10 @@ def test_the_alerts_of_other_peers_are_saved_once_for_each_change() -> None:
                 notices._step(group)
 
     asyncio.run(main())
-    assert [kept(call.args[0], "test").alerts for call in file.save.await_args_list] == [(ALERT,), (resolved,)]
+    assert [kept(call.args[0], "test").alerts for call in file.save.await_args_list] == [
+        (ALERT,),
+        (resolved,),
+    ]
 
 
 def test_a_disk_that_takes_nothing_is_reported_once_and_costs_nothing(

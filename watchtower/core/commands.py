@@ -303,13 +303,17 @@ class Settle(Struct, frozen=True, kw_only=True, tag="settle"):
 
 
 class Ping(Struct, frozen=True, kw_only=True, tag="beat"):
-    """A job has pinged its heartbeat service. `text` is already cleaned."""
+    """A job has pinged its heartbeat service. `text` is already cleaned.
+
+    `is_late`: it was refused when it came, so its place in the log says nothing.
+    """
 
     service: str
     at_wall: float
     signal: Signal = Signal.SUCCESS
     exit: int = 0
     text: str = ""
+    is_late: bool | UnsetType = UNSET
 
 
 class SetSilence(Struct, frozen=True, kw_only=True, tag="set_silence"):

@@ -18,7 +18,7 @@ from watchtower.core.alerting.incidents import STANDS_S, transitions
 from watchtower.core.commands import Close, Command, Open, Shift
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.pages import Pages
-from watchtower.core.model import Incident, Level, NoticeKind, Notification, State, Verdict
+from watchtower.core.model import Incident, Level, NoticeKind, Notification, Opinion, State, Verdict
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import Alert, OwnVotes
 from watchtower.core.view import HeldVerdict
@@ -41,6 +41,7 @@ class LocalIncidents:
         self._held: dict[str, HeldVerdict] = {}
         self._due_boot: dict[int, float] = {}
         self._context: Context | None = None
+        self._seen_down: set[str] = set()
 
     def is_open(self, service: str) -> bool:
         """True until the service is seen up, and while it flaps."""
@@ -51,10 +52,17 @@ class LocalIncidents:
         incident = self._state.open_incident(service)
         return incident is not None and incident.is_flapping
 
+    def has_seen_failing(self, incident: Incident, state: State, me: str) -> bool:
+        """False if only other peers have seen the incident: that it looks up from here is no news."""
+        votes = (state.row(me).vote(incident.service), *(one for one in incident.evidence if one.peer == me))
+        is_voted = any(one.suspect or one.opinion in (Opinion.DOWN, Opinion.DEGRADED) for one in votes)
+        return is_voted or incident.service in self._seen_down
+
     def advance(self, context: Context, own: OwnVotes) -> None:
         """Open, change, close and mute incidents. A ledger that has moved on replaces them."""
         if context.state.incidents is not self._origin:
             self._origin, self._state, self._due_boot = context.state.incidents, context.state, {}
+        self._seen_down.update(own.down)
         self._held = self._verdicts(context, own)
         self._state = _applied(self._state, transitions(self._own(context)))
         local = self._own(context)
@@ -149,7 +157,7 @@ def _applied(state: State, commands: Iterable[Command]) -> State:
 
 
 class Announced:
-    """What the ledger has told each channel, except the alerts whose end a peer has taken over (`replaced`)."""
+    """What the ledger has told each channel, except alerts whose end a peer has taken over (`replaced`)."""
 
     def __init__(self, state: State, replaced: AbstractSet[str]) -> None:
         self._state = state

@@ -2,9 +2,9 @@
 
 Nothing can be written to the log then, so one peer reports its own probe results, marked as unconfirmed. Who
 must be notified of what follows from the usual rules (local_incidents.py). `step` compares that with the
-alerts sent so far and returns the missing messages: loss of quorum, outages, recoveries, missed outages. Among
-the peers that reach each other over HTTP, the first by name that can send does so; all know its alerts, so
-that another can continue.
+alerts sent so far and returns the missing messages: loss of quorum, outages, recoveries, missed outages.
+Among the peers that reach each other over HTTP, the first by name that can send does so; all know its alerts,
+so that another can continue.
 
 When the quorum returns, the ledger takes over what is still down (`notified` prevents duplicates), learns
 which of its own alerts were ended from here (`retraction`), and the other recoveries are sent from here.
@@ -439,7 +439,7 @@ class QuorumLoss:
     # Recoveries
 
     def _follow_ledger(self, now: _Now) -> None:
-        """Take over the end of the ledger's alerts whose services this peer sees up."""
+        """Take over the end of the ledger's alerts whose services this peer has seen recover."""
         settings = now.settings
         can_retract = now.context.state.gate >= outbox.RETRACTS_SINCE
         if not (can_retract and settings.alerting.resolved and self._reports_services(now)):
@@ -469,7 +469,10 @@ class QuorumLoss:
             self._alerts[alert.id] = alert
 
     def _is_up(self, now: _Now, items: list[Notification]) -> bool:
-        return all(item.service in now.own.up and self._is_resolved(now, item.service) for item in items)
+        state = now.context.state
+        opened = (state.incidents[item.incident] for item in items if outbox.is_open(state, item))
+        is_up = all(item.service in now.own.up and self._is_resolved(now, item.service) for item in items)
+        return is_up and all(self._incidents.has_seen_failing(one, state, self._me) for one in opened)
 
     def _ends(self, now: _Now) -> Iterator[Outgoing]:
         by_channel: dict[str, list[Alert]] = {}

@@ -41,7 +41,7 @@ class View(Struct, frozen=True, kw_only=True):
 
     `reported_boot`, `joined_boot`, `left_boot`: when its latest report, join or planned stop was applied.
     `resumed_boot`: when reports resumed after a loss of quorum or a restart.
-    `regained_boot`: the same, but only for a loss that this process has lived through.
+    `lost_boot`, `regained_boot`: the latest time without reports that this process has lived through.
     `report_marks`, `lease_mark`, `incidents`: as last seen; (session, sequence) and (epoch, renewals).
     `clock_samples_s`: its wall clock minus ours.
     `alerted_boot`: when a peer with the config in force last took or renewed the lease, or the first pass.
@@ -59,6 +59,7 @@ class View(Struct, frozen=True, kw_only=True):
     reported_boot: dict[str, float] = {}
     joined_boot: dict[str, float] = {}
     resumed_boot: float = float("-inf")
+    lost_boot: float = float("-inf")
     regained_boot: float = float("-inf")
     report_marks: dict[str, tuple[int, int]] | None = None
     clock_samples_s: dict[str, tuple[float, ...]] = {}
@@ -119,6 +120,7 @@ def listen(view: View, state: State, now: Instant) -> View:
     last_boot = max(view.reported_boot.values(), default=float("-inf"))
     had_reports = any(sequence for _, sequence in view.report_marks.values())
     is_resumed = had_reports and reported != view.reported_boot and now.boot - last_boot > STILL_S
+    is_regained = is_resumed and bool(view.reported_boot)
     # A peer that was removed has no row any more; its clock must not weigh in the median.
     samples = {peer: some for peer, some in samples.items() if peer in marks}
     return replace(
@@ -128,7 +130,8 @@ def listen(view: View, state: State, now: Instant) -> View:
         joined_boot=joined,
         starts_boot=starts,
         resumed_boot=now.boot if is_resumed else view.resumed_boot,
-        regained_boot=now.boot if is_resumed and view.reported_boot else view.regained_boot,
+        lost_boot=last_boot if is_regained else view.lost_boot,
+        regained_boot=now.boot if is_regained else view.regained_boot,
         clock_samples_s=samples,
     )
 

@@ -176,7 +176,7 @@ def _alerts(rows: Iterable[_Row]) -> list[_Row]:
 
 
 def _set_apart(rows: list[_Row]) -> list[_Row]:
-    """Give each alert the labels that not all alerts share. First come those that vary most in its namesakes."""
+    """Give each alert the labels that not all share, first those that vary most among its namesakes."""
     alerts = _alerts(rows)
     common = _shared(alerts) if len(alerts) > 1 else {}
     values: dict[tuple[str, str], set[str]] = defaultdict(set)

@@ -146,7 +146,14 @@ def of_outgoing(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_r
         message = replace(message, severity=worst.value)
     if kind is NoticeKind.MISSED:
         return of_message(
-            replace(message, state="MISSED", tone=Tone.INFO, level=level.value, members=members)
+            replace(
+                message,
+                state="MISSED",
+                tone=Tone.INFO,
+                severity=Severity.INFO.value,
+                level=level.value,
+                members=members,
+            )
         )
     state = "DOWN" if is_down else "RECOVERED" if members else "CLOSED"
     title = "a confirmed alert has taken over"

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from watchtower.core.commands import Ping
-from watchtower.core.ledger.peers import HEARTBEATS_MAX
-from watchtower.core.model import Heartbeat, Signal, State
+from watchtower.core.ledger.peers import HEARTBEATS_MAX, LATE_PINGS_SINCE
+from watchtower.core.model import Signal, State
 from watchtower.core.status import Submit
 from watchtower.supervision import TaskSupervisor
 
@@ -23,7 +25,6 @@ class RefusedPings:
     def __init__(self, submit: Submit) -> None:
         self._submit = submit
         self._pings: dict[str, Ping] = {}
-        self._state = State()
         self._tasks = TaskSupervisor()
 
     def keep(self, ping: Ping) -> None:
@@ -34,15 +35,14 @@ class RefusedPings:
 
     def on_state(self, state: State) -> None:
         """A new state shows that the log can be written again."""
-        self._state = state
-        if self._pings and not self._tasks:
+        if state.gate < LATE_PINGS_SINCE:
+            self._pings.clear()
+        elif self._pings and not self._tasks:
             self._tasks.once("the recording of refused pings", self._record())
 
     async def _record(self) -> None:
         for name, ping in tuple(self._pings.items()):
-            last = self._state.heartbeats.get(name, Heartbeat())
-            is_outdated = max(last.at_wall, last.started_wall, last.failed_wall) >= ping.at_wall
-            if not is_outdated and await self._submit(ping) is None:
+            if await self._submit(replace(ping, is_late=True)) is None:
                 return
             if self._pings.get(name) is ping:
                 del self._pings[name]

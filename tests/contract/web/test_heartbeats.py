@@ -12,7 +12,7 @@ from support.web.world import PING_KEY, eventually, serving, world
 
 from watchtower.core.commands import Answer, Ping
 from watchtower.core.ledger import peers
-from watchtower.core.model import Heartbeat, Signal
+from watchtower.core.model import Heartbeat, Signal, State
 from watchtower.web.heartbeats import MESSAGE_MAX
 
 PATH = f"/ping/{PING_KEY}/nightly"
@@ -59,6 +59,32 @@ def test_what_is_not_surely_in_the_log_is_503(answer: Answer | None) -> None:
             assert response.status == 503
             assert response.headers["Retry-After"]
             assert "again" in (await response.json())["detail"]
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(("path", "again"), [("", 1), ("/fail", 1), ("?rid=7", 2), ("/start", 0)])
+def test_a_refused_ping_is_recorded_when_the_log_is_back(path: str, again: int) -> None:
+    """Once, with the time at which it came. It changes nothing if the job has reached another peer since."""
+
+    async def main() -> None:
+        made = world()
+        made.turn(state=replace(made.snap.state, gate=peers.LATE_PINGS_SINCE))
+        made.answer = None
+        async with serving(made) as (server, http), http.post(PATH + path) as response:
+            assert response.status == 503
+            made.submitted.clear()
+            made.answer, at_wall = Answer(ok=True), made.snap.now.wall
+            for index in range(3):
+                server.on_state(made.snap.state, index)
+                await eventually(lambda: not server._heartbeats.refused._tasks)
+        assert [one.at_wall for one in made.submitted] == [at_wall] * again
+        for ping in made.submitted:
+            before, after = (
+                State(heartbeats={ping.service: Heartbeat(started_wall=at_wall + s)}) for s in (-1, 1)
+            )
+            assert peers.ping(before, None, ping)[0] != before
+            assert peers.ping(after, None, ping)[0] == after
 
     asyncio.run(main())
 

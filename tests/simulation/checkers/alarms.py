@@ -36,7 +36,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
             if not _was_in_trouble(history, opened):
                 yield f"#{opened.number} {opened.service} opens at {opened.at:.2f}, though it was well"
         is_own = opened.service == PEER_PREFIX + opened.by
-        if is_own and not _was_away(history, opened) and not _distrusts_its_clock(history, opened):
+        if is_own and not _was_away(history, opened) and not _distrusts_itself(history, opened):
             yield f"#{opened.number} {opened.service} opens at {opened.at:.2f}, by {opened.by} itself"
         calm_at = max(
             history.healed_at + CALM_AFTER_S, history.clock_set_at + STEP_REMEMBERED_S + UNHEALTHY_S
@@ -48,7 +48,15 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         # Nobody votes on what the file has made a heartbeat.
         if closed.service in services and closed.service != history.shape.heartbeat:
             yield from _too_soon(closed)
+        yield from _dead_peer_recovers(history, replay.opened[closed.number], closed)
     yield from _late_reminders(history)
+
+
+def _dead_peer_recovers(history: History, opened: Opened, closed: Closed) -> Iterator[str]:
+    lives = (one for one in history.processes.values() if PEER_PREFIX + one.peer == closed.service)
+    has_lived = any(one.born < closed.at and one.died > opened.at for one in lives)
+    if closed.service.startswith(PEER_PREFIX) and not has_lived:
+        yield f"#{closed.number} {closed.service} ends at {closed.at:.2f}, though it has been dead all along"
 
 
 def _late_reminders(history: History) -> Iterator[str]:
@@ -68,8 +76,11 @@ def _was_away(history: History, opened: Opened) -> bool:
     return bool(away) and away[-1].until - away[-1].since < WITHOUT_QUORUM_AFTER_S
 
 
-def _distrusts_its_clock(history: History, opened: Opened) -> bool:
-    """Whether its peer's wall clock has just jumped, which it may say itself."""
+def _distrusts_itself(history: History, opened: Opened) -> bool:
+    """Whether its peer's wall clock has just jumped or its probes have failed, which it may say itself."""
+    misled = (ended for peer, _, began, ended in history.misled if peer == opened.by and began < opened.at)
+    if any(opened.at < ended + UNHEALTHY_S for ended in misled):
+        return True
     jumps = (at for spell in history.of("clock", opened.by) for at in (spell.since, spell.until))
     return any(0 <= opened.at - at <= STEP_REMEMBERED_S + UNHEALTHY_S for at in jumps)
 

@@ -52,7 +52,7 @@ def _confirmed(replay: Replay, promises: dict[str, Promise]) -> Iterator[tuple[P
 
 
 def _watched(history: History, promises: dict[str, Promise]) -> Iterator[tuple[Promise, float, float]]:
-    """Outages that began and ended without a majority, before the eyes of a peer that said so and lives on."""
+    """Outages that began and ended without a majority, before a peer that said so and lives on."""
     for notice in history.deliveries:
         process = history.processes[notice.process]
         if "MONITORING IS BLIND" not in notice.subject or process.died < history.ended_at:

@@ -1,7 +1,7 @@
 """What the receivers hold agrees with what is broken, within the promised time.
 
-What is down, routed and not muted has an open page, or DOWN as its last word. What is well has neither, and no
-page outlasts the services that it names. Counted are the seconds in which a peer could have put it right.
+What is down, routed and not muted has an open page, or DOWN as its last word. What is well has neither, and
+no page outlasts the services that it names. Counted are the seconds in which a peer could have put it right.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ UNCONFIRMED_BURST: Final = 3
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
-    """Everything that a receiver has wrong for too long, and every key that is closed but was never opened."""
+    """Everything that a receiver has wrong for too long, and every key that is closed unopened."""
     ends = _Ends(history, replay)
     waiting = list(history.deliveries)
     for second in history.seconds:

@@ -49,7 +49,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
                 yield f"{what} {name} is muted"
             if is_follow_up and _acknowledged_at(history, replay, known, name, delivery):
                 yield f"{what} {name} is acknowledged"
-            if why := _covered(history, replay, known, name, causes.get(name, ""), delivery):
+            if why := _covered(history, replay, known, name, delivery, cause=causes.get(name, "")):
                 yield f"{what} the cause of {name} is {why}"
 
 
@@ -89,7 +89,7 @@ def _lasts(history: History, name: str, since: float, until: float) -> bool:
 
 
 def _covered(
-    history: History, replay: Replay, known: list[Applied], name: str, cause: str, delivery: Delivery
+    history: History, replay: Replay, known: list[Applied], name: str, delivery: Delivery, *, cause: str
 ) -> str:
     """Why a dependent is muted beyond the usual limit, or "". Its cause has failed first, and still fails."""
     began = max((at for at, _ in history.failures(name) if at < delivery.at), default=0.0)

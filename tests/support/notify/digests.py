@@ -142,7 +142,8 @@ def database_recovers() -> Message:
     return render(item, state(incidents), settings(3))
 
 
-def _digest(incidents: list[Incident], members: list[Notification], dependents: int) -> Message:
+def digest(incidents: list[Incident], members: list[Notification], dependents: int) -> Message:
+    """The digest of these members, in a file with so many shops."""
     item = Notification(
         id="0123456789abcdef",
         order=9_999,
@@ -170,18 +171,18 @@ def storm() -> Message:
     incidents = [incident(1, "orders-db"), *(incident(at, name) for at, name in enumerate(names, 2))]
     incidents += [incident(601, "mail"), incident(602, "dns")]
     members = [member(one.number, one.service) for one in incidents]
-    members.append(member(603, "shop-600", NoticeKind.RESOLVED, at_wall=BEGAN + 75))
+    members.append(member(603, "shop-500", NoticeKind.RESOLVED, at_wall=BEGAN + 75))
     members[-2] = replace(
         members[-2], notice=replace(members[-2].notice, severity=Severity.WARNING, level=Level.DEGRADED)
     )
-    return _digest(incidents, members, 499)
+    return digest(incidents, members, 500)
 
 
 def digest_after_its_cause_was_told() -> Message:
     """The database itself was notified before by a message of its own."""
     names = [f"shop-{number:03}" for number in range(1, 13)]
     incidents = [incident(1, "orders-db"), *(incident(at, name) for at, name in enumerate(names, 2))]
-    return _digest(incidents, [member(one.number, one.service) for one in incidents[1:]], 12)
+    return digest(incidents, [member(one.number, one.service) for one in incidents[1:]], 12)
 
 
 def digest_of_recoveries() -> Message:
@@ -190,7 +191,7 @@ def digest_of_recoveries() -> Message:
     members = [
         member(at, name, NoticeKind.RESOLVED, at_wall=BEGAN + 252 + at) for at, name in enumerate(names, 1)
     ]
-    return _digest([], members, 12)
+    return digest([], members, 12)
 
 
 CASES: dict[str, Callable[[], Message]] = {

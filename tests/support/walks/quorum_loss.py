@@ -267,7 +267,16 @@ class Partitions:
         if taken_by:
             alerts = tuple(alert.id for alert in what.alerts)
             self.told.append(
-                Message(self.now, name, what.content, what.subjects, alerts, taken_by, what.may_repeat, what.is_again)
+                Message(
+                    self.now,
+                    name,
+                    what.content,
+                    what.subjects,
+                    alerts,
+                    taken_by,
+                    what.may_repeat,
+                    what.is_again,
+                )
             )
 
     # ---- what the ledger does while there is a majority: it notifies what is down, and its end
@@ -340,7 +349,9 @@ def check_sent_once_and_resolved(world: Partitions) -> None:
         if is_new_outage(world, subject, first, second):
             continue
         # A peer that was away cannot know whether the others have reported an end meanwhile.
-        if second.is_again and any(who == second.by and first.at - SENT_S <= at <= second.at for who, at in world.absences):
+        if second.is_again and any(
+            who == second.by and first.at - SENT_S <= at <= second.at for who, at in world.absences
+        ):
             continue
         assert first.by != second.by, (first, second)  # also after a quick restart
         assert not could_know(world, first, second), (first, second)
@@ -385,9 +396,7 @@ def could_know(world: Partitions, first: Message, second: Message) -> bool:
 
 def news(world: Partitions) -> list[tuple[str, Message]]:
     """All that was notified as new, by subject."""
-    return [
-        (one, told) for told in world.told if told.content in ALERTS for one in told.subjects
-    ]
+    return [(one, told) for told in world.told if told.content in ALERTS for one in told.subjects]
 
 
 def knew_of_majority(world: Partitions, told: Message) -> bool:

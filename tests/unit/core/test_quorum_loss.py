@@ -10,6 +10,7 @@ from support.core.builders import WALL, Book, down, instant, service, settings, 
 from support.walks.quorum_loss import Partitions
 
 from watchtower.core.alerting.context import Context
+from watchtower.core.ledger.outbox import RETRACTS_SINCE, incident_key
 from watchtower.core.model import Level, Matcher, Outcome, Severity, State, Verdict
 from watchtower.core.parts import Need
 from watchtower.core.quorum_loss import BACK_S, QuorumLoss
@@ -95,15 +96,17 @@ def test_the_loss_an_outage_and_both_ends_are_notified_once() -> None:
     assert peer.live(60, WELL) == [("chat", Content.RESOLVED, CLUSTER_SUBJECT)]
 
 
-@pytest.mark.parametrize(("broken_s", "taken"), [(3, "chat"), (30, "mail")], ids=["a moment", "for long"])
-def test_the_end_goes_first_to_whoever_knows_of_the_outage(broken_s: int, taken: str) -> None:
-    """Another channel is notified only when that one fails twice."""
+@pytest.mark.parametrize(
+    ("broken_s", "taken"), [(3, ["chat"]), (30, ["mail", "chat"])], ids=["a moment", "for long"]
+)
+def test_the_end_goes_to_whoever_knows_of_the_outage(broken_s: int, taken: list[str]) -> None:
+    """Another channel gets it too, once, when that one fails twice."""
     peer = Peer(config(channels={"chat": "mail", "mail": ""}))
     peer.live(70, ALONE, "web")
     peer.broken = {"chat"}
     ends = peer.live(broken_s, ALONE, up=("web",))
     peer.broken = set()
-    assert [*ends, *peer.live(30, ALONE, up=("web",))] == [(taken, Content.RESOLVED, "web")]
+    assert [*ends, *peer.live(60, ALONE, up=("web",))] == [(name, Content.RESOLVED, "web") for name in taken]
 
 
 def test_when_nothing_answers_it_probes_again_once_a_channel_does() -> None:
@@ -265,7 +268,113 @@ def test_what_the_ledger_had_notified_is_not_notified_again() -> None:
     book.claim(known[0])
     book.settle(known[0], Outcome.ACCEPTED)
     peer = Peer(config(), book.state)
+    peer.live(5, WELL, "web", "db")
     assert peer.live(60, ALONE, "web", "db") == [LOSS, ("chat", Content.DOWN, "db")]
+
+
+def announced(wanted: Settings, *names: str) -> tuple[Peer, Book]:
+    """A peer with a quorum, whose ledger has alerted chat of these services."""
+    book = Book()
+    book.state = replace(book.state, gate=RETRACTS_SINCE)
+    for name in names:
+        (item,) = book.opened(name)
+        book.claim(item)
+        book.settle(item, Outcome.ACCEPTED)
+    peer = Peer(wanted, book.state)
+    peer.live(5, WELL, *names)
+    return peer, book
+
+
+def test_an_outage_from_before_the_loss_is_followed() -> None:
+    """Its end and its return are reported, and nothing is claimed until the ledger knows of that end."""
+    peer, book = announced(config(), "web")
+    assert peer.live(30, ALONE, "web") == [LOSS]
+    assert peer.live(5, ALONE, up=("web",)) == [("chat", Content.RESOLVED, "web")]
+    assert peer.sent[-1][1].alerts[0].thread == incident_key(book.state, 1)
+    assert peer.live(5, ALONE, "web") == [("chat", Content.DOWN, "web")]
+    peer.live(3, WELL, "web")
+    assert peer.loss.notified is None
+    book.must("a", peer.loss.retraction(instant(peer.now)))
+    peer.state = book.state
+    peer.live(1, WELL, "web")
+    assert (peer.loss.notified, peer.loss.retraction(instant(peer.now))) == ({("web", "chat")}, None)
+
+
+def test_a_peer_that_never_saw_the_outage_reports_no_recovery() -> None:
+    """The others have found it down, and it has always looked up from here."""
+    peer, _ = announced(config(), "web")
+    assert peer.live(90, ALONE, up=("web",)) == [LOSS]
+
+
+@pytest.mark.parametrize(("away_s", "again"), [(2, []), (60, [LOSS, ("chat", Content.DOWN, "web")])])
+def test_a_peer_that_was_away_reports_again_and_says_so(away_s: int, again: list[tuple[str, ...]]) -> None:
+    """The others may have had a majority meanwhile, and reported the recovery."""
+    peer = Peer(config())
+    peer.live(30, ALONE, "web")
+    peer.loss = QuorumLoss("a", peer._new_id, peer.loss.alerts, away_s)
+    assert peer.live(90, ALONE, "web") == again
+    assert [one.is_again for _, one in peer.sent] == [False, False] + [True] * len(again)
+
+
+def test_each_step_of_an_escalation_is_sent_once_and_no_reminder() -> None:
+    """Also a second step to the same channel."""
+    steps = tuple(EscalationStep(after_s=after_s, notify=("team",)) for after_s in (0.0, 30.0))
+    wanted = config(
+        replace(WEB, alert=("duty",)), channels={"chat": "", "team": ""}, escalations={"duty": steps}
+    )
+    peer = Peer(replace(wanted, alerting=replace(wanted.alerting, repeat_s=60.0)))
+    assert peer.live(600, ALONE, "web").count(("team", Content.DOWN, "web")) == 2
+
+
+@pytest.mark.parametrize(
+    ("cause", "fails", "notified"),
+    [
+        (replace(DB, alert=()), ("web", "db"), {"web"}),
+        (replace(DB, severity=Severity.WARNING), ("web", "db"), {"web", "db"}),
+        (DB, ("web", "db"), {"db"}),
+    ],
+    ids=["no route", "milder", "explains"],
+)
+def test_a_cause_mutes_by_the_usual_rules(cause: Any, fails: tuple[str, ...], notified: set[str]) -> None:
+    """And only up to the limit."""
+    wanted = config(replace(WEB, needs=(Need(names=("db",)),)), cause)
+    peer = Peer(replace(wanted, alerting=replace(wanted.alerting, suppress_s=100.0)))
+    peer.live(20)
+    assert {name for _, _, *names in peer.live(60, ALONE, *fails) for name in names} == notified
+    assert {name for _, _, *names in peer.live(60, ALONE, *fails) for name in names} == {"web"} - notified
+
+
+def test_a_cause_in_the_ledger_mutes_only_while_this_peer_sees_it_failing() -> None:
+    """Here its probes of the cause are inconclusive."""
+    peer, _ = announced(config(replace(WEB, needs=(Need(names=("db",)),)), DB), "db")
+    assert peer.live(30, ALONE, "web", "db") == [LOSS]
+    assert peer.live(10, ALONE, "web") == [("chat", Content.DOWN, "web")]
+
+
+def test_outages_that_end_behind_the_rate_limit_are_summarized() -> None:
+    """Each of twenty is in an alert or a summary."""
+    names = tuple(f"s{number:02}" for number in range(20))
+    peer = Peer(config(*map(service, names)))
+    peer.live(20)
+    for name in names:
+        peer.live(8, ALONE, name, up=tuple(one for one in names if one != name))
+    peer.live(61, ALONE, up=names)
+    said = [one for _, one in peer.sent if one.content in (Content.DOWN, Content.MISSED)]
+    assert sorted(name for one in said for name in one.subjects) == list(names)
+    assert len(said) <= 9
+
+
+def test_the_notice_names_no_majority_that_has_stopped_answering() -> None:
+    """The others died after their last answer."""
+    peer = Peer(config())
+    peer.answers = {"b": PeerAnswer(has_quorum=True)}
+    peer.live(6)
+    peer.answers = {}
+    peer.broken = {"chat"}
+    peer.live(7)
+    peer.broken = set()
+    peer.live(30)
+    assert [one.elsewhere for _, one in peer.sent] == [()]
 
 
 # ---- the way back

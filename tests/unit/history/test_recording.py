@@ -9,11 +9,13 @@ from msgspec.structs import replace
 from support.web.world import BOOT, NOW, World, http_service, world
 
 from watchtower.core.matching import read_text
-from watchtower.core.model import Instant, Level
+from watchtower.core.model import Incident, Instant, Level, Muted, MuteReason, ServiceRow
 from watchtower.core.settings import Window
 from watchtower.core.spans import CLUSTER, DAY_S, Cursor, Layer, Spans
 from watchtower.core.uptime import Status, Uptime, sample_spans
 from watchtower.history.recording import Recorder
+from watchtower.web.statuspage.document import PublicStatus
+from watchtower.web.statuspage.publish import service_status
 
 
 def minute(made: World) -> Uptime:
@@ -68,6 +70,22 @@ def test_maintenance_is_counted_apart() -> None:
     made.turn(settings=replace(made.snap.settings, maintenance=(window,)))
     shop, www = (minute(made).window(name, 60) for name in ("shop", "www"))
     assert (shop.maintenance_s, shop.down_s, www.up_s) == (25, 35, 60)
+
+
+@pytest.mark.parametrize(("why", "maintenance_s"), [(MuteReason.MAINTENANCE, 60), (MuteReason.SUPPRESSED, 0)])
+def test_what_maintenance_of_its_cause_explains_is_maintenance(why: MuteReason, maintenance_s: int) -> None:
+    """In the history and on the status page. Under any other cause it is an outage."""
+    made = world(http_service("shop"))
+    made.judge("shop", Level.DOWN, "")
+    muted = Muted(why=why, text="caused by db (#1)", root=1)
+    incident = Incident(
+        number=2, service="shop", level=Level.DOWN, reason="", since_wall=NOW, opened_wall=NOW, muted=muted
+    )
+    rows = {"shop": ServiceRow(incident=2, open=True)}
+    made.turn(state=replace(made.snap.state, incidents={2: incident}, services=rows))
+    shop = minute(made).window("shop", 60)
+    assert (shop.maintenance_s, shop.down_s) == (maintenance_s, 60 - maintenance_s)
+    assert (service_status(made.snap, "shop") is PublicStatus.MAINTENANCE) is bool(maintenance_s)
 
 
 def test_services_that_stay_up_add_nothing_to_save_or_send() -> None:

@@ -76,9 +76,10 @@ def test_a_post_names_no_peer_and_no_cluster() -> None:
 
 @pytest.mark.parametrize("content", Content)
 def test_a_message_without_a_majority_keeps_its_identity(content: Content) -> None:
-    """The notice, an outage and a recovery."""
+    """The notice, an outage, a recovery and a summary."""
     alert = Alert(id="a1", by="a", subjects=("shop",), channel="chat", at_wall=1.0)
     outgoing = Outgoing(id="o1", content=content, channels=("chat",), alerts=(alert,), subjects=("shop",))
+    outgoing = replace(outgoing, periods={"shop": (1.0, 2.0)})
     direct = plain_form.of_outgoing(outgoing, SETTINGS, 2.0, may_repeat=True)
     assert identity(direct) == identity(quorum_loss.describe(outgoing, SETTINGS, 2.0, may_repeat=True))
 

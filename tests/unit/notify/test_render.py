@@ -18,6 +18,7 @@ from support.notify import builders as made
 from support.notify import digests as storms
 
 from watchtower.core import commands as c
+from watchtower.core.alerting.missed import DID_NOT_WORK
 from watchtower.core.formatting import rounded_duration
 from watchtower.core.model import (
     Arrival,
@@ -151,6 +152,7 @@ CASES: dict[str, Notification] = {
         incident=0,
         members=("early", "late", "gone"),
         notice_evidence=(),
+        notice_reason=DID_NOT_WORK,
         notice_step=3,
     ),
     "test": made.notification(
@@ -384,7 +386,7 @@ def test_a_webhook_gets_every_member_of_a_digest() -> None:
     by_service = {member["service"]: member for member in members}
     assert by_service["shop-499"]["cause"] == "orders-db"
     assert by_service["orders-db"]["cause"] == ""
-    assert (by_service["shop-600"]["kind"], by_service["shop-600"]["level"]) == ("resolved", "up")
+    assert (by_service["shop-500"]["kind"], by_service["shop-500"]["level"]) == ("resolved", "up")
     assert by_service["dns"]["severity"] == "warning"
 
 

@@ -118,7 +118,7 @@ def _of_incident(
             if not muting.is_exempt(item.kind, why) and outbox.never_left(state, item):
                 yield context.drop(item, why.text)
         return
-    if not _is_supported(context, incident):
+    if not is_supported(context, incident):
         return
     missing = tuple(_missing(context, incident, items))
     for channel, kind in missing:
@@ -130,7 +130,7 @@ def _of_incident(
     yield from follow_ups(context, incident, items, just_notified={channel for channel, _ in missing})
 
 
-def _is_supported(context: Context, incident: Incident) -> bool:
+def is_supported(context: Context, incident: Incident) -> bool:
     """False if the incident is about to close, or there are no votes yet after a restart or a lost quorum."""
     held = context.view.held_verdicts.get(incident.service)
     if held is None:
@@ -250,12 +250,22 @@ def enqueued(
     notice = notice_of(context, incident, step)
     if note:
         notice = replace(notice, reason=f"{notice.reason}; {note}")
-    # A renamed pager still has the page that was opened under its old name.
-    lost = (pages.shared_key(state, item) for item in items if _is_lost(context, item))
-    if context.settings.is_pager(channel) and (page := next(filter(None, lost), "")):
+    if context.settings.is_pager(channel) and (page := _page(context, incident, channel, items)):
         notice = replace(notice, page=page)
     draft = Draft(id=id_, channel=channel, kind=kind, sender=state.lease.holder, notice=notice)
     yield context.enqueue(incident.number, draft)
+
+
+def _page(context: Context, incident: Incident, channel: str, items: list[Notification]) -> str:
+    """The key for a first alert on a pager, if that is not the incident's."""
+    state = context.state
+    if any(item.is_retracted and item.channel == channel for item in items):
+        # The peer that has reported the end may close the old page at any time.
+        return f"{outbox.incident_key(state, incident.number)}-{state.last_order}"
+    # A renamed pager still has the page that was opened under its old name.
+    return next(
+        filter(None, (pages.shared_key(state, item) for item in items if _is_lost(context, item))), ""
+    )
 
 
 # Escalation and reminders

@@ -8,14 +8,21 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from watchtower.core.alerting import announce, muting, routing
 from watchtower.core.alerting.context import Context, is_full, per_pass
-from watchtower.core.alerting.delivery import ChannelState, NextAttempt, channel_states, next_attempt
+from watchtower.core.alerting.delivery import (
+    ChannelState,
+    NextAttempt,
+    can_fall_back,
+    channel_states,
+    next_attempt,
+)
 from watchtower.core.commands import Assign, Command, Draft
 from watchtower.core.formatting import duration
-from watchtower.core.ledger import outbox
+from watchtower.core.ledger import outbox, pages
 from watchtower.core.model import NoticeKind, Notification, Stage, State
 from watchtower.core.settings import CHANNEL_PREFIX
 from watchtower.core.verdicts import quorum
@@ -128,11 +135,19 @@ def successors(context: Context) -> Iterator[Command]:
         reason = f"{item.channel} is no longer configured"
         for name in routing.channels(context, incident):
             key = outbox.transition_key(item, name)
-            if key in queued:
+            if key in queued or pages.stays_open(state, item.incident, name):
                 continue
             queued.add(key)
             found = NextAttempt(peer=context.view.me, channel=name, at_wall=context.now.wall, reason=reason)
-            yield context.enqueue(item.incident, _copy(state, item, found, 0))
+            # If that is the same pager under a new name, it has the page of the old one.
+            mine = (
+                one
+                for one in state.notifications.values()
+                if (one.incident, one.channel) == (item.incident, item.channel)
+            )
+            page = next(filter(None, (pages.shared_key(state, one) for one in mine)), UNSET)
+            paged = replace(item, notice=replace(item.notice, page=page))
+            yield context.enqueue(item.incident, _copy(state, paged, found, 0))
 
 
 def stranded_channel_alerts(context: Context) -> Iterator[Command]:
@@ -162,9 +177,12 @@ def _due_for_fallback(context: Context) -> list[tuple[Notification, NextAttempt]
     by_name = channels(context)
     due: list[tuple[Notification, NextAttempt]] = []
     lanes: dict[str, NextAttempt] = {}
+    retracted = {item.incident for item in state.notifications.values() if item.is_retracted}
     for item in sorted(state.notifications.values(), key=lambda item: -item.order):
         channel = by_name[item.channel]
-        if not channel.fallback or not _may_fall_back(state, item):
+        if not channel.fallback or not _may_fall_back(state, item) or not can_fall_back(item, channel):
+            continue
+        if item.incident in retracted and not _still_fails(context, item):
             continue
         found = next_attempt(item, channel, context.now.wall)
         if found.channel != item.channel:
@@ -172,6 +190,11 @@ def _due_for_fallback(context: Context) -> list[tuple[Notification, NextAttempt]
         if item.lane in lanes and item.id not in channel.elsewhere:
             due.append((item, lanes[item.lane]))
     return due[::-1]
+
+
+def _still_fails(context: Context, item: Notification) -> bool:
+    """For an incident whose end a peer has reported without a quorum: new votes must contradict that."""
+    return not item.is_retracted and announce.is_supported(context, context.state.incidents[item.incident])
 
 
 def _may_fall_back(state: State, item: Notification) -> bool:

@@ -18,7 +18,7 @@ from watchtower.core.alerting.delivery import FAILURES_MAX, ChannelState
 from watchtower.core.commands import Coalesce, Command, Draft
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.outbox import DIGEST_SUBJECT, MEMBERS_MAX
-from watchtower.core.ledger.pages import PAGES_SINCE, Pages
+from watchtower.core.ledger.pages import PAGES_SINCE, Pages, is_shared
 from watchtower.core.model import (
     DRILL_PREFIX,
     HOUR_S,
@@ -117,7 +117,8 @@ def _by_page(
         if item.lane in ahead or item.kind is NoticeKind.RESOLVED:
             ahead.add(item.lane)
             continue
-        page = (pages.opened(item.incident, item.channel) or item.notice.page or "") if pages else ""
+        inherited = item.notice.page if item.notice.page and is_shared(item.notice.page) else ""
+        page = (pages.opened(item.incident, item.channel) or inherited) if pages else ""
         found.setdefault(page, []).append(item)
     if known is not None and (waiting := _lanes(state, known)):
         # Those that follow a member of the known digest can only join that one.

@@ -121,7 +121,7 @@ def _mentions(state: State, settings: Settings) -> dict[int, set[str]]:
 def _summary(
     context: Context, channel: str, missed: list[Notification], replaced: Notification | None
 ) -> Enqueue:
-    """The summary. It has waited as long as the one it `replaced`, whose pruned alerts remain in the count."""
+    """The summary. It has waited as long as the one it `replaced`, whose pruned alerts still count."""
     state, now_wall = context.state, context.now.wall
     members = tuple(item.id for item in missed)
     new = [item for item in missed if replaced is None or item.id not in replaced.members]

@@ -395,9 +395,8 @@ def _root(context: Context, key: Key, announced: Incident | None) -> tuple[int, 
     text = f"caused by {_named(root)}"
     if len(roots) > 1:
         text += f" and {len(roots) - 1} more"
-    why = root.muted
-    if why is not None and why.why in _MENTIONED and not 0 < why.until_wall <= context.now.wall:
-        text += f", which is muted: {why.text}"
+    if work := _planned_work(context, root.service, _MENTIONED):
+        text += f", which is muted: {work.text}"
     return root.number, text
 
 

@@ -1,14 +1,18 @@
 """Which of the queued notifications may be sent next, and in which order.
 
-A lane keeps the order for one service. Across services, alerts go before recoveries and summaries.
+A lane keeps the order for one service. Across services, alerts go before recoveries, reminders and
+summaries.
 """
 
 from __future__ import annotations
 
-from watchtower.core.ledger import outbox, pages
+from typing import Final
+
+from watchtower.core.ledger import outbox
+from watchtower.core.ledger.pages import Pages
 from watchtower.core.model import ChannelRow, NoticeKind, Notification, Stage, State
 
-_GOOD_NEWS = (NoticeKind.RESOLVED, NoticeKind.MISSED)
+_CAN_WAIT: Final = (NoticeKind.RESOLVED, NoticeKind.MISSED, NoticeKind.REMINDER)
 
 
 def sendable(state: State) -> list[Notification]:
@@ -17,7 +21,7 @@ def sendable(state: State) -> list[Notification]:
     if not queued:
         return []
     heads = outbox.lane_heads(state)
-    urgent = {part.lane for item in queued for part in _parts(state, item) if part.kind not in _GOOD_NEWS}
+    urgent = {part.lane for item in queued for part in _parts(state, item) if part.kind not in _CAN_WAIT}
 
     def turn(item: Notification) -> tuple[int, bool, int]:
         # After a permanent error the least refused goes first: one refused for its content would block all.
@@ -25,9 +29,10 @@ def sendable(state: State) -> list[Notification]:
         can_wait = all(part.lane not in urgent for part in _parts(state, item))
         return item.failures if is_troubled else 0, can_wait, item.order
 
-    reopening = _reopening(state, queued)
-    free = (item for item in queued if outbox.is_next(state, item, heads))
-    return sorted((item for item in free if not _is_held(state, item, reopening)), key=turn)
+    held = _held(state, queued)
+    return sorted(
+        (item for item in queued if outbox.is_next(state, item, heads) and item.id not in held), key=turn
+    )
 
 
 def _parts(state: State, item: Notification) -> list[Notification]:
@@ -37,17 +42,15 @@ def _parts(state: State, item: Notification) -> list[Notification]:
     return [state.notifications[name] for name in item.members if name in state.notifications]
 
 
-def _reopening(state: State, queued: list[Notification]) -> list[Notification]:
-    """The alerts that are being sent on a channel where a recovery waits."""
-    closing = {item.channel for item in queued if item.kind is NoticeKind.RESOLVED}
-    claimed = (item for item in queued if item.stage is Stage.CLAIMED and item.channel in closing)
-    return [item for item in claimed if item.kind.is_alert or item.notice.page]
-
-
-def _is_held(state: State, item: Notification, reopening: list[Notification]) -> bool:
-    """True for a recovery that closes a shared page, while another peer may be opening that again."""
-    others = [one for one in reopening if one.channel == item.channel and one.owner != item.sender]
-    if item.kind is not NoticeKind.RESOLVED or not others:
-        return False
-    known = pages.Pages(state)
-    return known.key(item) in {one.notice.page or known.key(one) for one in others}
+def _held(state: State, queued: list[Notification]) -> set[str]:
+    """The recoveries that would close a page while another peer may be opening it again."""
+    claimed = [
+        item for item in queued if item.stage is Stage.CLAIMED and (item.kind.is_alert or item.notice.page)
+    ]
+    busy = {item.channel for item in claimed}
+    ends = [item for item in queued if item.kind is NoticeKind.RESOLVED and item.channel in busy]
+    if not ends:
+        return set()
+    known = Pages(state)
+    keys = {(item.channel, known.key(item) if item.incident else item.notice.page) for item in claimed}
+    return {item.id for item in ends if (item.channel, known.key(item)) in keys}

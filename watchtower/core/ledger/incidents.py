@@ -178,7 +178,9 @@ def _grouped(before: Grouped | None, why: Muted | None, at_wall: float) -> Group
         return before
     known = before or Grouped(since_wall=at_wall, root=why.root)
     since_wall, paused_wall = min(known.since_wall, at_wall), at_wall if why.is_paused else UNSET
-    return replace(known, since_wall=since_wall, root=why.root, paused_wall=paused_wall)
+    # A clock that was ahead must not have counted more than the whole time as a pause.
+    counted_s = UNSET if known.paused_s is UNSET else min(known.paused_s, at_wall - since_wall)
+    return Grouped(since_wall=since_wall, root=why.root, paused_s=counted_s, paused_wall=paused_wall)
 
 
 def paused_s(grouped: Grouped, at_wall: float) -> float:

@@ -404,14 +404,15 @@ def unmentioned(state: State) -> list[Notification]:
         return []
     items = state.notifications.values()
     summaries = [item for item in items if item.kind is NoticeKind.MISSED and not is_withdrawn(state, item)]
-    is_sent = {name: item.stage.finished for item in summaries for name in item.members}
+    listed = {name for item in summaries for name in item.members}
+    queued = {name for item in summaries if not item.stage.finished for name in item.members}
     known = {item.incident for item in items if item.kind.is_alert and has_arrived(state, item)}
-    known |= {item.incident for item in unsent if is_sent.get(item.id)}
+    known |= {item.incident for item in unsent if item.id in listed}
     since_wall = max(one.closed_wall for one in state.incidents.values()) - MISSED_KEPT_S
     owed = (
         item
         for item in unsent
-        if is_sent.get(item.id) is False
+        if item.id in queued
         or (item.incident not in known and state.incidents[item.incident].closed_wall > since_wall)
     )
     return sorted(owed, key=lambda item: item.order)[-UNFINISHED_MAX:]
@@ -500,7 +501,8 @@ def _outdated(state: State) -> set[str]:
     """Reminders and worsenings that later ones on the same channel have replaced.
 
     Kept are the latest (it determines what is due next), the latest that was sent (who was notified), and the
-    first of each severity (escalation and reminders are timed from it), and one that has opened the page of a digest.
+    first of each severity (escalation and reminders are timed from it). So is one that has opened the page
+    of a digest.
     """
     latest: dict[tuple[int, str, NoticeKind, bool], Notification] = {}
     begun: set[tuple[int, str, Severity]] = set()
@@ -547,7 +549,15 @@ def mark_of(state: State, incident: int) -> str:
 
 def incident_key(state: State, incident: int) -> str:
     """The key that joins all messages about `incident` in mail threads and pagers."""
-    mark = mark_of(state, incident)
+    return _key(incident, mark_of(state, incident))
+
+
+def key_by_first(first: Notification) -> str:
+    """The `incident_key`, from the incident's first notification."""
+    return _key(first.incident, first.id[:-_PLAIN_CHARS])
+
+
+def _key(incident: int, mark: str) -> str:
     return f"incident-{incident}-{mark}" if mark else f"incident-{incident}"
 
 

@@ -22,28 +22,29 @@ class Pages:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._first: dict[tuple[int, str], Notification] = {}
-        self._retracted: dict[tuple[int, str], int] = {}
+        self._own: dict[int, str] = {}
+        self._keys: dict[tuple[int, str], str] = {}
+        self._open: set[tuple[int, str]] = set()
         for item in sorted(state.notifications.values(), key=lambda item: item.order):
-            if item.is_retracted:
-                self._retracted[item.incident, item.channel] = item.order
-            elif item.incident and _may_have_opened(state, item):
-                self._first.setdefault((item.incident, item.channel), item)
+            if not item.incident:
+                continue
+            own, place = (
+                self._own.setdefault(item.incident, outbox.key_by_first(item)),
+                (item.incident, item.channel),
+            )
+            if place not in self._open and _may_have_opened(state, item):
+                # After a retraction, a follow-up that was sent before it still has the old key.
+                self._keys[place] = _written_key(state, item) or self._keys.get(place, own)
+                self._open |= set() if item.is_retracted else {place}
 
     def opened(self, incident: int, channel: str) -> str:
         """The key of the page that the incident has or may have on the channel, or ""."""
-        first = self._first.get((incident, channel))
-        return "" if first is None else _shared_key(self._state, first) or self._own(first)
+        return self._keys[incident, channel] if (incident, channel) in self._open else ""
 
     def key(self, item: Notification) -> str:
         """The key under which a notification about one incident is sent."""
-        return self.opened(item.incident, item.channel) or item.notice.page or self._own(item)
-
-    def _own(self, item: Notification) -> str:
-        """A retracted page is closed by a peer outside the ledger, at any time: its key is not used again."""
-        key = outbox.incident_key(self._state, item.incident)
-        retracted = self._retracted.get((item.incident, item.channel))
-        return f"{key}-{retracted}" if retracted else key
+        key = self.opened(item.incident, item.channel) or item.notice.page or self._own.get(item.incident)
+        return key or outbox.incident_key(self._state, item.incident)
 
 
 def stays_open(state: State, incident: int, channel: str) -> bool:
@@ -57,7 +58,13 @@ def stays_open(state: State, incident: int, channel: str) -> bool:
 
 def shared_key(state: State, item: Notification) -> str:
     """The key of the digest's page that `item` has or may have opened, or ""."""
-    return _shared_key(state, item) if _may_have_opened(state, item) else ""
+    key = _written_key(state, item)
+    return key if is_shared(key) and not item.is_retracted and _may_have_opened(state, item) else ""
+
+
+def is_shared(key: str) -> bool:
+    """True for the key of a digest's page."""
+    return key.startswith(outbox.digest_page(""))
 
 
 def _sharing(state: State, channel: str) -> Iterator[tuple[str, Notification]]:
@@ -66,11 +73,11 @@ def _sharing(state: State, channel: str) -> Iterator[tuple[str, Notification]]:
             yield key, item
 
 
-def _shared_key(state: State, item: Notification) -> str:
+def _written_key(state: State, item: Notification) -> str:
     return outbox.message_of(state, item).notice.page or ""
 
 
 def _may_have_opened(state: State, item: Notification) -> bool:
     message = outbox.message_of(state, item)
-    is_refused = message.stage is Stage.DEAD and message.arrival is Arrival.NO
-    return outbox.has_left(state, item) and not is_refused
+    is_unsent = message.stage in (Stage.PENDING, Stage.DEAD) and message.arrival is Arrival.NO
+    return item.kind.is_alert and not is_unsent and message.stage is not Stage.CANCELLED

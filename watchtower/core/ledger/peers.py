@@ -34,6 +34,8 @@ HEARTBEATS_MAX_AT_FIRST: Final = 5_000
 """The limit of command version 1, which applies until all peers are upgraded."""
 PATHS_MAX: Final = 100
 BLIND_GAP_S: Final = 30.0
+LATE_PINGS_SINCE: Final = 5
+"""The first command version in which a refused ping can be recorded later."""
 
 
 # Guards
@@ -290,7 +292,10 @@ def ping(state: State, _entry: Entry, command: c.Ping) -> Applied:
     if ping_refusal(state, command.service):
         return state, refuse("too many heartbeats")
     updated = _signalled(last, command)
-    if updated == last:
+    is_outdated = (
+        command.is_late and max(last.at_wall, last.started_wall, last.failed_wall) >= command.at_wall
+    )
+    if updated == last or is_outdated:
         return state, Answer(ok=True, reason="a later ping is known")
     return replace(state, heartbeats={**state.heartbeats, command.service: updated}), DONE
 

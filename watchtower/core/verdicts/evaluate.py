@@ -62,7 +62,6 @@ STARTS_WITHIN_S: Final = 300.0
 HOLD_LAST_S: Final = 120.0
 UNKNOWN_ALERT_AFTER_S: Final = 300.0
 _SPECIAL_TARGETS: Final = frozenset((HeartbeatTarget, PeerTarget))
-_NO_PING: Final = "no ping for "
 _CANNOT_JUDGE: Final = "cannot judge "
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
 FUTURE_MAX_S: Final = 10.0
@@ -161,9 +160,7 @@ def _verdict(service: Service, voting: _Voters, state: State, view: View, now: I
     if isinstance(target, HeartbeatTarget):
         if reason := peers.ping_refusal(state, service.name):
             return Verdict(level=None, reason=reason)
-        last, running = state.heartbeats.get(service.name), voting.runs.get(service.name, ())
-        verdict = judge_heartbeat(last, target, _ping_watch(state, view, now), now.wall)
-        return judge_runs(_with_absent(verdict, voting, state), running, last, target, now.wall)
+        return _job_verdict(service.name, target, voting, state, view=view, now=now)
     voters = peers.voters(state, service.voters)
     rows = {peer: state.row(peer) for peer in voters}
     votes = [rows[peer].vote(service.name) for peer in voters if peer in voting.eligible]
@@ -246,22 +243,34 @@ def _watch(state: State, view: View, now: Instant) -> Watch:
     return Watch(last_wall=min(watch.last_wall, now.wall), since_wall=min(watch.since_wall, started_wall))
 
 
-def _ping_watch(state: State, view: View, now: Instant) -> Watch:
-    """As `_watch`, but also a short loss of the quorum is a gap. Unlike Prometheus, a job calls only once."""
-    watch = _watch(state, view, now)
-    reported_boot = max(view.reported_boot.values(), default=now.boot)
-    regained_boot = now.boot if now.boot - reported_boot > STILL_S else view.regained_boot
-    return replace(watch, since_wall=max(watch.since_wall, now.wall - (now.boot - regained_boot)))
-
-
-def _with_absent(verdict: Verdict, voting: _Voters, state: State) -> Verdict:
-    """A missing ping may have gone to a peer that is cut off, which then refused it."""
-    absent = [name for name in state.members if name not in (*voting.eligible, *voting.others)]
-    if not absent or not verdict.reason.startswith(_NO_PING):
+def _job_verdict(
+    name: str, target: HeartbeatTarget, voting: _Voters, state: State, *, view: View, now: Instant
+) -> Verdict:
+    last, running = state.heartbeats.get(name), voting.runs.get(name, ())
+    verdict = judge_heartbeat(last, target, _ping_watch(state, view, now), now.wall)
+    verdict = judge_runs(verdict, running, last, target, now.wall)
+    if verdict.level is not Level.DOWN or (last is not None and last.failed_wall):
         return verdict
-    return replace(
-        verdict, reason=f"{verdict.reason}; one sent to peer {' or '.join(absent)} could not be recorded"
-    )
+    if _awaits_refused_pings(view, now):
+        return Verdict(level=None, reason="waiting for pings that were refused while there was no quorum")
+    absent = " or ".join(name for name in state.members if name not in (*voting.eligible, *voting.others))
+    if absent:
+        return replace(verdict, reason=f"{verdict.reason}; a ping to peer {absent} could not be recorded")
+    return verdict
+
+
+def _awaits_refused_pings(view: View, now: Instant) -> bool:
+    """True during a loss of the quorum, and until the peers have recorded the pings that they have kept."""
+    reported_boot = max(view.reported_boot.values(), default=now.boot)
+    return now.boot - reported_boot > STILL_S or now.boot - view.regained_boot < quorum.FRESH_S
+
+
+def _ping_watch(state: State, view: View, now: Instant) -> Watch:
+    """As `_watch`. A short loss of the quorum is a gap too, if a peer restarted and so forgot its pings."""
+    watch, until_boot = _watch(state, view, now), view.regained_boot + quorum.FRESH_S
+    if not any(view.lost_boot < boot < until_boot for boot in view.joined_boot.values()):
+        return watch
+    return replace(watch, since_wall=max(watch.since_wall, now.wall - (now.boot - view.regained_boot)))
 
 
 def _is_plain(vote: Vote) -> bool:
@@ -365,7 +374,7 @@ def _awaited(last: Heartbeat, target: HeartbeatTarget, due: float, now_wall: flo
         reason = f"late by {coarse_duration(late_s)}, missing after {coarse_duration(target.grace_s)}"
         return Verdict(level=Level.UP, reason=reason)
     return Verdict(
-        level=Level.DOWN, reason=f"{_NO_PING}{coarse_duration(now_wall - last.at_wall)}", since_wall=due
+        level=Level.DOWN, reason=f"no ping for {coarse_duration(now_wall - last.at_wall)}", since_wall=due
     )
 
 

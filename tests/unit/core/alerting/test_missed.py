@@ -1,4 +1,4 @@
-"""The note of what a channel missed: complete, once, and only where the channel was dead."""
+"""The summary of outages that ended before their alert was sent: complete, once, and never on a pager."""
 
 from __future__ import annotations
 
@@ -7,16 +7,18 @@ from msgspec.structs import replace
 from support.core.builders import WALL, Book, instant, service, settings, view
 
 from watchtower.core.alerting.context import Context
-from watchtower.core.alerting.missed import MISSED_MAX, NOTED_SINCE, missed_summaries
+from watchtower.core.alerting.missed import DID_NOT_WORK, MISSED_MAX, NOTED_SINCE, WAS_BUSY, missed_summaries
+from watchtower.core.ledger.outbox import STORMS_SINCE
 from watchtower.core.model import NoticeKind, Notification, Outcome, Stage
+from watchtower.core.settings import Settings
 
 SETTINGS = settings(service("web"))
 
 
-def noted(book: Book, number: int = 0) -> list[Notification]:
+def noted(book: Book, number: int = 0, config: Settings = SETTINGS) -> list[Notification]:
     """The notes that stand after decide has had its say, in the minute after outage `number`."""
     now = replace(instant(100.0), wall=WALL + 60.0 * number + 61.0)
-    for command in missed_summaries(Context(book.state, SETTINGS, view(), now)):
+    for command in missed_summaries(Context(book.state, config, view(), now)):
         book.must("a", command)
     return [
         item
@@ -50,12 +52,59 @@ def test_hundreds_of_outages_of_a_dead_channel_are_one_note() -> None:
     assert noted(book, 350) == [note], "nothing more to do"
 
 
-def test_a_channel_that_works_has_missed_nothing() -> None:
-    """It was slowed down, and the outage had ended before its turn came."""
+@pytest.mark.parametrize(("outcome", "reason"), [(None, WAS_BUSY), (Outcome.NOT_SENT, DID_NOT_WORK)])
+def test_the_summary_says_why(outcome: Outcome | None, reason: str) -> None:
+    """A channel that was only slowed down has worked."""
+    book = Book()
+    book.state = replace(book.state, gate=NOTED_SINCE)
+    outage(book, outcome)
+    assert [note.notice.reason for note in noted(book)] == [reason]
+
+
+def test_a_storm_of_short_outages_is_not_pruned_before_its_summaries() -> None:
+    """All end before the alerter's next pass. Each is in one summary, also after those are sent."""
+    book = Book()
+    book.state = replace(book.state, gate=STORMS_SINCE)
+    for _ in range(MISSED_MAX + 20):
+        outage(book, None)
+    noted(book)
+    notes = noted(book)
+    assert (
+        len(
+            {book.state.notifications[name].incident for one in notes for name in one.members}
+            & {*book.state.incidents}
+        )
+        == MISSED_MAX + 20
+    )
+    for note in notes:
+        book.claim(note)
+        book.settle(note, Outcome.ACCEPTED)
+    assert noted(book) == []
+    assert len(book.state.notifications) < MISSED_MAX
+
+
+@pytest.mark.parametrize(
+    ("schemas", "channels"),
+    [
+        ({"chat": "goalert", "phone": "twilio", "mail": "mailto"}, ["mail"]),
+        ({"chat": "twilio", "mail": "mailto"}, ["mail"]),
+        ({"chat": "twilio"}, ["chat"]),
+        ({"chat": "goalert"}, []),
+    ],
+    ids=str,
+)
+def test_what_a_pager_or_phone_has_missed_goes_where_people_read(
+    schemas: dict[str, str], channels: list[str]
+) -> None:
+    """The outage is routed to the first channel alone."""
+    config = settings(service("web"), channels=dict.fromkeys(schemas, ""))
+    config = replace(
+        config, channels={name: replace(one, schema=schemas[name]) for name, one in config.channels.items()}
+    )
     book = Book()
     book.state = replace(book.state, gate=NOTED_SINCE)
     outage(book, None)
-    assert noted(book) == []
+    assert [note.channel for note in noted(book, 0, config)] == channels
 
 
 def test_an_older_release_would_not_know_what_a_note_is() -> None:
@@ -65,7 +114,9 @@ def test_an_older_release_would_not_know_what_a_note_is() -> None:
     assert noted(book) == []
 
 
-@pytest.mark.parametrize(("minutes", "notes_"), [(0, 1), (2, 0)], ids=["a moment later", "long ago"])
+@pytest.mark.parametrize(
+    ("minutes", "notes_"), [(0, 1), (2, 1), (1_500, 0)], ids=["at once", "later", "next day"]
+)
 def test_an_attempt_that_fails_after_the_outage_counts_as_missed(minutes: int, notes_: int) -> None:
     """The next message may have arrived before there is a note: the channel missed this all the same."""
     book = Book()

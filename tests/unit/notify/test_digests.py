@@ -1,0 +1,113 @@
+"""A digest means what its members mean, and each line says which member it is."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+from support.notify import digests as made
+
+from watchtower.core.alerting.incidents import GONE
+from watchtower.core.alerts import Alert, alert_subject, fingerprint
+from watchtower.core.model import Incident, NoticeKind, Notification
+from watchtower.core.verdicts.alerts import EXPIRED
+from watchtower.notify.message import Message, plain
+from watchtower.notify.webhook import webhook_body
+
+
+def alerts(*labels: dict[str, str]) -> list[Incident]:
+    """One incident for each set of labels."""
+    sent = (
+        Alert(labels={"alertname": "Crash", **one}, starts_wall=1, ends_wall=2, received_wall=1)
+        for one in labels
+    )
+    return [
+        made.incident(number, alert_subject(one, fingerprint(one.labels)), alert=one)
+        for number, one in enumerate(sent, 1)
+    ]
+
+
+def members(
+    incidents: list[Incident], kind: NoticeKind = NoticeKind.FIRING, **notice: object
+) -> list[Notification]:
+    """One notification for each."""
+    return [made.member(one.number, one.service, kind, evidence=(), **notice) for one in incidents]
+
+
+def lines(message: Message) -> list[str]:
+    """Of all groups."""
+    return [line for group in message.groups for line in group.lines]
+
+
+def test_a_line_has_the_labels_that_differ_and_the_webhook_all() -> None:
+    """What all share is said once."""
+    common = {"instance": "exporter", "namespace": "shop"}
+    labels = [
+        {**common, "pod": "cart-1", "reason": "OOMKilled"},
+        {**common, "pod": "cart-2", "reason": "Error"},
+    ]
+    incidents = alerts(*labels)
+    message = made.digest(incidents, members(incidents, reason="restarts"), 0)
+    assert lines(message) == [
+        "Crash on exporter pod=cart-1 reason=OOMKilled FIRING (restarts)",
+        "Crash on exporter pod=cart-2 reason=Error FIRING (restarts)",
+    ]
+    assert dict(message.facts)["Labels"] == "namespace=shop"
+    assert [one["labels"] for one in webhook_body(message)["members"]] == [
+        one.alert.labels for one in incidents
+    ]
+
+
+@pytest.mark.parametrize("label", ["pod", "instance", "zone"])
+def test_lines_differ_when_only_the_end_of_a_long_value_does(label: str) -> None:
+    """Also beside many other labels, and in recoveries."""
+    noise = {f"a{number}": "x" for number in range(9)}
+    incidents = alerts(
+        *({**noise, label: f"{'long-' * 60}{number}"} for number in range(3)), {"alertname": "Other"}
+    )
+    for kind in (NoticeKind.FIRING, NoticeKind.RESOLVED):
+        assert len(set(lines(made.digest(incidents, members(incidents, kind), 0)))) == 4
+
+
+def test_what_has_expired_or_was_removed_has_not_recovered() -> None:
+    """Each way to end has its own heading, count and state."""
+    expired, resolved = alerts({"pod": "1"}, {"pod": "2"})
+    ends = [
+        *members([expired], NoticeKind.RESOLVED, reason=EXPIRED),
+        *members([resolved], NoticeKind.RESOLVED),
+        made.member(3, "removed", NoticeKind.RESOLVED, reason=GONE),
+    ]
+    message = made.digest([expired, resolved], ends, 0)
+    assert message.subject.startswith("[DIGEST] 1 recovered, 1 expired, 1 no longer monitored: ")
+    assert [(group.title, group.lines[0].split(" after")[0]) for group in message.groups] == [
+        ("Recovered (1)", "Crash pod=2"),
+        ("Expired (1)", "Crash pod=1"),
+        ("No longer monitored (1)", "removed"),
+    ]
+    assert {one.incident: one.state for one in message.members} == {1: "EXPIRED", 2: "RESOLVED", 3: "CLOSED"}
+
+
+@pytest.mark.parametrize(
+    ("kind", "line"),
+    [
+        (NoticeKind.FLAPPING, "mail FLAPPING (connection refused)"),
+        (NoticeKind.REMINDER, "mail STILL DOWN (connection refused)"),
+        (NoticeKind.ESCALATION, "mail DOWN (connection refused), not acknowledged"),
+    ],
+)
+def test_a_line_says_what_its_own_message_would(kind: NoticeKind, line: str) -> None:
+    """A reminder is no new outage."""
+    assert lines(made.digest([made.incident(1, "mail")], [made.member(1, "mail", kind)], 0)) == [line]
+
+
+def test_a_recovery_says_that_its_service_fails_again() -> None:
+    """It is listed last, and would be the last word."""
+    ended = replace(made.incident(1, "mail"), closed_wall=made.BEGAN + 20)
+    both = [made.member(1, "mail", NoticeKind.RESOLVED), made.member(2, "mail")]
+    assert lines(made.digest([ended, made.incident(2, "mail")], both, 0))[-1].endswith(", and fails again")
+
+
+def test_plain_text_names_all_members_if_there_is_room() -> None:
+    """Otherwise it keeps the first lines and the count."""
+    message = made.storm()
+    assert all(one.service in plain(message) for one in message.members if one.service.startswith("shop"))
+    assert "- and 489 more\n" in plain(message, 1_024)
