@@ -144,6 +144,7 @@ class Process:
     def _build(self, settings: Settings) -> None:
         world, clock = self._world, SteadyClock(self.host.clock)
         random = Random(f"life {world.seed} {self.id}")  # noqa: S311 - a process is repeated by its seed
+        self.clock = clock
         self.peer = Peer(settings, clock)
         clock.others = self.peer.clock_offsets
         self.replica = Replica(apply=world.history.applier(self.id))

@@ -28,6 +28,12 @@ peers 3
 10.00 fail api refuses for 20.00
 30.00 restart b for 1.00
 """
+SILENCED = """
+seed 1
+peers 3
+8.00 silence web for 12.00
+10.00 fail web refuses for 20.00
+"""
 MISSED = """
 seed 1
 peers 3
@@ -251,6 +257,30 @@ def test_crashes_sees_an_end_that_nobody_asked_for(honest: History) -> None:
     assert who_objects(doctored(honest, problems=["1.00 a pass failed"])) == {"crashes"}
     processes = {**honest.processes, "b1": replace(honest.processes["b1"], how="ends with 1")}
     assert who_objects(doctored(honest, processes=processes)) == {"crashes"}
+
+
+def test_pages_sees_what_a_receiver_lacks_or_keeps(honest: History) -> None:
+    """The alert of an outage never arrives, or its recovery does not."""
+    for lost in ("[DOWN] api", "[RECOVERED] api"):
+        deliveries = [one for one in honest.deliveries if not one.subject.startswith(lost)]
+        other = doctored(honest, deliveries=deliveries, hindered_at=float("inf"))
+        long = [replace(one, down=frozenset({"api"})) for one in honest.seconds]
+        assert "pages" in who_objects(doctored(other, seconds=long) if "DOWN" in lost else other)
+
+
+def test_mentions_sees_an_outage_that_no_message_names(honest: History) -> None:
+    """Neither its alert nor its recovery arrives."""
+    deliveries = [one for one in honest.deliveries if " api " not in one.subject]
+    assert "mentions" in who_objects(doctored(honest, deliveries=deliveries, ended_at=1_000.0))
+    assert "mentions" not in who_objects(doctored(honest, ended_at=1_000.0))
+
+
+def test_quiet_sees_an_alert_of_what_is_silenced() -> None:
+    """The alert that follows the silence is sent during it."""
+    history = World(parse(SILENCED)).run()
+    assert who_objects(history) == set()
+    early = [replace(one, posted_at=15.0) for one in history.deliveries]
+    assert who_objects(doctored(history, deliveries=early)) == {"quiet"}
 
 
 def test_every_checker_is_tried_here() -> None:

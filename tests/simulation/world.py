@@ -28,6 +28,7 @@ from simulation.raft import Running, SimRaft
 from simulation.targets import CONDITIONS, Targets
 from support.raft.sim_disk import SimCrash, SimDisk
 
+from watchtower.clock import AGREE_S
 from watchtower.cluster import library
 from watchtower.cluster.frames import CHUNK_BYTES_MAX
 from watchtower.core.commands import Ping
@@ -277,6 +278,9 @@ class World:
         self.time.after(POLL_S, self._sample)
         history = self.history
         has_majority = any(process.raft.status.has_quorum for process in self.living)
+        # Peers that have agreed on a wrong time keep it for a minute after their clocks are right.
+        if history.faults["clock-step"] and any(map(self._has_wrong_time, self.living)):
+            history.clock_set_at = self.time.now + POLL_S
         history.seconds.append(self._second(has_majority=has_majority))
         if not self.plan.shape.features:
             self._sample_outages(has_majority=has_majority)
@@ -294,6 +298,9 @@ class World:
             elif process.host.is_without_memory and process.raft.ticks > 5:
                 process.host.is_without_memory = False
                 process.note("remembers again")
+
+    def _has_wrong_time(self, process: Process) -> bool:
+        return not process.loop.is_paused and abs(process.clock.now().wall - self.true_wall) > AGREE_S
 
     def _second(self, *, has_majority: bool) -> Second:
         targets, now, watchers = self.targets, self.time.now, self._watchers()

@@ -24,6 +24,7 @@ from watchtower.core.model import (
     Watch,
 )
 from watchtower.core.settings import ClusterSettings
+from watchtower.core.view import STILL_S
 
 Applied = tuple[State, Answer]
 DONE: Final = Answer(ok=True)
@@ -89,7 +90,16 @@ def join(state: State, entry: Entry, command: c.Join) -> Applied:
         # A confirmed membership outlives the process, because it is in the peer's log.
         members_gen=row.members_gen,
     )
-    return _with_row(state, entry.by, fresh), DONE
+    return _with_row(_after_restart(state, command.at_wall), entry.by, fresh), DONE
+
+
+def _after_restart(state: State, at_wall: float) -> State:
+    """If no peer has reported just before one joins, a ping may have found none to keep it: a gap."""
+    last_wall = max((max(row.reported_wall, row.joined_wall) for row in state.peers.values()), default=0.0)
+    # A longer gap shows in the alerter's next report, whose clock has been checked.
+    if state.gate < LATE_PINGS_SINCE or not STILL_S < at_wall - last_wall <= BLIND_GAP_S:
+        return state
+    return replace(state, watch=replace(state.watch, since_wall=at_wall))
 
 
 def _next_session(state: State, row: PeerRow) -> int:
