@@ -113,6 +113,9 @@ def listen(view: View, state: State, now: Instant) -> View:
                 starts[peer] = dict([*known.items(), (row.boot_id, now.boot)][-STARTS_KEPT:])
         if mark == view.report_marks.get(peer, (0, 0)) or mark[1] == 0:
             continue
+        # A starting process applies the last entries from before it stopped only once there is a leader.
+        if view.me not in view.reported_boot and now.wall - state.row(peer).reported_wall > STILL_S:
+            continue
         reported[peer] = now.boot
         if peer != view.me:
             sample_s = state.row(peer).reported_wall - now.wall

@@ -7,7 +7,7 @@ from the first alert at the current severity and stop at an acknowledgement. Onl
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -30,7 +30,7 @@ from watchtower.core.model import (
     Severity,
     finding_of,
 )
-from watchtower.core.settings import CLUSTER_SUBJECT, Settings
+from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Settings
 from watchtower.core.verdicts import evaluate, quorum
 
 FIRST_REMINDER_S: Final = 1_800.0
@@ -172,10 +172,32 @@ def _missing(
             yield channel, NoticeKind.FLAPPING if incident.is_flapping else NoticeKind.FIRING
         elif item is None and not is_known:
             yield channel, NoticeKind.WORSENED
+        elif item is None and (other := _sent_without(context, incident, channel, latest.values())):
+            yield channel, other.kind
         elif item is not None and not item.notice.instead_of and _is_behind(context, incident, item):
             yield channel, NoticeKind.SETTLED if item.kind is NoticeKind.FLAPPING else NoticeKind.WORSENED
         elif item is not None and not item.notice.instead_of and _has_changed(context, incident, item):
             yield channel, NoticeKind.CHANGED
+
+
+def _sent_without(
+    context: Context, incident: Incident, channel: str, announced: Iterable[Notification]
+) -> Notification | None:
+    """An alert elsewhere that this channel was due to get too. Each is a command, and one may be lost."""
+    alerts = (item for item in announced if item.kind in _TRANSITIONS and not item.notice.instead_of)
+    other = max(alerts, key=lambda item: item.order, default=None)
+    if other is None or incident.service.startswith(CHANNEL_PREFIX):  # its audience changes without a trace
+        return None
+    then = routing.audience(
+        incident.service,
+        other.notice.level,
+        other.notice.severity,
+        settings=context.settings,
+        at_wall=other.created_wall,
+        alert=incident.alert or None,
+        swaps=context.state.swaps,
+    )
+    return other if channel in then.at_once else None
 
 
 def _is_lost(context: Context, item: Notification) -> bool:
