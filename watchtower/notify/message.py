@@ -14,6 +14,7 @@ from enum import StrEnum
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from watchtower.core import formatting
 from watchtower.core.alerts import Alert
@@ -28,6 +29,8 @@ _MENTION: Final = re.compile(
 _LOOKALIKE: Final = "\N{FULLWIDTH COMMERCIAL AT}"
 
 UNLIMITED: Final = 1_000_000
+FEWER_LINES: Final = (UNLIMITED, 7, 5, 3, 2, 1)
+_MORE: Final = re.compile(r"and (\d+) more")
 _SCHEME: Final = re.compile(r"(?<=[a-z0-9]):(?=//)", re.IGNORECASE)
 _WWW: Final = re.compile(r"\b(www)\.", re.IGNORECASE)
 _NO_TAG: Final = "\N{SINGLE LEFT-POINTING ANGLE QUOTATION MARK}"
@@ -235,28 +238,43 @@ def defused(text: str) -> str:
 def plain(message: Message, limit: int = UNLIMITED) -> str:
     """The message without its subject as plain text, at most `limit` characters."""
     if any(group.unlisted for group in message.groups):
-        named = _plain(message, UNLIMITED, has_names=True)
+        named = _plain(message, UNLIMITED, [_with_names(group) for group in message.groups])
         if len(named) <= limit:
             return named
-    return _plain(message, limit, has_names=False)
+    # The lines of a digest are its content: with little room it shows fewer, rather than none.
+    for count in FEWER_LINES if message.members else ():
+        groups = [_shortened(group, count) for group in message.groups]
+        text = _plain(message, limit, groups)
+        if all(_lines(_listed(group)) in text for group in groups):
+            return text
+    return _plain(message, limit, message.groups)
 
 
-def _group_lines(group: Group, *, has_names: bool) -> list[str]:
-    lines = [group.title, *(f"- {line}" for line in group.lines)]
-    if has_names and group.unlisted:
-        lines[-1] += f": {', '.join(group.unlisted)}"
-    return lines
+def _with_names(group: Group) -> Group:
+    if not group.unlisted:
+        return group
+    return replace(group, lines=(*group.lines[:-1], f"{group.lines[-1]}: {', '.join(group.unlisted)}"))
 
 
-def _plain(message: Message, limit: int, *, has_names: bool) -> str:
+def _shortened(group: Group, count: int) -> Group:
+    more = _MORE.fullmatch(group.lines[-1]) if group.lines else None
+    lines = group.lines[:-1] if more else group.lines
+    total = len(lines) + (int(more[1]) if more else 0)
+    return replace(group, lines=formatting.with_more(lines[:count], total))
+
+
+def _listed(group: Group) -> tuple[str, ...]:
+    return group.title, *(f"- {line}" for line in group.lines)
+
+
+def _plain(message: Message, limit: int, groups: Sequence[Group]) -> str:
     if message.body:
         parts = [Part(0, around_links(message.body, message, defused, str)), Part(1, _lines(message.notes))]
     else:
-        groups = (_group_lines(group, has_names=has_names) for group in message.groups)
         parts = [
             Part(0, _lines((message.summary, *message.notes))),
             Part(3, _lines([f"{label}: {value}" for label, value in message.facts])),
-            *(Part(1, _lines(group)) for group in groups),
+            *(Part(1, _lines(_listed(group))) for group in groups),
             Part(5, _lines(evidence_lines(message))),
             Part(4, "\n".join(f"{link.label}: {link.url}" for link in message.links)),
         ]

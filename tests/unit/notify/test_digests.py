@@ -111,3 +111,14 @@ def test_plain_text_names_all_members_if_there_is_room() -> None:
     message = made.storm()
     assert all(one.service in plain(message) for one in message.members if one.service.startswith("shop"))
     assert "- and 489 more\n" in plain(message, 1_024)
+
+
+@pytest.mark.parametrize("limit", [400, 1_024])
+def test_a_pager_with_little_room_gets_fewer_lines_rather_than_none(limit: int) -> None:
+    """Splunk On-Call and PagerDuty take so many characters."""
+    incidents = alerts(
+        *({"pod": f"checkout-7d9f8b6c5d-{number:05}", "node": f"{number}{'n' * 40}"} for number in range(30))
+    )
+    text = plain(made.digest(incidents, members(incidents), 0), limit)
+    shown = text.count("- Crash ")
+    assert (len(text) <= limit, shown > 0, f"- and {30 - shown} more" in text) == (True, True, True)
