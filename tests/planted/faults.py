@@ -775,6 +775,12 @@ def _(patch):
     patch(announce, "_is_lost", lambda *_: False)
 
 
+@fault("one-channel-is-enough", PlanFile("alert-lost-for-one-channel"))
+def _(patch):
+    """A channel whose command was lost gets no alert if another one has it."""
+    patch(announce, "_sent_without", lambda *_: None)
+
+
 @fault("has-no-successors", Scenario("channels/channel_is_renamed_as_it_ends"))
 def _(patch):
     """A resolution goes only to a channel that was removed from the file."""

@@ -113,8 +113,9 @@ def listen(view: View, state: State, now: Instant) -> View:
                 starts[peer] = dict([*known.items(), (row.boot_id, now.boot)][-STARTS_KEPT:])
         if mark == view.report_marks.get(peer, (0, 0)) or mark[1] == 0:
             continue
-        # A starting process applies the last entries from before it stopped only once there is a leader.
-        if view.me not in view.reported_boot and now.wall - state.row(peer).reported_wall > STILL_S:
+        # The last entries from before a stop or a loss of quorum are applied only once there is a leader.
+        is_catching_up = now.boot - view.reported_boot.get(view.me, float("-inf")) > STILL_S
+        if is_catching_up and now.wall - state.row(peer).reported_wall > STILL_S:
             continue
         reported[peer] = now.boot
         if peer != view.me:

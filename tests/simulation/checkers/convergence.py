@@ -16,6 +16,8 @@ from watchtower.core.verdicts.evaluate import CRASH_LOOP_STARTS
 
 SETTLED_S: Final = 8.0
 """What was written so shortly before the end may still be on its way."""
+APPLIED_S: Final = 2.0
+"""Every peer has applied an entry so long after the first."""
 CRASHES: Final = "keeps crashing"
 LEVELS: Final = {"well": (None,), "refuses": (Level.DOWN,), "hangs": (Level.DOWN,), "slow": (Level.DEGRADED,)}
 
@@ -42,10 +44,12 @@ def _apart(history: History) -> Iterator[str]:
     for name, status in history.statuses.items():
         if status == "not running" or "quarantine" in status:
             yield f"{name} is {status}"
-    newest = max((state.entries for state in history.finals.values()), default=0)
+    due = max(
+        (one.number for one in history.log.values() if one.at < history.ended_at - APPLIED_S), default=0
+    )
     for name, state in history.finals.items():
-        if newest - state.entries > 5:
-            yield f"{name} is at entry {state.entries}, the newest is {newest}"
+        if state.entries < due:
+            yield f"{name} is at entry {state.entries}, and should have reached {due}"
 
 
 def _unfinished(state: State, history: History) -> Iterator[str]:

@@ -33,7 +33,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         if one.ok and isinstance(one.entry.command, c.SetSilence | c.Acknowledge)
     ]
     for delivery in history.deliveries if said else ():
-        if delivery.closes or not delivery.is_first:
+        if delivery.closes or not delivery.is_first or _began_with_wrong_time(history, delivery):
             continue
         known = [
             one for one in said if one.number <= delivery.entries and one.at + KNOWN_S < delivery.posted_at
@@ -51,6 +51,12 @@ def check(history: History, replay: Replay) -> Iterator[str]:
                 yield f"{what} {name} is acknowledged"
             if why := _covered(history, replay, known, name, delivery, cause=causes.get(name, "")):
                 yield f"{what} the cause of {name} is {why}"
+
+
+def _began_with_wrong_time(history: History, delivery: Delivery) -> bool:
+    """A process that starts under a wrong clock believes it, until other peers contradict it."""
+    sender = history.processes[delivery.process]
+    return any(one.since <= sender.born <= one.until for one in history.of("clock", sender.peer))
 
 
 def _is_last_resort(history: History, delivery: Delivery) -> bool:

@@ -24,13 +24,14 @@ def test_a_report_counts_from_when_it_is_applied_here() -> None:
     assert peer_view.reported_boot == {"b": 7.0}
 
 
-def test_an_old_report_that_a_starting_peer_applies_does_not_count() -> None:
+def test_an_old_report_that_is_applied_after_a_stop_or_a_loss_does_not_count() -> None:
     """It was in the log when all stopped. Once this peer has reported, it is a clock that is behind."""
     book = Book()
     peer_view = heard(book, listen(View(me="a", started_boot=1.0), book.state, instant(1.0)), "b", -90.0, 7.0)
     assert peer_view.reported_boot == {}
     peer_view = heard(book, heard(book, peer_view, "a", 0.0, 8.0), "b", -90.0, 9.0)
     assert peer_view.reported_boot == {"a": 8.0, "b": 9.0}
+    assert heard(book, peer_view, "a", -90.0, 100.0).reported_boot == peer_view.reported_boot
 
 
 def test_reports_that_begin_again_are_noticed() -> None:
