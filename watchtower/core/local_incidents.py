@@ -18,7 +18,17 @@ from watchtower.core.alerting.incidents import STANDS_S, transitions
 from watchtower.core.commands import Close, Command, Open, Shift
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.pages import Pages
-from watchtower.core.model import Incident, Level, NoticeKind, Notification, Opinion, State, Verdict
+from watchtower.core.model import (
+    Evidence,
+    Incident,
+    Level,
+    NoticeKind,
+    Notification,
+    Opinion,
+    State,
+    Verdict,
+    Vote,
+)
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import Alert, OwnVotes
 from watchtower.core.view import HeldVerdict
@@ -54,7 +64,8 @@ class LocalIncidents:
 
     def has_seen_failing(self, incident: Incident, state: State, me: str) -> bool:
         """False if only other peers have seen the incident: that it looks up from here is no news."""
-        votes = (state.row(me).vote(incident.service), *(one for one in incident.evidence if one.peer == me))
+        votes: list[Vote | Evidence] = [state.row(me).vote(incident.service)]
+        votes += (one for one in incident.evidence if one.peer == me)
         is_voted = any(one.suspect or one.opinion in (Opinion.DOWN, Opinion.DEGRADED) for one in votes)
         return is_voted or incident.service in self._seen_down
 

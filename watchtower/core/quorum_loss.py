@@ -400,7 +400,9 @@ class QuorumLoss:
                 continue
             if alert.taken_by:
                 settled = [one for one in alert.subjects if self._is_settled(now, one, alert)]
-                self._alerts[alert.id] = _without(alert, settled)
+                # Another peer may be sending these recoveries, and this one would learn of it too late.
+                up = (one for one in alert.subjects if self._has_quorum and _is_agreed_up(now, one))
+                self._alerts[alert.id] = _without(_ending(alert, up), settled)
             elif alert.by in present or any(self._lasts(now, subject) for subject in alert.subjects):
                 continue  # left to its sender
             else:
@@ -429,11 +431,10 @@ class QuorumLoss:
     def _begun(self, message: Outgoing) -> Outgoing:
         """Mark the message as in flight: until `sent`, it may have been delivered."""
         self._sending[message.channels[0]] = tuple(alert.id for alert in message.alerts)
-        ends = set(message.subjects if message.content is Content.RESOLVED else ())
+        ends = message.subjects if message.content is Content.RESOLVED else ()
         for alert in () if message.content is Content.MISSED else message.alerts:
             perhaps = dict.fromkeys((*alert.maybe_delivered, message.channels[0]))
-            ending = tuple(filter(ends.union(alert.ending).__contains__, alert.subjects))
-            self._alerts[alert.id] = replace(alert, maybe_delivered=tuple(perhaps), ending=ending)
+            self._alerts[alert.id] = replace(_ending(alert, ends), maybe_delivered=tuple(perhaps))
         return message
 
     # Recoveries
@@ -520,9 +521,8 @@ class QuorumLoss:
         if subject == CLUSTER_SUBJECT:
             return self._is_back(now.boot)
         if self._has_quorum:
-            held = now.context.view.held_verdicts.get(subject)
-            is_up = held is None or held.level is held.verdict.level is Level.UP
-            return self._is_back(now.boot) and is_up
+            is_removed = subject not in now.context.view.held_verdicts
+            return self._is_back(now.boot) and (is_removed or _is_agreed_up(now, subject))
         is_up = subject in now.own.up and not self._incidents.is_open(subject)
         is_up = is_up or subject not in now.settings.services
         return is_up and not now.elsewhere
@@ -704,6 +704,17 @@ def _unended(alert: Alert) -> list[str]:
     """Its subjects whose recovery has certainly not been delivered."""
     ending = set(alert.ending)
     return [one for one in alert.subjects if one not in ending]
+
+
+def _is_agreed_up(now: _Now, subject: str) -> bool:
+    held = now.context.view.held_verdicts.get(subject)
+    return subject != CLUSTER_SUBJECT and held is not None and held.level is held.verdict.level is Level.UP
+
+
+def _ending(alert: Alert, subjects: Iterable[str]) -> Alert:
+    """The alert with these subjects among those whose recovery may have been delivered."""
+    ending = {*alert.ending, *subjects}
+    return replace(alert, ending=tuple(one for one in alert.subjects if one in ending))
 
 
 def _without(alert: Alert, subjects: Iterable[str]) -> Alert:

@@ -300,6 +300,16 @@ def test_an_outage_from_before_the_loss_is_followed() -> None:
     assert (peer.loss.notified, peer.loss.retraction(instant(peer.now))) == ({("web", "chat")}, None)
 
 
+def test_an_alert_that_another_peer_may_have_ended_stands_for_no_new_outage() -> None:
+    """The service is up for a moment, and this peer has not yet learned whether the recovery was sent."""
+    peer = Peer(config())
+    peer.live(30, ALONE, "web")
+    peer.live(3, WELL, "web")
+    assert peer.loss.notified == {("web", "chat")}
+    assert [*peer.live(1, WELL), *peer.live(1, WELL, "web")] == []
+    assert peer.loss.notified == set()
+
+
 def test_a_peer_that_never_saw_the_outage_reports_no_recovery() -> None:
     """The others have found it down, and it has always looked up from here."""
     peer, _ = announced(config(), "web")

@@ -183,10 +183,11 @@ def _missing(
 def _sent_without(
     context: Context, incident: Incident, channel: str, announced: Iterable[Notification]
 ) -> Notification | None:
-    """An alert elsewhere that this channel was due to get too. Each is a command, and one may be lost."""
+    """An alert elsewhere that this channel lacks: its command was lost, or a route has gained the channel."""
     alerts = (item for item in announced if item.kind in _TRANSITIONS and not item.notice.instead_of)
     other = max(alerts, key=lambda item: item.order, default=None)
-    if other is None or incident.service.startswith(CHANNEL_PREFIX):  # its audience changes without a trace
+    # The audience of an incident about a channel changes without a trace.
+    if other is None or incident.ack is not None or incident.service.startswith(CHANNEL_PREFIX):
         return None
     then = routing.audience(
         incident.service,

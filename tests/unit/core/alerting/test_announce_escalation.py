@@ -171,8 +171,9 @@ def test_a_month_of_reminders_does_not_grow_the_ledger() -> None:
 
 def test_what_proves_that_a_channel_was_notified_is_not_pruned() -> None:
     """A daytime route reminds a channel that got no alert before; it must get the recovery."""
-    story = Story(config(Route(notify=("pager",)), repeat_s=600.0))
-    story.settings = config(Route(notify=("boss",)), repeat_s=600.0)
+    minute = int((WALL + OPENED_S) % 86_400 // MINUTE_S)
+    day = Hours(days=tuple(range(7)), from_minute=minute + 5, until_minute=minute + 120, timezone="UTC")
+    story = Story(config(Route(notify=("boss",), active=(day,)), Route(notify=("pager",)), repeat_s=600.0))
     for number in range(1, 4):
         assert story.at(OPENED_S + number * 600) == [("boss", "reminder", number)]
     story.at(OPENED_S + 4 * 600, is_delivered=False)
@@ -182,6 +183,16 @@ def test_what_proves_that_a_channel_was_notified_is_not_pruned() -> None:
     story.book.recovers()
     story.at(OPENED_S + 5 * 600)
     assert [item.channel for item in story.items if item.kind is NoticeKind.RESOLVED] == ["pager", "boss"]
+
+
+@pytest.mark.parametrize(("is_acknowledged", "sent"), [(False, [("boss", "firing", 0)]), (True, [])])
+def test_a_channel_that_a_route_gains_gets_the_open_alert(is_acknowledged: bool, sent: list[Any]) -> None:
+    """Unless somebody is working on it already."""
+    story = Story(config(Route(notify=("pager",))))
+    if is_acknowledged:
+        story.acknowledge()
+    story.settings = config(Route(notify=("pager", "boss")))
+    assert story.at(OPENED_S + 60) == sent
 
 
 def test_reminders_do_not_pile_up_where_nothing_arrives() -> None:
