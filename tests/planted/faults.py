@@ -22,7 +22,7 @@ from watchtower.cluster.transport import GuardTransport, Quarantine, term_at
 from watchtower.core import commands as c
 from watchtower.core import decide as deciding
 from watchtower.core import quorum_loss as loss
-from watchtower.core import selfcheck
+from watchtower.core import selfcheck, unconfirmed
 from watchtower.core import selfcheck as rules
 from watchtower.core import view as views
 from watchtower.core.alerting import (
@@ -1038,8 +1038,8 @@ def _(patch):
 @fault("has-one-way-out", PlanFile("without-a-second-way"))
 def _(patch):
     """Without a quorum, only one channel is tried."""
-    way = loss._fallback_chain
-    patch(loss, "_fallback_chain", lambda now, channel: way(now, channel)[:1])
+    way = unconfirmed.fallback_chain
+    patch(unconfirmed, "fallback_chain", lambda context, channel: way(context, channel)[:1])
 
 
 @fault("holds-the-word", PlanFile("without-handing-on"))

@@ -15,7 +15,6 @@ though others may see it up.
 
 from __future__ import annotations
 
-import hashlib
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
@@ -24,20 +23,18 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import oncall
+from watchtower.core import unconfirmed
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.missed import summary_channel
-from watchtower.core.channels import read_by_people
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
 from watchtower.core.local_incidents import Announced, Due, LocalIncidents
 from watchtower.core.model import Instant, Level, Notification, State, Vote
+from watchtower.core.other_peers import OtherPeers
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes, PeerAnswer
 
 ASK_EVERY_S: Final = 5.0
-PRESENT_S: Final = 12.0
-"""How long another peer's answer is valid: two rounds and a timeout."""
 HANDOVER_S: Final = 15.0
 """A peer advertises for this long that it can send before it does, so that the others have stopped."""
 BACK_S: Final = 10.0
@@ -52,22 +49,12 @@ NEWS_EVERY_S: Final = 60.0
 NEWS_BURST: Final = 3
 """After this many messages on a channel, new outages are grouped into one a minute."""
 RETRY_S: Final = (5.0, 10.0, 20.0, 40.0, 60.0)
-OTHERS_MAX: Final = 5
-"""Other channels to try when the primary one and its fallbacks fail."""
 ENDED_KEPT: Final = 200
 """Resolved alerts are kept so that a peer that returns late does not send them again."""
 AWAY_S: Final = 8.0
 """A peer that did not run for longer cannot know what the others have reported meanwhile."""
 RETRACTED_MAX: Final = 1_000
 """Ids in one command, so that it fits into an entry."""
-
-
-class _Reply(Struct, frozen=True, kw_only=True):
-    """What another peer has answered, and when; `knows` are the ids of its alerts."""
-
-    boot: float
-    answer: PeerAnswer
-    knows: frozenset[str]
 
 
 class _Now(Struct, frozen=True, kw_only=True):
@@ -108,14 +95,8 @@ class QuorumLoss:
         self._away_s = away_s
         self._is_behind = False
         self._doubted: frozenset[str] = frozenset()
-        # the other peers
-        self._answers: dict[str, _Reply] = {}
-        self._absent: frozenset[str] = frozenset()
-        """Undelivered alerts that were missing from their sender's latest answer."""
-        self._asked_boot = -math.inf
+        self._others = OtherPeers()
         self._must_ask = True
-        self._answered_boot = -math.inf
-        """The start of the latest completed round."""
         # this peer: since when it has a quorum, has none, and can notify; the total time without one
         self._stepped_boot = self._lost_boot = -math.inf
         self._back_boot = self._able_boot = math.inf
@@ -162,7 +143,7 @@ class QuorumLoss:
             (service, alert.taken_by)
             for alert in self._alerts.values()
             if alert.taken_by and alert.taken_by not in self._pagers and not alert.copy_of
-            for service in _unended(alert)
+            for service in unconfirmed.unended(alert)
             if service != CLUSTER_SUBJECT and not self._ledger.contradicts(service, alert)
         )
 
@@ -180,7 +161,7 @@ class QuorumLoss:
         """True while no channel accepts the notice of the loss, and no other peer is known to notify."""
         if not self._is_refused or self._refused_boot < self._lost_boot:
             return False
-        answers = (reply.answer for reply in self._present(self._stepped_boot).values())
+        answers = (reply.answer for reply in self._others.present(self._stepped_boot).values())
         return not any(answer.can_notify or answer.has_quorum for answer in answers)
 
     @property
@@ -197,58 +178,33 @@ class QuorumLoss:
     def asks(self, now: Instant) -> bool:
         """True if the other peers are to be asked now; `on_answers` must follow before the next call."""
         # When the quorum returns, new alerts wait for the first answers, so that round starts at once.
-        is_awaited = self._must_ask and self._asked_boot < self._back_boot <= now.boot
-        if self.is_idle or not (is_awaited or now.boot - self._asked_boot >= ASK_EVERY_S):
+        is_awaited = self._must_ask and self._others.asked_boot < self._back_boot <= now.boot
+        if self.is_idle or not (is_awaited or now.boot - self._others.asked_boot >= ASK_EVERY_S):
             return False
-        self._asked_boot = now.boot
+        self._others.asked_boot = now.boot
         return True
 
     def on_answers(self, answers: Mapping[str, PeerAnswer], now: Instant) -> None:
         """Complete the round that `asks` began, with the peers that answered."""
-        for peer, answer in answers.items():
-            ids = frozenset(alert.id for alert in answer.alerts)
-            self._answers[peer] = _Reply(boot=now.boot, answer=answer, knows=ids)
-            for alert in answer.alerts:
-                known = self._alerts.get(alert.id)
-                if known is None:
-                    self._alerts[alert.id] = alert
-                elif alert.id not in self._in_flight:
-                    self._alerts[alert.id] = _merged(known, alert)
-        self._leave_to_senders(answers)
-        self._answered_boot = self._asked_boot
-        if self._asked_boot >= self._back_boot:
-            self._must_ask = False
-
-    def _leave_to_senders(self, answers: Mapping[str, PeerAnswer]) -> None:
-        """Forget an alert that its sender has dropped as undelivered.
-
-        This takes two answers without it: the first may predate an alert that was learned from a third peer.
-        """
-        absent = frozenset(
-            alert.id
-            for alert in self._alerts.values()
-            if not alert.taken_by and alert.by in answers and alert.id not in self._answers[alert.by].knows
-        )
-        for id_ in sorted(absent & self._absent):
+        self._others.complete_round(answers, now.boot)
+        for alert in (alert for answer in answers.values() for alert in answer.alerts):
+            known = self._alerts.get(alert.id)
+            if known is None:
+                self._alerts[alert.id] = alert
+            elif alert.id not in self._in_flight:
+                self._alerts[alert.id] = unconfirmed.merged(known, alert)
+        for id_ in self._others.dropped(self._alerts.values(), answers):
             del self._alerts[id_]
-        self._absent = absent
-
-    def _present(self, boot: float) -> dict[str, _Reply]:
-        return {peer: reply for peer, reply in self._answers.items() if boot - reply.boot <= PRESENT_S}
-
-    def _elsewhere(self, boot: float) -> tuple[str, ...]:
-        """The peers that have a quorum while this one has none."""
-        present = () if self._has_quorum else self._present(boot).items()
-        since_boot = self._lost_boot + LOST_S
-        return tuple(
-            sorted(peer for peer, one in present if one.answer.has_quorum and one.boot >= since_boot)
-        )
+        if self._others.answered_boot >= self._back_boot:
+            self._must_ask = False
 
     def _is_my_turn(self, boot: float, alert: Alert | None = None) -> bool:
         """True on the first peer by name that can notify and knows `alert` (None: for new alerts)."""
-        present = self._present(boot)
+        present = self._others.present(boot)
         sender = present.get(alert.by) if alert else None
-        if self._answered_boot == -math.inf or (sender and self._has_quorum and not sender.answer.has_quorum):
+        if self._others.answered_boot == -math.inf or (
+            sender and self._has_quorum and not sender.answer.has_quorum
+        ):
             return False  # its sender still has no quorum
         able = [
             peer
@@ -269,7 +225,7 @@ class QuorumLoss:
         self._note_retracted(context.state)
         replaced = {id_ for alert in self._alerts.values() for id_ in alert.replaces}
         self._ledger = Announced(context.state, replaced)
-        first = _primary_channel(context)
+        first = unconfirmed.primary_channel(context)
         if not (first and status.had_quorum):
             return ()  # no channel, or a new cluster that never had a quorum
         if not self._has_quorum:
@@ -280,7 +236,9 @@ class QuorumLoss:
             own=own,
             ledger=self._ledger,
             first=first,
-            elsewhere=self._elsewhere(context.now.boot),
+            elsewhere=()
+            if self._has_quorum
+            else self._others.with_quorum(context.now.boot, self._lost_boot + LOST_S),
         )
         self._tidy(now)
         self._note_missed(now)
@@ -318,7 +276,7 @@ class QuorumLoss:
                 ending = alert.ending if first in maybe_delivered else original.ending
                 alert = replace(alert, maybe_delivered=perhaps, ending=ending)
             elif message.content is Content.RESOLVED:
-                alert = replace(_without(alert, message.subjects), maybe_delivered=())
+                alert = replace(unconfirmed.without(alert, message.subjects), maybe_delivered=())
             else:
                 # It may have arrived after the ledger's recovery, so it is dated now.
                 alert = replace(alert, taken_by=taken_by, maybe_delivered=(), at_wall=now.wall)
@@ -394,7 +352,7 @@ class QuorumLoss:
 
     def _tidy(self, now: _Now) -> None:
         """Drop undelivered alerts that are resolved, and subjects that need no recovery from here."""
-        in_flight, present = self._in_flight, self._present(now.boot)
+        in_flight, present = self._in_flight, self._others.present(now.boot)
         for alert in tuple(self._alerts.values()):
             if alert.id in in_flight:
                 continue
@@ -402,7 +360,7 @@ class QuorumLoss:
                 settled = [one for one in alert.subjects if self._is_settled(now, one, alert)]
                 # Another peer may be sending these recoveries, and this one would learn of it too late.
                 up = (one for one in alert.subjects if self._has_quorum and _is_agreed_up(now, one))
-                self._alerts[alert.id] = _without(_ending(alert, up), settled)
+                self._alerts[alert.id] = unconfirmed.without(unconfirmed.with_ending(alert, up), settled)
             elif alert.by in present or any(self._lasts(now, subject) for subject in alert.subjects):
                 continue  # left to its sender
             else:
@@ -434,7 +392,9 @@ class QuorumLoss:
         ends = message.subjects if message.content is Content.RESOLVED else ()
         for alert in () if message.content is Content.MISSED else message.alerts:
             perhaps = dict.fromkeys((*alert.maybe_delivered, message.channels[0]))
-            self._alerts[alert.id] = replace(_ending(alert, ends), maybe_delivered=tuple(perhaps))
+            self._alerts[alert.id] = replace(
+                unconfirmed.with_ending(alert, ends), maybe_delivered=tuple(perhaps)
+            )
         return message
 
     # Recoveries
@@ -479,7 +439,9 @@ class QuorumLoss:
         by_channel: dict[str, list[Alert]] = {}
         for alert in self._alerts.values():
             if alert.taken_by and alert.subjects and self._is_my_turn(now.boot, alert):
-                by_channel.setdefault(_fallback_chain(now, alert.taken_by)[0], []).append(alert)
+                by_channel.setdefault(unconfirmed.fallback_chain(now.context, alert.taken_by)[0], []).append(
+                    alert
+                )
         for channel, alerts in by_channel.items():
             if not self._is_free(now, channel):
                 continue
@@ -502,7 +464,9 @@ class QuorumLoss:
         if not pairs:
             return None
         about = tuple({alert.id: alert for alert, _ in pairs}.values())
-        message = _message(now, Content.RESOLVED, about, tuple(dict.fromkeys(one for _, one in pairs)))
+        message = unconfirmed.message_about(
+            now.context, Content.RESOLVED, about, tuple(dict.fromkeys(one for _, one in pairs))
+        )
         others = (name for name in message.channels[1:] if falls_back and name not in self._pagers)
         return replace(message, is_confirmed=self._has_quorum, channels=(channel, *others))
 
@@ -513,7 +477,7 @@ class QuorumLoss:
         )
         if not all(one in goes_on or self._is_resolved(now, one) for one in alert.subjects):
             return None
-        message = _message(now, Content.RESOLVED, (alert,), alert.subjects)
+        message = unconfirmed.message_about(now.context, Content.RESOLVED, (alert,), alert.subjects)
         return replace(message, is_confirmed=self._has_quorum, goes_on=goes_on, channels=message.channels[:1])
 
     def _is_resolved(self, now: _Now, subject: str) -> bool:
@@ -532,7 +496,9 @@ class QuorumLoss:
     def _is_sender(self, now: _Now) -> bool:
         is_due = not self._has_quorum and self._without_s >= now.settings.cluster.without_quorum.after_s
         # First ask the other peers whether they have a quorum.
-        return is_due and self._answered_boot >= self._lost_boot + LOST_S and self._is_my_turn(now.boot)
+        return (
+            is_due and self._others.answered_boot >= self._lost_boot + LOST_S and self._is_my_turn(now.boot)
+        )
 
     def _reports_services(self, now: _Now) -> bool:
         is_wanted = now.settings.cluster.without_quorum.policy == "alert"
@@ -547,7 +513,7 @@ class QuorumLoss:
                 continue
             alert = self._draft(now, one)
             message = replace(
-                _message(now, one.content, (alert,), alert.subjects),
+                unconfirmed.message_about(now.context, one.content, (alert,), alert.subjects),
                 seen=self._seen(now, alert.subjects),
                 is_cut_off=now.own.is_cut_off,
                 missing=tuple(sorted(peer for peer, is_up in now.status.links.items() if not is_up)),
@@ -556,7 +522,9 @@ class QuorumLoss:
                 is_again=one.is_again,
             )
             yield self._begun(
-                replace(message, channels=_own_chain(now, one.channel)) if one.is_forwarded else message
+                replace(message, channels=unconfirmed.own_chain(now.context, one.channel))
+                if one.is_forwarded
+                else message
             )
 
     def _seen(self, now: _Now, subjects: tuple[str, ...]) -> dict[str, Vote]:
@@ -590,10 +558,10 @@ class QuorumLoss:
         """What each channel lacks: the loss of quorum, then the outages, step by step."""
         if not self._is_sender(now):
             return
-        sent = _Sent(now, self._alerts.values(), self._doubted)
+        sent = unconfirmed.Sent(now.context, self._alerts.values(), self._doubted)
         notice = CLUSTER_SUBJECT, now.first
         # The notice says where alerts come from, so it waits while that is known only from an earlier round.
-        is_known = all(self._answers[peer].boot >= self._answered_boot for peer in now.elsewhere)
+        is_known = all(map(self._others.is_current, now.elsewhere))
         if is_known and notice not in sent.steps and notice not in sent.forwarded:
             yield _Wanted(Content.NO_MAJORITY, now.first, (CLUSTER_SUBJECT,), is_again=notice in sent.perhaps)
         lacking: dict[tuple[bool, bool, int, bool, str], list[str]] = {}
@@ -610,7 +578,7 @@ class QuorumLoss:
         for (_, is_forwarded, step, is_again, channel), services in sorted(lacking.items()):
             yield _Wanted(Content.DOWN, channel, tuple(dict.fromkeys(services)), step, is_again, is_forwarded)
 
-    def _due(self, now: _Now, sent: _Sent) -> Iterator[Due]:
+    def _due(self, now: _Now, sent: unconfirmed.Sent) -> Iterator[Due]:
         """The primary channel also gets every outage that was not announced before the loss."""
         for due in self._incidents.due(now.own, sent.first_wall):
             if self._is_behind or due.incident.number not in now.ledger.incidents:
@@ -630,7 +598,7 @@ class QuorumLoss:
             ):
                 at_wall = now.context.now.wall
                 alert = Alert(id=self._new_id(), by=self._me, channel=channel, subjects=(), at_wall=at_wall)
-                message = _message(now, Content.MISSED, (alert,), tuple(periods))
+                message = unconfirmed.message_about(now.context, Content.MISSED, (alert,), tuple(periods))
                 yield self._begun(
                     replace(
                         message,
@@ -644,8 +612,8 @@ class QuorumLoss:
     def _note_missed(self, now: _Now) -> None:
         """An outage waits no longer once it is in an alert, is an incident in the ledger, or has ended."""
         alerts = [alert for alert in self._alerts.values() if alert.taken_by]
-        alerted = {(one, alert.taken_by) for alert in alerts for one in _unended(alert)}
-        routed = {(one, alert.channel) for alert in alerts for one in _unended(alert)}
+        alerted = {(one, alert.taken_by) for alert in alerts for one in unconfirmed.unended(alert)}
+        routed = {(one, alert.channel) for alert in alerts for one in unconfirmed.unended(alert)}
         anywhere = {service for service, _ in alerted}
         sending = {
             one for id_ in self._in_flight if id_ in self._alerts for one in self._alerts[id_].subjects
@@ -672,102 +640,6 @@ class _Wanted(Struct, frozen=True):
     is_forwarded: bool = False
 
 
-class _Sent:
-    """What the alerts without a quorum have told each channel, by subject and channel.
-
-    `steps`: the latest step that it, or its fallback, has got. `perhaps`: what it may have got, or may have
-    seen ended. `forwarded`: what only a last resort has got. `first_wall`: by subject, the first alert.
-    """
-
-    def __init__(self, now: _Now, alerts: Iterable[Alert], doubted: frozenset[str]) -> None:
-        self.steps: dict[tuple[str, str], int] = {}
-        self.perhaps: set[tuple[str, str]] = set()
-        self.forwarded: set[tuple[str, str]] = set()
-        self.first_wall: dict[str, float] = {}
-        for alert in (one for one in alerts if one.taken_by and one.subjects):
-            self.perhaps |= {
-                (one, name) for one in alert.subjects for name in (alert.channel, alert.taken_by)
-            }
-            if alert.copy_of or alert.id in doubted:
-                continue
-            is_own = alert.taken_by in _own_chain(now, alert.channel)
-            for one in _unended(alert):
-                self.first_wall[one] = min(alert.at_wall, self.first_wall.get(one, math.inf))
-                self.steps.setdefault((one, alert.taken_by), 0)
-                if is_own:
-                    self.steps[one, alert.channel] = max(alert.step, self.steps.get((one, alert.channel), 0))
-                else:
-                    self.forwarded.add((one, alert.channel))
-
-
-def _unended(alert: Alert) -> list[str]:
-    """Its subjects whose recovery has certainly not been delivered."""
-    ending = set(alert.ending)
-    return [one for one in alert.subjects if one not in ending]
-
-
 def _is_agreed_up(now: _Now, subject: str) -> bool:
     held = now.context.view.held_verdicts.get(subject)
     return subject != CLUSTER_SUBJECT and held is not None and held.level is held.verdict.level is Level.UP
-
-
-def _ending(alert: Alert, subjects: Iterable[str]) -> Alert:
-    """The alert with these subjects among those whose recovery may have been delivered."""
-    ending = {*alert.ending, *subjects}
-    return replace(alert, ending=tuple(one for one in alert.subjects if one in ending))
-
-
-def _without(alert: Alert, subjects: Iterable[str]) -> Alert:
-    gone = set(subjects)
-    left, ending = (tuple(one for one in some if one not in gone) for some in (alert.subjects, alert.ending))
-    return replace(alert, subjects=left, ending=ending) if gone else alert
-
-
-def _message(now: _Now, content: Content, alerts: tuple[Alert, ...], subjects: tuple[str, ...]) -> Outgoing:
-    """A message about `alerts`, for the channel that accepted them or else the one they are routed to."""
-    id_ = alerts[0].id
-    if content is Content.RESOLVED:
-        text = "\x1f".join((*(alert.id for alert in alerts), *subjects))
-        id_ = hashlib.sha256(text.encode()).hexdigest()[:16]
-    return Outgoing(
-        id=id_,
-        content=content,
-        channels=_fallback_chain(now, alerts[0].taken_by or alerts[0].channel),
-        alerts=alerts,
-        subjects=subjects,
-        may_repeat=any(alert.maybe_delivered for alert in alerts),
-    )
-
-
-def _own_chain(now: _Now, channel: str) -> tuple[str, ...]:
-    """The channel and its fallbacks. The primary channel replaces a removed one."""
-    channels, chain = now.settings.alert_channels, dict[str, None]()
-    here = channel if channel in channels else now.first
-    while here in channels and here not in chain:
-        chain[here] = None
-        here = oncall.fallback_of(here, now.settings, now.context.state.swaps, now.context.now.wall)
-    return tuple(chain)
-
-
-def _fallback_chain(now: _Now, channel: str) -> tuple[str, ...]:
-    """Its own chain. The last resort of the primary channel is any other that people read."""
-    chain = _own_chain(now, channel)
-    others = (
-        (name for name in read_by_people(now.settings) if name not in chain) if chain[0] == now.first else ()
-    )
-    return (*chain, *islice(others, OTHERS_MAX))
-
-
-def _primary_channel(context: Context) -> str:
-    """The primary channel, which gets every message; "" if there is no channel."""
-    settings, swaps = context.settings, context.state.swaps
-    named = oncall.channel_of(settings.cluster.without_quorum.notify, settings, swaps, context.now.wall)
-    return named if named in settings.alert_channels else next(iter(read_by_people(settings)), "")
-
-
-def _merged(mine: Alert, other: Alert) -> Alert:
-    """Merge two peers' records of one alert: a subject is resolved, or may be, if it is in either."""
-    if not (mine.taken_by and other.taken_by):
-        return other if other.taken_by else mine
-    both = replace(mine, ending=tuple(dict.fromkeys((*mine.ending, *other.ending))))
-    return _without(both, {*mine.subjects, *other.subjects} - ({*mine.subjects} & {*other.subjects}))

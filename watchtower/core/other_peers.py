@@ -1,0 +1,69 @@
+"""What the other peers have answered over HTTP, which still works when the log does not."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from msgspec import Struct
+
+from watchtower.core.status import Alert, PeerAnswer
+
+PRESENT_S: Final = 12.0
+"""How long another peer's answer is valid: two rounds and a timeout."""
+
+
+class Reply(Struct, frozen=True, kw_only=True):
+    """What another peer has answered, and when; `knows` are the ids of its alerts."""
+
+    boot: float
+    answer: PeerAnswer
+    knows: frozenset[str]
+
+
+class OtherPeers:
+    """The latest answer of each peer. They are asked together, in rounds."""
+
+    def __init__(self) -> None:
+        self.asked_boot = -math.inf
+        """The start of the latest round."""
+        self.answered_boot = -math.inf
+        """The start of the latest completed round."""
+        self._replies: dict[str, Reply] = {}
+        self._absent: frozenset[str] = frozenset()
+
+    def complete_round(self, answers: Mapping[str, PeerAnswer], boot: float) -> None:
+        """Record the answers of the peers that gave one."""
+        for peer, answer in answers.items():
+            ids = frozenset(alert.id for alert in answer.alerts)
+            self._replies[peer] = Reply(boot=boot, answer=answer, knows=ids)
+        self.answered_boot = self.asked_boot
+
+    def dropped(self, alerts: Iterable[Alert], answered: Iterable[str]) -> frozenset[str]:
+        """Once a round: the ids of the alerts that their senders have dropped as undelivered.
+
+        This takes two answers without it: the first may predate an alert that was learned from a third peer.
+        """
+        known = {peer: self._replies[peer].knows for peer in answered}
+        undelivered = (alert for alert in alerts if not alert.taken_by and alert.by in known)
+        before, self._absent = (
+            self._absent,
+            frozenset(one.id for one in undelivered if one.id not in known[one.by]),
+        )
+        return before & self._absent
+
+    def present(self, boot: float) -> dict[str, Reply]:
+        """The answers that are still valid."""
+        return {peer: reply for peer, reply in self._replies.items() if boot - reply.boot <= PRESENT_S}
+
+    def with_quorum(self, boot: float, since_boot: float) -> tuple[str, ...]:
+        """The peers that have answered since `since_boot` that they have a quorum."""
+        replies = self.present(boot).items()
+        return tuple(
+            sorted(peer for peer, one in replies if one.answer.has_quorum and one.boot >= since_boot)
+        )
+
+    def is_current(self, peer: str) -> bool:
+        """True if it has answered in the latest completed round."""
+        return self._replies[peer].boot >= self.answered_boot
