@@ -773,6 +773,7 @@ def _(patch):
 def _(patch):
     """A channel that replaces another is not notified of open incidents."""
     patch(announce, "_is_lost", lambda *_: False)
+    patch(announce, "_sent_without", lambda *_: None)
 
 
 @fault("one-channel-is-enough", PlanFile("alert-lost-for-one-channel"))
@@ -866,11 +867,14 @@ def _(patch):
     patch(delivery, "unknown", lambda *_: frozenset())
 
 
-@fault(
-    "believes-causes-of-no-route",
-    Scenario("dependencies/a_cause_nobody_hears_hides_nothing"),
-    PlanFile("unrouted-cause-alone"),
-)
+@fault("any-cause-mutes-for-ever", PlanFile("unrouted-cause-alone"))
+def _(patch):
+    """Whatever fails mutes its dependents, without a limit."""
+    patch(muting, "_may_suppress", lambda root, *_: root is not None)
+    patch(muting, "_limit_wall", lambda *_: math.inf)
+
+
+@fault("believes-causes-of-no-route", Scenario("dependencies/a_cause_nobody_hears_hides_nothing"))
 def _(patch):
     """A cause without a route mutes its dependents."""
     is_heard = muting._may_suppress
@@ -1115,6 +1119,12 @@ def _(patch):
 def _(patch):
     """A peer that was away takes what it had sent for the last word."""
     patch(loss, "AWAY_S", math.inf)
+
+
+@fault("misses-the-end-of-another", PlanFile("ended-by-another-peer"))
+def _(patch):
+    """An alert without a majority stands for a new outage, though another peer has just ended it."""
+    patch(QuorumLoss, "_in_doubt", lambda _self, _now, alert: alert)
 
 
 @fault("blames-the-job", PlanFile("refused-pings"))

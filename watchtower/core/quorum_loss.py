@@ -358,9 +358,7 @@ class QuorumLoss:
                 continue
             if alert.taken_by:
                 settled = [one for one in alert.subjects if self._is_settled(now, one, alert)]
-                # Another peer may be sending these recoveries, and this one would learn of it too late.
-                up = (one for one in alert.subjects if self._has_quorum and _is_agreed_up(now, one))
-                self._alerts[alert.id] = unconfirmed.without(unconfirmed.with_ending(alert, up), settled)
+                self._alerts[alert.id] = unconfirmed.without(self._in_doubt(now, alert), settled)
             elif alert.by in present or any(self._lasts(now, subject) for subject in alert.subjects):
                 continue  # left to its sender
             else:
@@ -371,6 +369,11 @@ class QuorumLoss:
             del self._alerts[old]
         unended = {alert.id for alert in self._alerts.values() if alert.subjects}
         self._forwarded = {pair for pair in self._forwarded if pair[0] in unended}
+
+    def _in_doubt(self, now: _Now, alert: Alert) -> Alert:
+        """Another peer may be sending the recovery of what is up, and this one would learn of it too late."""
+        up = (one for one in alert.subjects if self._has_quorum and _is_agreed_up(now, one))
+        return unconfirmed.with_ending(alert, up)
 
     def _lasts(self, now: _Now, subject: str) -> bool:
         return not self._is_back(now.boot) if subject == CLUSTER_SUBJECT else subject in now.own.down

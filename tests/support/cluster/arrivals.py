@@ -26,7 +26,7 @@ _UNHEARD = "alert itself may not have reached you"
 
 @dataclass(frozen=True)
 class Arrival:
-    """One message as users got it. `kind` is firing, worsened, resolved or notice."""
+    """One message as users got it. `kind` is firing, worsened, resolved, notice or missed."""
 
     channel: str
     at_wall: float

@@ -120,10 +120,9 @@ class Judge:
     def __init__(self, outages: list[Outage], arrivals: list[Arrival], faults: list[Fault]) -> None:
         self._outages = outages
         self._faults = sorted(faults, key=lambda fault: fault.began_wall)
-        self._notices = [one for one in arrivals if one.kind == "notice"]
         self._lanes: dict[tuple[str, str], list[Arrival]] = defaultdict(list)
         for arrival in sorted(arrivals, key=lambda one: one.at_wall):
-            if arrival.kind != "notice":
+            if arrival.kind not in ("notice", "missed"):  # they open and close no incident
                 self._lanes[arrival.channel, arrival.service].append(arrival)
         self._rows: dict[str, Row] = {}
         for fault in self._faults:
