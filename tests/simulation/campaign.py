@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import gc
 import os
+import sys
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from itertools import combinations
 
@@ -73,11 +74,21 @@ def run(
     drawn = [(together if has_all_features else plans).draw_plan(seed, peers, level) for seed in seeds]
     began = time.monotonic()
     if jobs == 1:
-        outcomes = [outcome.run(plan) for plan in drawn]
+        outcomes = _collected(map(outcome.run, drawn))
     else:
         with ProcessPoolExecutor(jobs, initializer=gc.freeze) as pool:
-            outcomes = list(pool.map(outcome.run, drawn, chunksize=CHUNK))
+            outcomes = _collected(pool.map(outcome.run, drawn, chunksize=CHUNK))
     return Campaign(name=name, outcomes=outcomes, took_s=time.monotonic() - began)
+
+
+def _collected(outcomes: Iterable[Outcome]) -> list[Outcome]:
+    """Name each failing seed at once, as a campaign may take an hour."""
+    found = []
+    for one in outcomes:
+        found.append(one)
+        if not one.is_good:
+            sys.stderr.write(f"seed {one.plan.seed} violates {', '.join(one.checkers)}\n")
+    return found
 
 
 def cores() -> int:
