@@ -74,10 +74,18 @@ def alert_title(subject: str) -> str:
     return subject.removeprefix(ALERT_PREFIX).rpartition("/")[0].replace("/", " on ", 1)
 
 
+def is_misdated(known: Alert | None, sent: Alert) -> bool:
+    """True if a peer whose clock was ahead took `known` for resolved, and `sent` continues it."""
+    if known is None or not known.is_resolved:
+        return False
+    is_ahead = known.received_wall > sent.received_wall + LATE_S
+    return is_ahead and sent.starts_wall < known.ends_wall < sent.ends_wall
+
+
 def merged(known: Alert | None, sent: Alert) -> Alert | None:
     """What to store now that `sent` has arrived; None if nothing needs to be written."""
     valid_s = sent.ends_wall - sent.received_wall
-    if known is None:
+    if known is None or is_misdated(known, sent):
         return sent if valid_s > 0 else None
     if valid_s <= 0 or (valid_s <= AHEAD_S and sent.ends_wall < known.ends_wall - AHEAD_S):
         # Prometheus repeats an end for 15 minutes, in which the alert may fire again.

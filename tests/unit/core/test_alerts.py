@@ -44,8 +44,9 @@ def test_resends() -> None:
         ([_sent(50, ends_s=50), _sent(49)], True),
         ([_sent(50, ends_s=50), _sent(55, starts_s=55), _sent(56, ends_s=50)], False),
         ([_sent(50, ends_s=50), _sent(100), _sent(110, ends_s=50)], False),
+        ([_sent(3_660, ends_s=300), _sent(120)], False),
     ],
-    ids=["end", "clock ahead", "late copy", "fires again", "second sender still fires"],
+    ids=["end", "clock ahead", "late copy", "fires again", "second sender still fires", "peer ahead"],
 )
 def test_order_of_arrival(later: list[Alert], *, is_resolved: bool) -> None:
     """Copies that overtake each other neither reopen nor end an alert."""
@@ -53,6 +54,16 @@ def test_order_of_arrival(later: list[Alert], *, is_resolved: bool) -> None:
     for sent in later:
         known = merged(known, sent) or known
     assert known.is_resolved is is_resolved
+
+
+@pytest.mark.parametrize(("gate", "is_resolved"), [(4, True), (5, False)])
+def test_a_peer_whose_clock_is_ahead_ends_no_alert(gate: int, *, is_resolved: bool) -> None:
+    """It fires until the end that was sent. Peers that write version 4 keep what they store."""
+    state = State(gate=gate)
+    for sent in (_sent(0), _sent(3_660, ends_s=300), _sent(120)):
+        state, _ = ledger.put(state, c.PutAlerts(alerts={SUBJECT: sent}))
+        assert dict(alert_verdicts(state, Watch(), WALL + 120))[SUBJECT].level is Level.DOWN
+    assert state.alerts[SUBJECT].is_resolved is is_resolved
 
 
 def test_gate_and_limit() -> None:

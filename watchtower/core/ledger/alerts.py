@@ -6,13 +6,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.alerts import ALERTS_SINCE, Alert, merged
+from watchtower.core.alerts import ALERTS_SINCE, Alert, is_misdated, merged
 from watchtower.core.commands import Answer, PutAlerts, SweepAlerts
 from watchtower.core.ledger.peers import DONE, Applied, refuse
 from watchtower.core.model import State
 
 ALERTS_MAX: Final = 5_000
 ALL_ALERTS_BYTES_MAX: Final = 6 * 2**20
+MISDATED_SINCE: Final = 5
+"""The first command version in which a resend corrects the end that a wrong clock has seen."""
 NOT_YET: Final = "alerts are accepted once every peer runs this release"
 FULL: Final = f"the limit is {ALERTS_MAX} firing alerts of {ALL_ALERTS_BYTES_MAX // 2**20} MiB together"
 
@@ -24,6 +26,10 @@ def put(state: State, command: PutAlerts) -> Applied:
     known = state.alerts or {}
     pairs = ((name, merged(known.get(name), sent)) for name, sent in sorted(command.alerts.items()))
     news = {name: alert for name, alert in pairs if alert}
+    if state.gate < MISDATED_SINCE:
+        news = {
+            name: one for name, one in news.items() if not is_misdated(known.get(name), command.alerts[name])
+        }
     if not news:
         return state, DONE
     alerts = {**known, **news}

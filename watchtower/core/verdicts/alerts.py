@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from watchtower.core.alerts import AHEAD_S
 from watchtower.core.ledger.peers import BLIND_GAP_S
 from watchtower.core.model import Level, State, Verdict, Watch
 from watchtower.core.prometheus import alert_level, alert_summary
@@ -20,7 +21,8 @@ def alert_verdicts(state: State, watch: Watch, now_wall: float) -> Iterator[tupl
     since_wall = now_wall if now_wall - watch.last_wall > BLIND_GAP_S else watch.since_wall
     for subject, alert in (state.alerts or {}).items():
         awaited_wall = since_wall + min(alert.ends_wall - alert.received_wall, RESEND_WITHIN_S)
-        if alert.is_resolved:
+        # A peer whose clock is ahead takes every resend for an end, until it learns that its clock is off.
+        if alert.is_resolved and alert.ends_wall <= now_wall + AHEAD_S:
             yield subject, _RESOLVED
         elif now_wall < alert.expires_wall or (now_wall < awaited_wall and state.service(subject).open):
             reason, began_wall = alert_summary(alert), min(alert.starts_wall, alert.received_wall)
