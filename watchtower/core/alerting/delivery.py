@@ -214,7 +214,8 @@ def _limit_reason(row: ChannelRow, rate: Rate, now_wall: float) -> str:
 
 def _pause(item: Notification, channel: ChannelState) -> Gate:
     """The pause on a slowed channel. Messages sent after the item was queued do not extend it."""
-    if not channel.slowed or item.failures or _tests_channel(item):
+    # One that has been begun cannot join a digest, and would hold up what is more severe in its lane.
+    if not channel.slowed or item.failures or item.attempt or _tests_channel(item):
         return Gate(0.0, "")
     if channel.is_pager and item.kind is NoticeKind.RESOLVED:  # closing a page disturbs nobody
         return Gate(0.0, "")

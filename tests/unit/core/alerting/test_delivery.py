@@ -195,6 +195,11 @@ def test_what_does_not_wait_for_a_slow_channel() -> None:
     assert when(waiting(failures=1, settled_wall=NOW), slowed(0.0))[0] == 1.0
 
 
+def test_the_claim_of_a_dead_peer_is_taken_over_on_a_slow_channel() -> None:
+    """It cannot join a digest, so a critical alert in its lane would wait as long as a warning."""
+    assert when(waiting(stage=Stage.CLAIMED, attempt=1), slowed(1.0))[0] == 0.0
+
+
 def test_a_misconfigured_channel_is_tried_every_five_minutes() -> None:
     """Somebody may have fixed it."""
     row = ChannelRow(recent=(NOW - 60.0,), trouble="HTTP 404")
