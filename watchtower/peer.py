@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
@@ -143,6 +144,7 @@ class Peer:
         self._applied = State()
         self._results: dict[str, Result] = {}
         self._loop_lag_s = 0.0
+        self._lag_due = math.inf
         self._reload_error = ""
         self._fatal = ""
         self._stopping = asyncio.Event()
@@ -414,6 +416,8 @@ class Peer:
         while True:
             await _debounce(self._wake_report, REPORT_CHECK_EVERY_S, pause_s)
             is_draining, begun = bool(self._shutdown.phase), self._clock.now()
+            # After a suspension this loop may run first, and would report old votes as new.
+            self._parts.vantage.note_loop_lag(asyncio.get_running_loop().time() - self._lag_due, begun)
             command = self._reporter.next(
                 self._settings, begun, is_draining=is_draining, revision=self._parts.revision()
             )
@@ -496,9 +500,9 @@ class Peer:
         loop = asyncio.get_running_loop()
         while True:
             wait_s = until_tick(loop.time(), LAG_CHECK_EVERY_S)
-            due = loop.time() + wait_s
+            self._lag_due = loop.time() + wait_s
             await asyncio.sleep(wait_s)  # noqa: TID251 - the sleep is what is measured
-            self._loop_lag_s = max(0.0, loop.time() - due)
+            self._loop_lag_s = max(0.0, loop.time() - self._lag_due)
             self._parts.vantage.note_loop_lag(self._loop_lag_s, self._clock.now())
             self._parts.vantage.note_trouble(self._parts.scheduler.trouble())
 

@@ -7,7 +7,7 @@ the monitoring itself: diverged ledgers, mostly unhealthy peers, services that s
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain, combinations
 from typing import Final
 
@@ -23,6 +23,7 @@ from watchtower.core.model import (
     ANSWER_PREFIX,
     Evidence,
     Heartbeat,
+    Incident,
     Instant,
     Level,
     Opinion,
@@ -168,7 +169,7 @@ def _verdict(service: Service, voting: _Voters, state: State, view: View, now: I
     incident = state.open_incident(service.name)
     # An ineligible peer, for example with a wrong clock, may still see the failure.
     fails = any(row.boot_id and row.vote(service.name).opinion in _FAILING for row in rows.values())
-    opened_by = sum(one.opinion in _FAILING for one in incident.evidence) if incident and not fails else 0
+    opened_by = _opened_by(incident, voters, voting, view) if incident and not fails else 0
 
     def judge(votes: list[Vote]) -> Verdict:
         return quorum.judge(
@@ -194,6 +195,14 @@ def _verdict(service: Service, voting: _Voters, state: State, view: View, now: I
     if isinstance(target, PeerTarget):
         return judge_peer(target.peer, verdict, state, view, now)
     return route53.with_reading(verdict, service, state, now.wall) if target.aws_record() else verdict
+
+
+def _opened_by(incident: Incident, voters: Sequence[str], voting: _Voters, view: View) -> int:
+    """How many votes it rests on; 0 while a peer's vote may be older, as that shows no recovery."""
+    opened_boot = view.opened_boot.get(incident.number, 0.0)
+    if any(view.reported_boot[peer] <= opened_boot for peer in voters if peer in voting.eligible):
+        return 0
+    return sum(one.opinion in _FAILING for one in incident.evidence)
 
 
 def _minority_wall(state: State, name: str, votes: list[Vote], n: int, now: Instant) -> float:

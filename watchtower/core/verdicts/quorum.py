@@ -64,8 +64,10 @@ def judge(
     )
     is_old = any(now_wall - wall >= partial_after_s for wall in counted_from)
     level = _level(counts, q, is_old=is_old)
-    if level is None and not failing and 0 < opened_by <= counts[Opinion.UP]:
-        level = Level.UP
+    if level is None and not failing and opened_by:
+        # A peer whose latest probe has failed has seen no recovery.
+        clearly_up = sum(vote.opinion is Opinion.UP and not vote.suspect for vote in votes)
+        level = Level.UP if clearly_up >= opened_by else None
     return Verdict(level=level, reason=_reason(level, counts, n), since_wall=since_wall, counts=counts)
 
 

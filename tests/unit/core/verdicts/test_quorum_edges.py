@@ -18,6 +18,15 @@ def test_what_is_not_counted_is_missing(level: Level) -> None:
     assert quorum.could_be(level, {}, 1)
 
 
+@pytest.mark.parametrize(("suspect", "level"), [(False, Level.UP), (True, None)])
+def test_a_single_vote_ends_an_incident_only_if_its_probe_succeeded(
+    *, suspect: bool, level: Level | None
+) -> None:
+    """One peer has opened it, and no longer votes."""
+    votes = [Vote(opinion=Opinion.UP, suspect=suspect)]
+    assert quorum.judge(votes, 3, now_wall=WALL, partial_after_s=120.0, opened_by=1).level is level
+
+
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5, 6, 7])
 @pytest.mark.parametrize("level", [Level.DOWN, Level.DEGRADED])
 def test_half_is_no_majority(level: Level, n: int) -> None:
