@@ -315,8 +315,8 @@ def suppressed(context: Context, incident: Incident) -> Muted | None:
     if why := _by_planned_work(context, incident, (MuteReason.MAINTENANCE,), MuteReason.MAINTENANCE):
         return why
     causes = _roots(context, incident)
-    if not causes:
-        return None
+    if not causes:  # whoever acknowledges a cause knows of it, even if it has no route
+        return _by_acknowledgement(context, incident)
     if why := _by_planned_work(context, incident, _MENTIONED, MuteReason.SUPPRESSED):
         return why
     until_wall = _limit_wall(context, incident)
