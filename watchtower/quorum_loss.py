@@ -185,8 +185,9 @@ class QuorumLossNotices:
         """Send one message through the first channel that accepts it."""
         taken_by, maybe_delivered = "", list[str]()
         try:
-            await self._save()
             for channel in outgoing.channels:
+                self._loss.tries(outgoing, channel)
+                await self._save()
                 outcome = await self._dispatcher.notify(channel, outgoing, partial(self._is_wanted, outgoing))
                 log.warning(
                     "no quorum: notification %s to %s %s: %s",

@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import islice
 from typing import Final
 
 from msgspec import Struct
@@ -29,12 +28,14 @@ from watchtower.core.alerting.missed import summary_channel
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
 from watchtower.core.local_incidents import Announced, Due, LocalIncidents
-from watchtower.core.model import Instant, Level, Notification, State, Vote
-from watchtower.core.other_peers import OtherPeers
+from watchtower.core.model import Instant, Level, Notification, Outcome, State, Vote
+from watchtower.core.peer_answers import PeerAnswers
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes, PeerAnswer
 
 ASK_EVERY_S: Final = 5.0
+ASK_FOR_S: Final = 60.0
+"""After the first round, a peer that has not answered is asked for so long. Nothing waits for it."""
 HANDOVER_S: Final = 15.0
 """A peer advertises for this long that it can send before it does, so that the others have stopped."""
 BACK_S: Final = 10.0
@@ -91,12 +92,14 @@ class QuorumLoss:
         self._pagers: frozenset[str] = frozenset()
         self._incidents = LocalIncidents()
         self._ledger = Announced(State(), frozenset())
+        self._state = State()
         # after an absence: what this peer knows of the ledger, and these alerts, may be outdated
         self._away_s = away_s
         self._is_behind = False
         self._doubted: frozenset[str] = frozenset()
-        self._others = OtherPeers()
+        self._others = PeerAnswers()
         self._must_ask = True
+        self._unheard: frozenset[str] = frozenset()
         # this peer: since when it has a quorum, has none, and can notify; the total time without one
         self._stepped_boot = self._lost_boot = -math.inf
         self._back_boot = self._able_boot = math.inf
@@ -110,6 +113,7 @@ class QuorumLoss:
         self._retries: dict[str, tuple[int, float]] = {}
         self._forwarded: set[tuple[str, str]] = set()
         """Recoveries, by alert and subject, that another channel has got while their own one failed."""
+        self._just_ended: list[Outgoing] = []
         # outages that wait for their message, by service and channel; those that ended so, by channel
         self._waiting_wall: dict[tuple[str, str], float] = {}
         self._missed: dict[str, dict[str, tuple[float, float]]] = {}
@@ -129,7 +133,8 @@ class QuorumLoss:
     def is_idle(self) -> bool:
         """True while there is a quorum and nothing is left to do from its loss."""
         is_left = any(alert.subjects or alert.replaces for alert in self.alerts)
-        return self._has_quorum and not (self._must_ask or is_left or self._waiting_wall or self._missed)
+        is_asking = self._must_ask or self._unheard
+        return self._has_quorum and not (is_asking or is_left or self._waiting_wall or self._missed)
 
     @property
     def notified(self) -> frozenset[tuple[str, str]] | None:
@@ -137,7 +142,7 @@ class QuorumLoss:
 
         None until the other peers have been asked, and the ledger knows which of its alerts have ended.
         """
-        if self._must_ask or any(alert.replaces for alert in self._alerts.values()):
+        if self._must_ask or self._retracting:
             return None
         return frozenset(
             (service, alert.taken_by)
@@ -149,8 +154,15 @@ class QuorumLoss:
 
     def retraction(self, now: Instant) -> Retract | None:
         """The command that tells the ledger which of its alerts were ended from here, while it must."""
-        ids = tuple(islice((id_ for alert in self._alerts.values() for id_ in alert.replaces), RETRACTED_MAX))
+        ids = self._retracting[:RETRACTED_MAX]
         return Retract(ids=ids, at_wall=now.wall) if ids and self._has_quorum else None
+
+    @property
+    def _retracting(self) -> tuple[str, ...]:
+        """What another attempt is under way for is decided once that has ended."""
+        state, ids = self._state, (id_ for alert in self._alerts.values() for id_ in alert.replaces)
+        items = {id_: state.notifications.get(id_) for id_ in ids}
+        return tuple(id_ for id_, item in items.items() if item is None or outbox.can_retract(state, item))
 
     @property
     def _has_quorum(self) -> bool:
@@ -192,11 +204,19 @@ class QuorumLoss:
             if known is None:
                 self._alerts[alert.id] = alert
             elif alert.id not in self._in_flight:
-                self._alerts[alert.id] = unconfirmed.merged(known, alert)
+                self._merge(known, alert)
         for id_ in self._others.dropped(self._alerts.values(), answers):
             del self._alerts[id_]
         if self._others.answered_boot >= self._back_boot:
-            self._must_ask = False
+            self._must_ask, self._unheard = False, self._unheard - answers.keys()
+
+    def _merge(self, known: Alert, other: Alert) -> None:
+        """Two peers may have delivered one alert to different channels. Each of these needs a recovery."""
+        if known.taken_by and other.taken_by not in ("", known.taken_by):
+            self._alerts[known.id], second = sorted((known, other), key=lambda one: one.taken_by)
+            other = unconfirmed.copy_for(second, second.taken_by)
+            known = self._alerts.get(other.id, other)
+        self._alerts[known.id] = unconfirmed.merged(known, other)
 
     def _is_my_turn(self, boot: float, alert: Alert | None = None) -> bool:
         """True on the first peer by name that can notify and knows `alert` (None: for new alerts)."""
@@ -220,6 +240,8 @@ class QuorumLoss:
     def step(self, context: Context, status: ClusterStatus, own: OwnVotes) -> tuple[Outgoing, ...]:
         """The messages that are missing now. For each of them `sent` must follow."""
         self._observe(context, status, own)
+        self._state = context.state
+        self._note_crossed()
         if self.is_idle:
             return ()
         self._note_retracted(context.state)
@@ -252,6 +274,13 @@ class QuorumLoss:
             *self._summaries(now),
         )
 
+    def tries(self, message: Outgoing, channel: str) -> None:
+        """Record that `channel` may get the message, in case this process ends before `sent`."""
+        for original in () if message.content is Content.MISSED else message.alerts:
+            alert = self._alerts.get(original.id, original)
+            perhaps = dict.fromkeys((*alert.maybe_delivered, channel))
+            self._alerts[alert.id] = replace(alert, maybe_delivered=tuple(perhaps))
+
     def sent(
         self, message: Outgoing, taken_by: str, now: Instant, maybe_delivered: tuple[str, ...] = ()
     ) -> None:
@@ -277,6 +306,7 @@ class QuorumLoss:
                 alert = replace(alert, maybe_delivered=perhaps, ending=ending)
             elif message.content is Content.RESOLVED:
                 alert = replace(unconfirmed.without(alert, message.subjects), maybe_delivered=())
+                alert = alert if alert.subjects else replace(alert, at_wall=now.wall)
             else:
                 # It may have arrived after the ledger's recovery, so it is dated now.
                 alert = replace(alert, taken_by=taken_by, maybe_delivered=(), at_wall=now.wall)
@@ -291,6 +321,8 @@ class QuorumLoss:
             self._noticed_boot = now.boot
         elif message.content is Content.DOWN:
             self._limit_boot[first] = max(self._limit_boot.get(first, 0.0), now.boot) + NEWS_EVERY_S
+        elif message.content is Content.RESOLVED and message.is_confirmed and first not in self._pagers:
+            self._just_ended.append(message)
         elif message.content is Content.MISSED:
             self._summary_boot[first] = now.boot
             left = {
@@ -303,9 +335,7 @@ class QuorumLoss:
     def _note_copies(self, alert: Alert, channels: tuple[str, ...]) -> None:
         """Record a copy for each channel that may have got the alert, so that it gets the recovery."""
         for channel in channels:
-            copy = replace(
-                alert, id=f"{alert.id}-{channel}", copy_of=alert.id, taken_by=channel, maybe_delivered=()
-            )
+            copy = unconfirmed.copy_for(alert, channel)
             if channel != alert.taken_by:
                 self._alerts.setdefault(copy.id, copy)
 
@@ -316,7 +346,7 @@ class QuorumLoss:
         passed_s, self._stepped_boot = boot - self._stepped_boot, boot
         is_paused = passed_s > PAUSED_S
         if (self._away_s if passed_s == math.inf else passed_s) > AWAY_S:
-            self._is_behind, self._doubted = True, frozenset(self._alerts)
+            self._is_behind, self._must_ask, self._doubted = True, True, frozenset(self._alerts)
         if status.has_quorum:
             self._back_boot = boot if is_paused else min(self._back_boot, boot)
             self._without_s = 0.0 if self._is_back(boot) else self._without_s
@@ -331,6 +361,10 @@ class QuorumLoss:
             # Another peer may have lost the quorum earlier and sent alerts already.
             self._must_ask |= self._without_s >= cluster.without_quorum.after_s / 2
         self._must_ask &= len(cluster.peers) > 1
+        if self._must_ask:
+            self._unheard = frozenset(cluster.peer_names) - {self._me}
+        elif boot - self._back_boot > ASK_FOR_S:
+            self._unheard = frozenset()
         is_due = self._has_quorum or self._without_s >= cluster.without_quorum.after_s - HANDOVER_S
         has_ledger = status.had_quorum and not status.quarantine
         is_healthy = (
@@ -341,11 +375,32 @@ class QuorumLoss:
     def _is_back(self, boot: float) -> bool:
         return boot - self._back_boot >= BACK_S
 
+    def _note_crossed(self) -> None:
+        """Retract the alerts of new outages that have left while a recovery from here was on its way."""
+        state = self._state
+        for message in self._just_ended:
+            subjects, alert = (
+                set(message.subjects) - {CLUSTER_SUBJECT},
+                self._alerts.get(message.alerts[0].id),
+            )
+            items = (one for one in state.notifications.values() if one.channel == message.channels[0])
+            crossed = (
+                one.id
+                for one in items
+                if one.service in subjects and outbox.is_open(state, one) and outbox.has_left(state, one)
+            )
+            if alert is not None:
+                self._alerts[alert.id] = replace(alert, replaces=(*alert.replaces, *crossed))
+        self._just_ended.clear()
+
     def _note_retracted(self, state: State) -> None:
-        """Forget the ids that the ledger has retracted or no longer has."""
+        """Forget the ids that the ledger has retracted, no longer has, or has sent after their end."""
         for alert in [one for one in self._alerts.values() if one.replaces and self._has_quorum]:
             items = filter(None, map(state.notifications.get, alert.replaces))
-            left = tuple(item.id for item in items if not item.is_retracted)
+            ended_wall = math.inf if alert.subjects else alert.at_wall
+            left = tuple(
+                one.id for one in items if not (one.is_retracted or _has_left_since(state, one, ended_wall))
+            )
             self._alerts[alert.id] = replace(
                 alert, replaces=left if state.gate >= outbox.RETRACTS_SINCE else ()
             )
@@ -376,7 +431,8 @@ class QuorumLoss:
         return unconfirmed.with_ending(alert, up)
 
     def _lasts(self, now: _Now, subject: str) -> bool:
-        return not self._is_back(now.boot) if subject == CLUSTER_SUBJECT else subject in now.own.down
+        """True while an alert about it may still be sent from here."""
+        return not self._is_back(now.boot) and (subject == CLUSTER_SUBJECT or subject in now.own.down)
 
     def _is_settled(self, now: _Now, subject: str, alert: Alert) -> bool:
         """True if the ledger has taken over, or it is resolved and recoveries are turned off."""
@@ -394,10 +450,8 @@ class QuorumLoss:
         self._sending[message.channels[0]] = tuple(alert.id for alert in message.alerts)
         ends = message.subjects if message.content is Content.RESOLVED else ()
         for alert in () if message.content is Content.MISSED else message.alerts:
-            perhaps = dict.fromkeys((*alert.maybe_delivered, message.channels[0]))
-            self._alerts[alert.id] = replace(
-                unconfirmed.with_ending(alert, ends), maybe_delivered=tuple(perhaps)
-            )
+            self._alerts[alert.id] = unconfirmed.with_ending(alert, ends)
+        self.tries(message, message.channels[0])
         return message
 
     # Recoveries
@@ -540,14 +594,12 @@ class QuorumLoss:
     def _draft(self, now: _Now, wanted: _Wanted) -> Alert:
         """The undelivered alert, or a new one. One that may have been delivered is repeated unchanged."""
         is_loss = wanted.content is Content.NO_MAJORITY
-        for alert in self._alerts.values():
+        for alert in tuple(self._alerts.values()):
             is_same = alert.channel == wanted.channel and (CLUSTER_SUBJECT in alert.subjects) is is_loss
             if is_same and not alert.taken_by:
-                return (
-                    alert
-                    if alert.maybe_delivered
-                    else replace(alert, subjects=wanted.subjects, step=wanted.step)
-                )
+                if alert.maybe_delivered or (alert.subjects, alert.step) == (wanted.subjects, wanted.step):
+                    return alert
+                del self._alerts[alert.id]  # another peer may know the old text by this id, and send it
         return Alert(
             id=self._new_id(),
             by=self._me,
@@ -641,6 +693,13 @@ class _Wanted(Struct, frozen=True):
     step: int = 0
     is_again: bool = False
     is_forwarded: bool = False
+
+
+def _has_left_since(state: State, item: Notification, since_wall: float) -> bool:
+    attempts = outbox.message_of(state, item).attempts
+    return any(
+        one.at_wall > since_wall and one.outcome in (Outcome.ACCEPTED, Outcome.AMBIGUOUS) for one in attempts
+    )
 
 
 def _is_agreed_up(now: _Now, subject: str) -> bool:

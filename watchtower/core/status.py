@@ -278,7 +278,7 @@ class Alert(Struct, frozen=True, kw_only=True):
     `copy_of`: the id of an alert that another channel accepted after this one may have got it too.
     `step`: of the escalation. `ending`: the subjects whose recovery may have been delivered.
     `replaces`: the ids of alerts in the ledger whose end is reported from here, until the ledger knows that;
-    `key`: their page or mail thread.
+    `key`: their page or mail thread. `at_wall`: when it was delivered, or at last its recovery.
     """
 
     id: str

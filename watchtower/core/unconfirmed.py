@@ -66,6 +66,11 @@ def without(alert: Alert, subjects: Iterable[str]) -> Alert:
     return replace(alert, subjects=left, ending=ending) if gone else alert
 
 
+def copy_for(alert: Alert, channel: str) -> Alert:
+    """The record that a further channel may have got the alert."""
+    return replace(alert, id=f"{alert.id}-{channel}", copy_of=alert.id, taken_by=channel, maybe_delivered=())
+
+
 def message_about(
     context: Context, content: Content, alerts: tuple[Alert, ...], subjects: tuple[str, ...]
 ) -> Outgoing:

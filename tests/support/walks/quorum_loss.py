@@ -27,7 +27,7 @@ from watchtower.core.model import (
     State,
     Verdict,
 )
-from watchtower.core.other_peers import PRESENT_S
+from watchtower.core.peer_answers import PRESENT_S
 from watchtower.core.quorum_loss import ASK_EVERY_S, AWAY_S, HANDOVER_S, LOST_S, QuorumLoss
 from watchtower.core.settings import CLUSTER_SUBJECT, WithoutQuorum
 from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes

@@ -10,6 +10,7 @@ from support.core.builders import WALL, Book, down, instant, service, settings, 
 from support.walks.quorum_loss import Partitions
 
 from watchtower.core.alerting.context import Context
+from watchtower.core.commands import Retract
 from watchtower.core.ledger.outbox import RETRACTS_SINCE, incident_key
 from watchtower.core.model import Level, Matcher, Outcome, Severity, State, Verdict
 from watchtower.core.parts import Need
@@ -310,6 +311,82 @@ def test_an_alert_that_another_peer_may_have_ended_stands_for_no_new_outage() ->
     assert peer.loss.notified == set()
 
 
+def test_an_alert_that_the_majority_sends_after_its_end_is_not_retracted() -> None:
+    """It is the last word then, and needs the ledger's recovery."""
+    book = Book()
+    book.state = replace(book.state, gate=RETRACTS_SINCE)
+    (item,) = book.opened("web")
+    book.claim(item)
+    peer = Peer(config(), book.state)
+    peer.live(5, WELL, "web")
+    peer.live(30, ALONE, "web")
+    assert peer.live(5, ALONE, up=("web",)) == [("chat", Content.RESOLVED, "web")]
+    peer.live(3, WELL)
+    assert (peer.loss.retraction(instant(peer.now)), peer.loss.notified) == (None, set())
+    assert not book.do("a", Retract(ids=(item.id,), at_wall=WALL)).ok
+    book.settle(item, Outcome.ACCEPTED, at_wall=instant(peer.now).wall)
+    peer.state = book.state
+    peer.live(1, WELL)
+    assert peer.loss.retraction(instant(peer.now)) is None
+
+
+def test_an_alert_that_a_recovery_may_have_overtaken_is_retracted() -> None:
+    """The service fails again while the recovery of an alert without a majority is on its way."""
+    peer, book = announced(config())
+    peer.live(30, ALONE, "web")
+    while ("chat", Content.RESOLVED, CLUSTER_SUBJECT, "web") not in peer.live(1, WELL):
+        assert peer.now < 200
+    (item,) = book.opened("web")
+    book.claim(item)
+    book.settle(item, Outcome.ACCEPTED)
+    peer.state = book.state
+    peer.live(1, WELL, "web")
+    assert peer.loss.retraction(instant(peer.now)).ids == (item.id,)
+
+
+def test_one_alert_that_two_peers_have_delivered_is_ended_on_both_channels() -> None:
+    """The other peer has repeated it while it could not reach this one, and its fallback took it."""
+    peer = Peer(config(channels={"chat": "mail", "mail": ""}))
+    peer.live(30, ALONE, "web")
+    theirs = tuple(replace(one, taken_by="mail") for one in peer.loss.alerts if one.subjects == ("web",))
+    peer.answers = {"b": PeerAnswer(has_quorum=False, can_notify=False, alerts=theirs)}
+    peer.live(10, ALONE, "web")
+    assert peer.live(30, ALONE, up=("web",)) == [(name, Content.RESOLVED, "web") for name in ("chat", "mail")]
+
+
+def test_an_unanswered_alert_gets_each_recovery_once_the_majority_is_back() -> None:
+    """It is not repeated then, and one of its services is still down."""
+    peer = Peer(config())
+    peer.live(30)
+    peer.broken = peer.lossy = {"chat"}
+    peer.live(3, ALONE, "web", "db")
+    peer.broken = set()
+    assert peer.live(60, WELL, "db") == [("chat", Content.RESOLVED, CLUSTER_SUBJECT, "web")]
+
+
+def test_a_fallback_that_was_being_tried_at_a_stop_gets_the_recovery() -> None:
+    """It may have accepted the alert."""
+    peer = Peer(config(channels={"chat": "mail", "mail": ""}))
+    peer.live(30)
+    context = Context(peer.state, peer.settings, view(), instant(peer.now + 1))
+    (message,) = peer.loss.step(context, ALONE, OwnVotes(down={"web": down(WALL)}))
+    peer.loss.tries(message, "mail")
+    peer.loss = QuorumLoss("a", peer._new_id, peer.loss.alerts, 1.0)
+    assert ("mail", Content.RESOLVED, "web") in peer.live(30, WELL)
+
+
+def test_an_id_stands_for_one_text() -> None:
+    """Another peer may have learned of a refused alert while it was under way, and repeat it."""
+    peer = Peer(config())
+    peer.live(30)
+    peer.broken = {"chat"}
+    peer.live(3, ALONE, "web")
+    refused = f"m{peer.ids}"
+    peer.broken = set()
+    assert peer.live(30, ALONE, "web", "db") == [("chat", Content.DOWN, "web", "db")]
+    assert peer.sent[-1][1].id != refused
+
+
 def test_a_peer_that_never_saw_the_outage_reports_no_recovery() -> None:
     """The others have found it down, and it has always looked up from here."""
     peer, _ = announced(config(), "web")
@@ -324,6 +401,29 @@ def test_a_peer_that_was_away_reports_again_and_says_so(away_s: int, again: list
     peer.loss = QuorumLoss("a", peer._new_id, peer.loss.alerts, away_s)
     assert peer.live(90, ALONE, "web") == again
     assert [one.is_again for _, one in peer.sent] == [False, False] + [True] * len(again)
+
+
+def test_a_peer_that_was_suspended_asks_the_others_before_it_sends() -> None:
+    """They may have lost the majority meanwhile, and sent alerts."""
+    peer = Peer(config())
+    peer.live(5, WELL)
+    peer.now += 20
+    peer.loss.step(Context(peer.state, peer.settings, view(), instant(peer.now)), WELL, OwnVotes())
+    assert (peer.loss.notified, peer.loss.asks(instant(peer.now))) == (None, True)
+
+
+def test_a_peer_that_answers_late_is_still_heard() -> None:
+    """Alerts do not wait for it, and after a minute nobody is asked any more."""
+    other, peer = Peer(config()), Peer(config())
+    other.live(30, ALONE, "web")
+    peer.live(10, WELL, "web")
+    assert peer.loss.notified == set()
+    peer.answers = {"b": other.loss.answer()}
+    peer.live(6, WELL, "web")
+    assert peer.loss.notified == {("web", "chat")}
+    lonely = Peer(config())
+    lonely.live(70, WELL)
+    assert lonely.loss.is_idle
 
 
 def test_each_step_of_an_escalation_is_sent_once_and_no_reminder() -> None:

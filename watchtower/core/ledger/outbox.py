@@ -319,6 +319,11 @@ def has_left(state: State, item: Notification) -> bool:
     return message.stage is not Stage.PENDING or message.arrival is not Arrival.NO
 
 
+def can_retract(state: State, item: Notification) -> bool:
+    """True unless it is retracted already, or being sent."""
+    return not item.is_retracted and message_of(state, item).stage is not Stage.CLAIMED
+
+
 def has_arrived(state: State, item: Notification) -> bool:
     """True if its delivery is confirmed."""
     message = message_of(state, item)

@@ -253,12 +253,12 @@ def acknowledge(state: State, command: c.Acknowledge) -> Applied:
 def retract(state: State, command: c.Retract) -> Applied:
     """The alerts no longer count: their incidents get no recovery there, and a new alert if they still fail.
 
-    That would be a new outage, so an acknowledgement ends.
+    That would be a new outage, so an acknowledgement ends. What is being sent may arrive last, and stays.
     """
     if state.gate < outbox.RETRACTS_SINCE:
         return state, refuse(f"command version {outbox.RETRACTS_SINCE} is not in force")
     known = filter(None, map(state.notifications.get, command.ids))
-    items = {one.id: replace(one, is_retracted=True) for one in known if not one.is_retracted}
+    items = {one.id: replace(one, is_retracted=True) for one in known if outbox.can_retract(state, one)}
     if not items:
         return state, refuse("nothing to retract")
     numbers = sorted({one.incident for one in items.values() if outbox.is_open(state, one)})

@@ -22,7 +22,7 @@ class Reply(Struct, frozen=True, kw_only=True):
     knows: frozenset[str]
 
 
-class OtherPeers:
+class PeerAnswers:
     """The latest answer of each peer. They are asked together, in rounds."""
 
     def __init__(self) -> None:
