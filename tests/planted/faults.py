@@ -19,10 +19,10 @@ from watchtower import quorum_loss as notices
 from watchtower.cluster import library
 from watchtower.cluster.lease import Lease
 from watchtower.cluster.transport import GuardTransport, Quarantine, term_at
+from watchtower.core import alerts, selfcheck, unconfirmed
 from watchtower.core import commands as c
 from watchtower.core import decide as deciding
 from watchtower.core import quorum_loss as loss
-from watchtower.core import selfcheck, unconfirmed
 from watchtower.core import selfcheck as rules
 from watchtower.core import view as views
 from watchtower.core.alerting import (
@@ -1125,6 +1125,55 @@ def _(patch):
 def _(patch):
     """An alert without a majority stands for a new outage, though another peer has just ended it."""
     patch(QuorumLoss, "_in_doubt", lambda _self, _now, alert: alert)
+
+
+@fault("retracts-what-came-later", PlanFile("sent-after-its-retraction"))
+def _(patch):
+    """An alert is retracted although it is sent after its recovery."""
+    patch(outbox, "can_retract", lambda _state, item: not item.is_retracted)
+    patch(loss, "_has_left_since", lambda *_: False)
+
+
+@fault("recoveries-cross-alerts", PlanFile("recovery-overtakes-an-alert"))
+def _(patch):
+    """A late recovery stays the last word about a new outage."""
+    patch(QuorumLoss, "_note_crossed", lambda _self: None)
+
+
+@fault("reuses-an-id", PlanFile("one-id-two-texts"))
+def _(patch):
+    """An undelivered alert keeps its id when its subjects change."""
+    draft = QuorumLoss._draft
+
+    def faulty_draft(self, now, wanted):
+        before = set(self._alerts)
+        alert = draft(self, now, wanted)
+        return replace(alert, id=min(before - set(self._alerts), default=alert.id))
+
+    patch(QuorumLoss, "_draft", faulty_draft)
+
+
+@fault("one-channel-for-an-id", PlanFile("one-alert-two-channels"))
+def _(patch):
+    """Of two channels that have got one alert from different peers, one is forgotten."""
+
+    def faulty_merge(self, known, other):
+        self._alerts[known.id] = unconfirmed.merged(known, other)
+
+    patch(QuorumLoss, "_merge", faulty_merge)
+
+
+@fault("believes-a-clock-ahead", PlanFile("alerts-at-a-clock-ahead"))
+def _(patch):
+    """A peer whose clock is ahead resolves the alerts that it gets, for as long as it is ahead."""
+    patch(alerts, "is_misdated", lambda *_: False)
+
+
+@fault("slows-a-takeover", PlanFile("claim-on-a-slowed-channel"))
+def _(patch):
+    """The claim of a dead peer waits for the hourly slow-down, and all of its lane with it."""
+    pause = delivery._pause
+    patch(delivery, "_pause", lambda item, channel: pause(replace(item, attempt=0), channel))
 
 
 @fault("blames-the-job", PlanFile("refused-pings"))

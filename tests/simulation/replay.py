@@ -25,10 +25,12 @@ class Opened(Struct, frozen=True, kw_only=True):
     service: str
     name: str
     level: Level
+    reason: str
     at: float
     by: str
     votes: dict[Opinion, int]
     majority: int
+    seen_by: frozenset[str]
 
 
 class Closed(Struct, frozen=True, kw_only=True):
@@ -156,10 +158,14 @@ class Replay:
             service=command.service,
             name=alert.labels["pod"] if alert else command.service,
             level=command.level,
+            reason=command.reason,
             at=applied.at,
             by=applied.entry.by,
             votes=votes_on(before, command.service, voters),
             majority=len(voters) // 2 + 1,
+            seen_by=frozenset(
+                peer for peer in voters if before.row(peer).vote(command.service).opinion is Opinion.DOWN
+            ),
         )
 
     def _close(self, before: State, command: c.Close, applied: Applied) -> None:

@@ -10,8 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from simulation.checkers.convergence import is_crash_loop
 from simulation.configuration import WITHOUT_QUORUM_AFTER_S
 from simulation.history import History
+from simulation.plans import PODS
 from simulation.replay import Closed, Opened, Replay
 
 from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
@@ -42,7 +44,10 @@ def check(history: History, replay: Replay) -> Iterator[str]:
             history.healed_at + CALM_AFTER_S, history.clock_set_at + STEP_REMEMBERED_S + UNHEALTHY_S
         )
         is_expected = opened.service == history.calm_service or opened.service.startswith(OF_RUNS)
-        if opened.at > calm_at and not is_expected:
+        is_expected |= opened.name in PODS and any(
+            since < opened.at < until for since, until in history.failures(opened.name)
+        )
+        if opened.at > calm_at and not (is_expected or is_crash_loop(history, opened.service, opened.reason)):
             yield f"#{opened.number} {opened.service} opens at {opened.at:.2f}, in perfect calm"
     for closed in replay.closed.values():
         # Nobody votes on what the file has made a heartbeat.
@@ -66,12 +71,19 @@ def _late_reminders(history: History) -> Iterator[str]:
             continue
         changes = [one for one in history.truth if one[1] == receipt.service and one[0] <= receipt.at]
         at, _, condition = changes[-1] if changes else (receipt.at, "", "")
+        misled = (one for one in history.misled if one[1] == receipt.service and one[2] <= receipt.at)
+        at = max(at, 0.0, *(ended for _, _, _, ended in misled))
         if condition == "well" and receipt.at - at > OLD_VOTE_S:
             yield f"{receipt.channel} is reminded at {receipt.at:.2f}: {receipt.service} is well"
 
 
 def _was_away(history: History, opened: Opened) -> bool:
-    """Whether its peer was cut off for so short a time that the others may not have noticed its return."""
+    """Whether its peer, or else each of the others, has just been cut off: they have truly not reached it."""
+    peers = {one.peer for one in history.processes.values()}
+    spells = {peer: history.of("no quorum", peer) for peer in peers}
+    back = {peer for peer in peers if any(0 <= opened.at - one.until < UNHEALTHY_S for one in spells[peer])}
+    if back == peers - {opened.by}:
+        return True
     away = [spell for spell in history.of("no quorum", opened.by) if spell.until <= opened.at]
     return bool(away) and away[-1].until - away[-1].since < WITHOUT_QUORUM_AFTER_S
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
@@ -77,10 +76,14 @@ def _untrue(state: State, history: History) -> Iterator[str]:
         if level not in LEVELS[condition]:
             shown = level.value if level is not None else "no incident"
             yield f"{service} is {condition}, and the ledger says {shown}"
-    starts = Counter(process.peer for process in history.processes.values())
     for name in state.members:
         incident = state.open_incident(f"peer/{name}")
         # That a peer crashes again and again is notified for longer than a run lasts.
-        is_crashing = starts[name] >= CRASH_LOOP_STARTS and incident and incident.reason.startswith(CRASHES)
-        if incident is not None and not is_crashing:
+        if incident is not None and not is_crash_loop(history, incident.service, incident.reason):
             yield f"peer/{name} is well, and its incident is open"
+
+
+def is_crash_loop(history: History, subject: str, reason: str) -> bool:
+    """Whether an incident says that a peer keeps crashing, and it has been started that often."""
+    starts = sum(f"peer/{process.peer}" == subject for process in history.processes.values())
+    return starts >= CRASH_LOOP_STARTS and reason.startswith(CRASHES)

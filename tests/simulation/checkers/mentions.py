@@ -11,6 +11,7 @@ from typing import Final
 from simulation import audience, configuration
 from simulation.audience import Promise
 from simulation.history import History
+from simulation.plans import PODS
 from simulation.receivers import Word, read
 from simulation.replay import Replay
 
@@ -87,7 +88,24 @@ def _never_recovered(history: History, name: str, at: float) -> bool:
     """Whether its first failure, which no peer anticipated, lasts until `at`."""
     failures = history.failures(name)
     is_sound = name != JOB and not any(service == name for _, service, _, _ in history.misled)
+    is_sound &= name not in PODS or _knows_the_time(history, at)
     return is_sound and bool(failures) and failures[0][0] < at < failures[0][1]
+
+
+def _knows_the_time(history: History, at: float) -> bool:
+    """Not guaranteed: the ends of Prometheus' alerts, while a wrong clock is not outvoted."""
+    peers = {one.peer for one in history.processes.values()}
+    spells = [(peer, one) for peer in peers for one in history.of("clock", peer)]
+    spells = [(peer, one) for peer, one in spells if one.since <= at <= one.until + EARLY_S]
+    processes = history.processes.values()
+    running = {one.peer for one in processes if one.born <= at < one.died}
+    # A process learns the other clocks from their next reports, and may be the alerter before that.
+    is_unaware = any(
+        one.peer == peer and spell.since <= one.born <= spell.until and one.born <= at < one.born + EARLY_S
+        for peer, spell in spells
+        for one in processes
+    )
+    return not spells or (len(running - dict(spells).keys()) > len(peers) // 2 and not is_unaware)
 
 
 def _blamed(history: History, replay: Replay) -> Iterator[str]:

@@ -116,7 +116,7 @@ class _Ends:
                 if self._is_unreturned(by, second.at) or self._may_wait(channel, named):
                     continue
                 counts = channel in second.accepting and second.watchers >= second.needed
-                counts &= second.has_majority or named <= probed
+                counts &= second.has_majority or (named <= probed and self._is_known(named, by, second.at))
                 what = f"all is well, and {channel} still shows {by.subject!r} of {by.at:.0f}"
                 yield what, counts, (found_s,)
 
@@ -128,6 +128,20 @@ class _Ends:
         return second.at < self._history.healed_at or any(
             one.is_open or self._replay.closed[one.number].at > second.at for one in own
         )
+
+    def _is_known(self, named: frozenset[str], by: Delivery, at: float) -> bool:
+        """Not guaranteed: the end of what only peers that are now away have seen, or heard of."""
+        history = self._history
+        running = {one.peer for one in history.processes.values() if one.born <= at < one.died}
+        then = {one.peer for one in history.processes.values() if one.born <= by.at < one.died}
+        cut_off = {
+            peer for peer in then for one in history.of("no quorum", peer) if one.since <= by.at <= one.until
+        }
+        latest = {
+            one.name: one for one in self._replay.opened.values() if one.name in named and one.at <= by.at
+        }
+        witnesses = (running & (then - cut_off)).intersection(*(one.seen_by for one in latest.values()))
+        return not by.is_confirmed or bool(witnesses)
 
     def _is_unreturned(self, by: Delivery, at: float) -> bool:
         """Not guaranteed: what a peer has sent without a majority, if it then lost its disk."""

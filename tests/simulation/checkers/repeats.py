@@ -19,8 +19,6 @@ from watchtower.core.model import Level, NoticeKind, Outcome
 
 NOTICE: Final = "notice"
 LOST_ANSWERS: Final = ("hangs", "loses answers", "is away")
-UNSURE_S: Final = 20.0
-"""How long a sender waits for an answer, and the others for its report of a possible delivery."""
 MEETING_S: Final = 1.5
 TROUBLES: Final = ("no quorum", "paused", "full disk", "slow disk")
 
@@ -44,32 +42,37 @@ def _begun_anew(history: History, replay: Replay) -> Iterator[str]:
     notified: dict[tuple[str, str], Receipt] = {}
     sent: set[str] = set()
     for receipt in history.receipts:
-        if receipt.delivery_id in sent or receipt.is_marked:
-            continue  # a repeat, which is judged above, or one of what may have arrived, which says so
+        # A repeat is judged above, and one of what may have arrived says so.
+        is_new = receipt.delivery_id not in sent and not receipt.is_marked
         sent.add(receipt.delivery_id)
         for service, kind in receipt.about:
             key = receipt.channel, service
             earlier = notified.pop(key, None)
             if kind == NoticeKind.FIRING and receipt.kind == NOTICE:
                 notified[key] = receipt
-            elif kind == NoticeKind.FIRING and earlier and _could_know(history, earlier, receipt):
-                opened = replay.opened.get(receipt.incident)
-                if opened is None or opened.level is not Level.DOWN:
-                    continue  # that only some see it fail is news
+            elif kind == NoticeKind.FIRING and is_new and earlier and _could_know(history, earlier, receipt):
+                if _is_news(history, replay, service, earlier, receipt):
+                    continue
                 yield (
                     f"{receipt.at:.2f} {receipt.process} announces {service} on {receipt.channel}, which "
                     f"{earlier.process} had sent without a majority at {earlier.at:.2f}"
                 )
 
 
+def _is_news(history: History, replay: Replay, service: str, earlier: Receipt, again: Receipt) -> bool:
+    """Whether only some see it fail, or it has been anything but down in between."""
+    opened = replay.opened.get(again.incident)
+    changes = (one for at, name, one in history.truth if name == service and earlier.at < at <= again.at)
+    return opened is None or opened.level is not Level.DOWN or any(one in ("well", "slow") for one in changes)
+
+
 def _could_know(history: History, earlier: Receipt, again: Receipt) -> bool:
     """Whether both peers were without a majority for long, and found each other again at the same time.
 
     A process that has just started in place of the one that notified users may not have said yet what it
-    knows, and one that waits for an answer does not know.
+    knows, and one that has got no answer does not know.
     """
-    is_unsure = earlier.mode in LOST_ANSWERS and again.at - earlier.at < UNSURE_S
-    if is_unsure or history.processes[earlier.process].died <= again.at:
+    if earlier.mode in LOST_ANSWERS or history.processes[earlier.process].died <= again.at:
         return False
     back = [spell for spell in history.of("no quorum", again.peer) if spell.until <= again.at]
     if (
@@ -78,6 +81,8 @@ def _could_know(history: History, earlier: Receipt, again: Receipt) -> bool:
         or CHANNEL_KINDS[again.channel] == "merging"
     ):
         return False
+    if earlier.at > back[-1].until - MEETING_S:
+        return False  # it was under way when the other peer asked
     since = back[-1].until + MEETING_S
     return not any(
         spell.since <= again.at and spell.until > since for spell in history.of("no quorum", earlier.peer)
