@@ -353,6 +353,12 @@ def connect(path: Path) -> sqlite3.Connection:
     return db
 
 
+def number_of(db: sqlite3.Connection, service: str) -> int:
+    """The id under which a service is stored, or 0, which has no rows."""
+    row = db.execute("SELECT id FROM service WHERE name = ?", (service,)).fetchone()
+    return int(row[0]) if row else 0
+
+
 def sample_page(
     db: sqlite3.Connection, service: int, opened: Chunk, *, before: int, limit: int
 ) -> SamplePage:

@@ -219,7 +219,8 @@ class History:
         try:
             db = database.connect(self._path)
             known, tally = self._known.get(service), self._tallies.get(service)
-            number = known.number if known is not None else 0
+            # After a start, a reader may be here before the writer has read the names.
+            number = known.number if known is not None else database.number_of(db, service)
             if tally is None:
                 return db, number, Chunk(number, 0, b""), []
             return db, number, tally.open_chunk(), tally.open_bucket(self._clock.now().wall)

@@ -65,7 +65,7 @@ def test_what_was_seen_is_answered_before_and_after_it_is_written(tmp_path: Path
     config = history_settings(tmp_path, "web")
     made = Stepped(config)
     probes = watch(made, 30) + watch(made, 30, Opinion.DOWN) + watch(made, 30.5)
-    for round_ in ("running", "restarted"):
+    for round_ in ("running", "restarted, the thread has not opened the file yet", "restarted"):
         found = day(made)
         assert (found.samples, found.failed) == (probes, 180), round_
         assert len(samples(made).samples) == probes
@@ -75,9 +75,11 @@ def test_what_was_seen_is_answered_before_and_after_it_is_written(tmp_path: Path
         assert found.unwatched_s == pytest.approx(86_400 - 5430, abs=301)
         assert found.p95_ms == pytest.approx(80, rel=0.05)
         assert changes(made) == [("", "up"), ("up", "down"), ("down", "up")]
-        made.finish()
-        made = Stepped(config, made.clock)
-        made.turn(0)
+        if round_ == "running":
+            made.finish()
+            made = Stepped(config, made.clock)
+        else:
+            made.turn(0)
 
 
 def test_time_without_probes_counts_neither_way(tmp_path: Path) -> None:
