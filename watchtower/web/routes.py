@@ -20,6 +20,7 @@ from msgspec import Meta, Struct
 from watchtower.core.commands import Answer, Command
 from watchtower.core.editing import Editor
 from watchtower.core.formatting import clean
+from watchtower.core.ledger.peers import version_of_all
 from watchtower.core.status import Snapshot, Submit
 from watchtower.core.verdicts.quorum import clock_error_s, is_clock_off
 from watchtower.web.auth import Scope
@@ -32,6 +33,8 @@ BODY_BYTES_MAX: Final = 32_768
 """Holds the longest post: a character takes up to 12 bytes in a form, or escaped in JSON."""
 BODY_S: Final = 30.0
 PROPOSE_S: Final = 5.0
+VERSION_S: Final = 2.0
+VERSION_STEP_S: Final = 0.05
 PAGE_MAX: Final = 200
 
 ALERTMANAGER_PATH: Final = "/api/v2/"
@@ -165,7 +168,7 @@ class Resource:
         self._snapshot = snapshot
         self._control = control
 
-    def _require_writable(self) -> None:
+    async def _require_writable(self) -> None:
         """Raises HttpError if a write should go to another peer."""
         snap = self._snapshot()
         if not snap.cluster.has_quorum:
@@ -175,10 +178,17 @@ class Resource:
             off_s = abs(clock_error_s(snap.view.me, snap.view))
             detail = f"the clock of this peer is off by {off_s:.0f} s: send it to another peer"
             raise HttpError(503, "clock is off", detail)
+        # A new cluster is ready a moment before its alerter has raised the command version. A write would
+        # be refused as if a peer ran an older release, and Prometheus does not try again.
+        for _ in range(round(VERSION_S / VERSION_STEP_S)):
+            state = self._snapshot().state
+            if state.gate >= version_of_all(state):
+                return
+            await asyncio.sleep(VERSION_STEP_S)  # noqa: TID251 - a snapshot has no event
 
     async def _propose(self, command: Command, error: str) -> Answer:
         """Propose a command once. Raises HttpError if it is refused or its outcome is unknown."""
-        self._require_writable()
+        await self._require_writable()
         answer = await self._control.submit(command, timeout_s=PROPOSE_S)
         if answer is None:
             detail = "not confirmed in time, it may have been done: check before you try again"

@@ -9,7 +9,15 @@ import pytest
 from msgspec.structs import replace
 from support.web.world import ADMIN, NOW, READ, WRITE, World, bearer, http_service, serving, world
 
-from watchtower.core.commands import Acknowledge, Answer, EndSilence, SetSilence, StartDrill, TryChannels
+from watchtower.core.commands import (
+    COMMAND_VERSION,
+    Acknowledge,
+    Answer,
+    EndSilence,
+    SetSilence,
+    StartDrill,
+    TryChannels,
+)
 from watchtower.core.ledger.outbox import try_channels
 from watchtower.core.matching import read_text
 from watchtower.core.model import (
@@ -26,7 +34,7 @@ from watchtower.core.model import (
     SilenceKind,
     Stage,
 )
-from watchtower.core.settings import Window
+from watchtower.core.settings import PrometheusSettings, Window
 
 ACTS: tuple[tuple[str, str, dict[str, Any]], ...] = (
     ("POST", "/api/v1/incidents/17/ack", {}),
@@ -90,6 +98,26 @@ def test_acting_needs_scope_write(method: str, path: str, body: dict[str, Any]) 
             made.turn(state=replace(made.snap.state, incidents={17: incident}))
         assert call(made, method, path, token, json=body)[0] in {200, 201, 202}
     assert len(made.submitted) == 2
+
+
+@pytest.mark.parametrize(("version_of_b", "status"), [(COMMAND_VERSION, 200), (1, 409)])
+def test_a_write_waits_for_the_command_version_of_a_new_cluster(version_of_b: int, status: int) -> None:
+    """Only a peer that really runs an older release is a reason to refuse."""
+    made = world()
+    versions = {"a": COMMAND_VERSION, "b": version_of_b, "c": COMMAND_VERSION}
+    rows = {name: replace(row, command_version=versions[name]) for name, row in made.snap.state.peers.items()}
+    state = replace(made.snap.state, peers=rows)
+    made.turn(state=state, settings=replace(made.snap.settings, prometheus=PrometheusSettings()))
+    alert = {"labels": {"alertname": "DiskFull"}}
+
+    async def main() -> int:
+        async with serving(made) as (_, http):
+            asyncio.get_running_loop().call_later(0.5, made.apply, replace(state, gate=version_of_b))
+            async with http.post("/api/v2/alerts", json=[alert], headers=bearer(WRITE)) as answer:
+                return answer.status
+
+    assert asyncio.run(main()) == status
+    assert len(made.submitted) == (status == 200)
 
 
 @pytest.mark.parametrize(("method", "path", "body"), ACTS)

@@ -148,8 +148,8 @@ class AlertmanagerApi(SilencesApi):
         posted, snap = await _posted_alerts(request), self._snapshot()
         if snap.settings.prometheus is None:
             raise HttpError(409, "not accepted", "add `prometheus: {}` to the configuration to accept alerts")
-        self._require_writable()
-        if snap.state.gate < ALERTS_SINCE:
+        await self._require_writable()
+        if self._snapshot().state.gate < ALERTS_SINCE:
             raise HttpError(409, "not accepted", ledger.NOT_YET)
         sent, invalid = dict[str, Alert](), []
         for one in posted:

@@ -122,13 +122,13 @@ class ConfigApi(Resource):
 
     async def plan(self, change: ChangeBody) -> Plan:
         """Check a change on every peer. Raises HttpError."""
-        self._validate(change)
+        await self._validate(change)
         with self.editor() as editor:
             return await editor.plan(change)
 
     async def propose(self, request: web.Request, change: ChangeBody) -> RevisionDoc:
         """Begin a revision in the name of the caller. Raises HttpError."""
-        self._validate(change)
+        await self._validate(change)
         with self.editor() as editor:
             revision = await editor.propose(change, author(request, change.author))
         return _revision_doc(self._snapshot(), revision)
@@ -143,14 +143,14 @@ class ConfigApi(Resource):
         except ConfigError as error:
             raise HttpError(409, "refused", str(error)) from None
 
-    def _validate(self, change: ChangeBody) -> None:
+    async def _validate(self, change: ChangeBody) -> None:
         if (change.text is not None) + (change.rollback is not None) + change.release != 1:
             raise BadBody("send exactly one of text, rollback and release")
         if change.text and len(change.text.encode()) > TEXT_BYTES_MAX:
             raise HttpError(413, "too large", "a revision has at most 4 MiB")
         if change.rollback is not None:
             self._with_text(change.rollback)
-        self._require_writable()
+        await self._require_writable()
 
     def _revision(self, number: int) -> Revision:
         revision = by_number(self._snapshot().state.revisions, number)
