@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 from support.core.builders import PEERS, WALL, Book, down, instant, peer_services, service, settings, view
 
-from watchtower.core.model import Level, Opinion, Vote
+from watchtower.core.model import Evidence, Level, Opinion, Vote
 from watchtower.core.settings import Confirm
 from watchtower.core.verdicts import evaluate
 from watchtower.core.view import View
@@ -92,3 +92,17 @@ def test_only_a_later_report_is_the_recovery_of_a_peer(
     known = view(opened_boot={1: 98.0}) if has_restarted else view(held_verdicts=held)
     seen = replace(known, reported_boot={**known.reported_boot, "b": reported_boot})
     assert level(book, 100.0, seen, "peer/b") is expected
+
+
+@pytest.mark.parametrize(("reported_boot", "expected"), [(97.0, None), (99.0, Level.UP)])
+def test_only_a_later_vote_ends_what_one_peer_has_opened(
+    reported_boot: float, expected: Level | None
+) -> None:
+    """The incident opened at 98 s on the vote of b, which no longer knows. Only c votes, for up."""
+    book = Book()
+    book.must("a", book.opening("web", evidence=(Evidence(peer="b", opinion=Opinion.DOWN),)))
+    for peer in ("a", "b"):
+        book.report(peer, {"web": Vote(opinion=Opinion.UNKNOWN)})
+    known = view(opened_boot={1: 98.0})
+    seen = replace(known, reported_boot={**known.reported_boot, "c": reported_boot})
+    assert level(book, 100.0, seen) is expected
