@@ -103,6 +103,7 @@ class QuorumLossNotices:
         self._saved = SavedAlerts(format=FORMAT, cluster=settings().cluster.name, alerts=())
         self._is_asking = self._is_retracting = False
         self._probed_boot = 0.0
+        self._quorum_boot = -math.inf
         self.sealed = ""
 
     @property
@@ -132,6 +133,7 @@ class QuorumLossNotices:
 
     def _step(self, group: asyncio.TaskGroup) -> None:
         loss, now, status = self._loss, self._clock.now(), self._cluster.status()
+        self._quorum_boot = now.boot if status.has_quorum else self._quorum_boot
         is_idle = status.has_quorum and loss.is_idle
         watched = () if status.has_quorum else (service.name for service in self._settings().watched)
         own = OwnVotes() if is_idle else self._vantage.own_votes(watched, now)
@@ -184,11 +186,12 @@ class QuorumLossNotices:
     async def _send(self, outgoing: Outgoing) -> None:
         """Send one message through the first channel that accepts it."""
         taken_by, maybe_delivered = "", list[str]()
+        is_wanted = partial(self._is_wanted, outgoing, self._clock.now().boot)
         try:
             for channel in outgoing.channels:
                 self._loss.tries(outgoing, channel)
                 await self._save()
-                outcome = await self._dispatcher.notify(channel, outgoing, partial(self._is_wanted, outgoing))
+                outcome = await self._dispatcher.notify(channel, outgoing, is_wanted)
                 log.warning(
                     "no quorum: notification %s to %s %s: %s",
                     outgoing.id,
@@ -206,9 +209,13 @@ class QuorumLossNotices:
         self._publish()
         await self._save()
 
-    def _is_wanted(self, outgoing: Outgoing) -> bool:
-        """Once the quorum is back, the ledger alerts. Called from a channel's thread."""
-        return outgoing.content is not Content.DOWN or not self._cluster.status().has_quorum
+    def _is_wanted(self, outgoing: Outgoing, begun_boot: float) -> bool:
+        """Once the quorum is back, the ledger alerts, and a later loss is decided anew.
+
+        Called from a channel's thread.
+        """
+        was_back = self._quorum_boot > begun_boot or self._cluster.status().has_quorum
+        return outgoing.content is not Content.DOWN or not was_back
 
     def _content(self) -> SavedAlerts:
         current_wall = self._clock.now().wall if self._loss.is_current else 0.0

@@ -1140,6 +1140,23 @@ def _(patch):
     patch(QuorumLoss, "_note_crossed", lambda _self: None)
 
 
+@fault("yields-before-asking", PlanFile("taken-over-by-an-ended-alert"))
+def _(patch):
+    """An alert of the ledger takes over although another peer has sent its recovery."""
+
+    def faulty_is_taken_over(self, now, subject, alert):
+        return self._has_quorum and now.ledger.has_taken_over(subject, alert)
+
+    patch(QuorumLoss, "_is_taken_over", faulty_is_taken_over)
+
+
+@fault("goes-on-in-the-next-loss", PlanFile("alert-from-an-earlier-loss"))
+def _(patch):
+    """An alert that is still on its way through the fallbacks is sent in the next loss of the quorum."""
+    is_wanted = notices.QuorumLossNotices._is_wanted
+    patch(notices.QuorumLossNotices, "_is_wanted", lambda self, one, _: is_wanted(self, one, math.inf))
+
+
 @fault("reuses-an-id", PlanFile("one-id-two-texts"))
 def _(patch):
     """An undelivered alert keeps its id when its subjects change."""

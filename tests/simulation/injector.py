@@ -133,6 +133,7 @@ class Injector:
         for way in chosen:
             self._cuts[way] += 1
             self._world.network.cut(*way)
+            self._world.history.begin("cut", " ".join(way))
         for name in self._world.peers:
             if any(name in way for way in chosen):
                 self._world.history.begin(f"{fault.kind}@{fault.at}", name)
@@ -144,6 +145,7 @@ class Injector:
             self._cuts[way] -= 1
             if not self._cuts[way]:
                 self._world.network.mend(*way)
+                self._world.history.end("cut", " ".join(way))
         for name in self._world.peers:
             self._world.history.end(f"{fault.kind}@{fault.at}", name)
 

@@ -438,9 +438,13 @@ class QuorumLoss:
         """True if the ledger has taken over, or it is resolved and recoveries are turned off."""
         if subject == CLUSTER_SUBJECT or alert.taken_by in self._pagers:
             return False
-        if self._has_quorum and now.ledger.has_taken_over(subject, alert):
+        if self._is_taken_over(now, subject, alert):
             return True
         return not now.settings.alerting.resolved and self._is_resolved(now, subject)
+
+    def _is_taken_over(self, now: _Now, subject: str, alert: Alert) -> bool:
+        """Not before the other peers have been asked: one of them may have ended the ledger's alert."""
+        return self._has_quorum and not self._must_ask and now.ledger.has_taken_over(subject, alert)
 
     def _is_free(self, now: _Now, channel: str) -> bool:
         return channel not in self._sending and now.boot >= self._retries.get(channel, (0, 0.0))[1]
@@ -529,9 +533,7 @@ class QuorumLoss:
 
     def _closing(self, now: _Now, alert: Alert) -> Outgoing | None:
         """Close a page once all its subjects are resolved or taken over."""
-        goes_on = tuple(
-            one for one in alert.subjects if self._has_quorum and now.ledger.has_taken_over(one, alert)
-        )
+        goes_on = tuple(one for one in alert.subjects if self._is_taken_over(now, one, alert))
         if not all(one in goes_on or self._is_resolved(now, one) for one in alert.subjects):
             return None
         message = unconfirmed.message_about(now.context, Content.RESOLVED, (alert,), alert.subjects)
