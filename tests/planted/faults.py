@@ -1127,6 +1127,17 @@ def _(patch):
     patch(QuorumLoss, "_in_doubt", lambda _self, _now, alert: alert)
 
 
+@fault("doubts-by-an-old-verdict", PlanFile("up-before-the-loss"))
+def _(patch):
+    """The verdict from before a loss of the quorum ends an alert from during it, which is then sent again."""
+
+    def faulty_in_doubt(self, now, alert):
+        up = (one for one in alert.subjects if self._has_quorum and loss._is_agreed_up(now, one))
+        return unconfirmed.with_ending(alert, up)
+
+    patch(QuorumLoss, "_in_doubt", faulty_in_doubt)
+
+
 @fault("retracts-what-came-later", PlanFile("sent-after-its-retraction"))
 def _(patch):
     """An alert is retracted although it is sent after its recovery."""

@@ -426,9 +426,12 @@ class QuorumLoss:
         self._forwarded = {pair for pair in self._forwarded if pair[0] in unended}
 
     def _in_doubt(self, now: _Now, alert: Alert) -> Alert:
-        """Another peer may be sending the recovery of what is up, and this one would learn of it too late."""
+        """Another peer may be sending the recovery of what is up, and this one would learn of it too late.
+
+        Just after the quorum is back, the verdict on an outage that lasts may be from before the loss.
+        """
         up = (one for one in alert.subjects if self._has_quorum and _is_agreed_up(now, one))
-        return unconfirmed.with_ending(alert, up)
+        return unconfirmed.with_ending(alert, (one for one in up if not self._lasts(now, one)))
 
     def _lasts(self, now: _Now, subject: str) -> bool:
         """True while an alert about it may still be sent from here."""
