@@ -78,7 +78,9 @@ def _late_reminders(history: History) -> Iterator[str]:
 
 
 def _was_away(history: History, opened: Opened) -> bool:
-    """Whether its peer, or else each of the others, has just been cut off: they have truly not reached it."""
+    """Whether its peer has just hung, or it or all others were cut off: they have truly not reached it."""
+    if any(0 <= opened.at - one.until < UNHEALTHY_S for one in history.of("paused", opened.by)):
+        return True
     peers = {one.peer for one in history.processes.values()}
     spells = {peer: history.of("no quorum", peer) for peer in peers}
     back = {peer for peer in peers if any(0 <= opened.at - one.until < UNHEALTHY_S for one in spells[peer])}
