@@ -627,6 +627,7 @@ class Injector:
                 name, self._random.randrange(len(host.disk.content(name))), self._random.randrange(8)
             )
         host.is_without_memory = True
+        self._spell("damaged", host.name, 0.0)
         self._later(fault, self._world.start, host)
         return ""
 

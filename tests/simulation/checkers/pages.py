@@ -140,7 +140,11 @@ class _Ends:
         latest = {
             one.name: one for one in self._replay.opened.values() if one.name in named and one.at <= by.at
         }
-        witnesses = (running & (then - cut_off)).intersection(*(one.seen_by for one in latest.values()))
+        majority_at = max((one.at for one in history.seconds if one.has_majority and one.at < at), default=0)
+        losses = (one for one in history.spells if one.what in ("wiped", "damaged"))
+        without_ledger = {one.who for one in losses if majority_at < one.since < at}
+        present = running & (then - cut_off - without_ledger)
+        witnesses = present.intersection(*(one.seen_by for one in latest.values()))
         return not by.is_confirmed or bool(witnesses)
 
     def _is_unreturned(self, by: Delivery, at: float) -> bool:
