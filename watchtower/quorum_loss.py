@@ -43,6 +43,7 @@ from watchtower.core.status import (
     OwnVotes,
     PeerAnswer,
     QuorumDoc,
+    Recovery,
 )
 from watchtower.core.view import View
 from watchtower.notify.dispatcher import Dispatcher
@@ -122,7 +123,11 @@ class QuorumLossNotices:
         self._saved = kept(await self._file.load(), self._settings().cluster.name)
         away_s = self._clock.now().wall - self._saved.current_wall
         self._loss = QuorumLoss(
-            self._settings().me, self._new_id, self._saved.alerts, away_s if away_s >= 0 else math.inf
+            self._settings().me,
+            self._new_id,
+            self._saved.alerts,
+            away_s if away_s >= 0 else math.inf,
+            self._saved.recoveries,
         )
         self._publish()
         loop = asyncio.get_running_loop()
@@ -219,7 +224,9 @@ class QuorumLossNotices:
 
     def _content(self) -> SavedAlerts:
         current_wall = self._clock.now().wall if self._loss.is_current else 0.0
-        return replace(self._saved, alerts=self._loss.alerts, current_wall=current_wall)
+        return replace(
+            self._saved, alerts=self._loss.alerts, current_wall=current_wall, recoveries=self._loss.recoveries
+        )
 
     async def _save(self) -> None:
         self._saved = self._content()
@@ -233,6 +240,7 @@ class SavedAlerts(Struct, frozen=True, kw_only=True):
     cluster: str
     alerts: tuple[Alert, ...]
     current_wall: float = 0.0
+    recoveries: tuple[Recovery, ...] = ()
 
 
 def kept(content: bytes, cluster: str) -> SavedAlerts:

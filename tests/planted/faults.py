@@ -1148,7 +1148,13 @@ def _(patch):
 @fault("recoveries-cross-alerts", PlanFile("recovery-overtakes-an-alert"))
 def _(patch):
     """A late recovery stays the last word about a new outage."""
-    patch(QuorumLoss, "_note_crossed", lambda _self: None)
+    patch(QuorumLoss, "_note_crossed", lambda *_: None)
+
+
+@fault("forgets-its-recoveries", PlanFile("recovery-of-an-unknown-incident"))
+def _(patch):
+    """A peer that was cut off and restarts leaves its recovery as the last word about an open incident."""
+    patch(QuorumLoss, "recoveries", property(lambda _self: ()))
 
 
 @fault("yields-before-asking", PlanFile("taken-over-by-an-ended-alert"))

@@ -31,7 +31,7 @@ from watchtower.core.local_incidents import Announced, Due, LocalIncidents
 from watchtower.core.model import Instant, Level, Notification, Outcome, State, Vote
 from watchtower.core.peer_answers import PeerAnswers
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
-from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes, PeerAnswer
+from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes, PeerAnswer, Recovery
 
 ASK_EVERY_S: Final = 5.0
 ASK_FOR_S: Final = 60.0
@@ -80,11 +80,16 @@ class _Now(Struct, frozen=True, kw_only=True):
 class QuorumLoss:
     """The alerts sent without a quorum, and what peer `me` knows of the other peers.
 
-    `new_id` returns a random identifier; `alerts` are those saved before a restart, `away_s` ago.
+    `new_id` returns a random identifier; `alerts` and `recoveries` were saved before a restart, `away_s` ago.
     """
 
     def __init__(
-        self, me: str, new_id: Callable[[], str], alerts: Iterable[Alert] = (), away_s: float = math.inf
+        self,
+        me: str,
+        new_id: Callable[[], str],
+        alerts: Iterable[Alert] = (),
+        away_s: float = math.inf,
+        recoveries: Iterable[Recovery] = (),
     ) -> None:
         self._me = me
         self._new_id = new_id
@@ -113,7 +118,7 @@ class QuorumLoss:
         self._retries: dict[str, tuple[int, float]] = {}
         self._forwarded: set[tuple[str, str]] = set()
         """Recoveries, by alert and subject, that another channel has got while their own one failed."""
-        self._just_ended: list[Outgoing] = []
+        self._recovered_wall = {(one.service, one.channel): one.at_wall for one in recoveries}
         # outages that wait for their message, by service and channel; those that ended so, by channel
         self._waiting_wall: dict[tuple[str, str], float] = {}
         self._missed: dict[str, dict[str, tuple[float, float]]] = {}
@@ -123,6 +128,11 @@ class QuorumLoss:
     def alerts(self) -> tuple[Alert, ...]:
         """The alerts that may have been delivered; they are saved and shared with the other peers."""
         return tuple(alert for alert in self._alerts.values() if alert.taken_by or alert.maybe_delivered)
+
+    @property
+    def recoveries(self) -> tuple[Recovery, ...]:
+        """The last words from here that are recoveries, until the ledger is compared with them. Saved too."""
+        return tuple(Recovery(*pair, at_wall) for pair, at_wall in self._recovered_wall.items())
 
     @property
     def is_current(self) -> bool:
@@ -241,7 +251,7 @@ class QuorumLoss:
         """The messages that are missing now. For each of them `sent` must follow."""
         self._observe(context, status, own)
         self._state = context.state
-        self._note_crossed()
+        self._note_crossed(context.now.boot)
         if self.is_idle:
             return ()
         self._note_retracted(context.state)
@@ -287,6 +297,8 @@ class QuorumLoss:
         """Record which channel accepted the message ("" if none), and which may have got it too."""
         first = message.channels[0]
         self._sending.pop(first, None)
+        if taken_by and taken_by not in self._pagers:
+            self._note_last_word(message, taken_by, now)
         if message.content is Content.RESOLVED and taken_by not in ("", first):
             # The channel that has the alert still needs its end.
             self._forwarded |= {(alert.id, one) for alert in message.alerts for one in message.subjects}
@@ -313,6 +325,14 @@ class QuorumLoss:
                 self._note_copies(alert, perhaps)
             self._alerts[alert.id] = alert
 
+    def _note_last_word(self, message: Outgoing, channel: str, now: Instant) -> None:
+        pairs = ((one, channel) for one in message.subjects if one != CLUSTER_SUBJECT)
+        if message.content is Content.RESOLVED:
+            self._recovered_wall |= dict.fromkeys(pairs, now.wall)
+        elif message.content is Content.DOWN:
+            for pair in pairs:
+                self._recovered_wall.pop(pair, None)
+
     def _note_accepted(self, message: Outgoing, now: Instant) -> None:
         first = message.channels[0]
         self._is_refused = False
@@ -321,8 +341,6 @@ class QuorumLoss:
             self._noticed_boot = now.boot
         elif message.content is Content.DOWN:
             self._limit_boot[first] = max(self._limit_boot.get(first, 0.0), now.boot) + NEWS_EVERY_S
-        elif message.content is Content.RESOLVED and message.is_confirmed and first not in self._pagers:
-            self._just_ended.append(message)
         elif message.content is Content.MISSED:
             self._summary_boot[first] = now.boot
             left = {
@@ -375,23 +393,34 @@ class QuorumLoss:
     def _is_back(self, boot: float) -> bool:
         return boot - self._back_boot >= BACK_S
 
-    def _note_crossed(self) -> None:
-        """Retract the alerts of new outages that have left while a recovery from here was on its way."""
-        state = self._state
-        for message in self._just_ended:
-            subjects, alert = (
-                set(message.subjects) - {CLUSTER_SUBJECT},
-                self._alerts.get(message.alerts[0].id),
+    def _note_crossed(self, boot: float) -> None:
+        """Retract the ledger's alerts of open incidents that a recovery from here has followed.
+
+        This peer did not know of them then. It looks until the quorum is stable, as its ledger may lag.
+        """
+        if not (self._has_quorum and self._recovered_wall):
+            return
+        state, crossed = self._state, dict[tuple[str, float], list[str]]()
+        replaced = {id_ for alert in self._alerts.values() for id_ in alert.replaces}
+        for item in state.notifications.values():
+            at_wall = self._recovered_wall.get((item.service, item.channel))
+            if at_wall is None or item.is_retracted or item.id in replaced:
+                continue
+            is_sent = outbox.is_open(state, item) and outbox.has_left(state, item)
+            if is_sent and not _has_left_since(state, item, at_wall):
+                crossed.setdefault((item.channel, at_wall), []).append(item.id)
+        for (channel, at_wall), ids in crossed.items():
+            alert = Alert(
+                id=self._new_id(),
+                by=self._me,
+                channel=channel,
+                taken_by=channel,
+                subjects=(),
+                at_wall=at_wall,
             )
-            items = (one for one in state.notifications.values() if one.channel == message.channels[0])
-            crossed = (
-                one.id
-                for one in items
-                if one.service in subjects and outbox.is_open(state, one) and outbox.has_left(state, one)
-            )
-            if alert is not None:
-                self._alerts[alert.id] = replace(alert, replaces=(*alert.replaces, *crossed))
-        self._just_ended.clear()
+            self._alerts[alert.id] = replace(alert, replaces=tuple(ids))
+        if self._is_back(boot) or state.gate < outbox.RETRACTS_SINCE:
+            self._recovered_wall.clear()
 
     def _note_retracted(self, state: State) -> None:
         """Forget the ids that the ledger has retracted, no longer has, or has sent after their end."""

@@ -300,6 +300,14 @@ class Alert(Struct, frozen=True, kw_only=True):
         return self.key or f"unconfirmed-{self.copy_of or self.id}"
 
 
+class Recovery(Struct, frozen=True, array_like=True):
+    """A recovery that a channel has got from one peer, and not through the ledger."""
+
+    service: str
+    channel: str
+    at_wall: float
+
+
 class Content(StrEnum):
     """What a message without a quorum is about."""
 
