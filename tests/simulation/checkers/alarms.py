@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from simulation.checkers.convergence import is_crash_loop
+from simulation.checkers.convergence import outlasts_the_faults
 from simulation.configuration import WITHOUT_QUORUM_AFTER_S
 from simulation.history import History
 from simulation.plans import PODS
@@ -47,7 +47,9 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         is_expected |= opened.name in PODS and any(
             since < opened.at < until for since, until in history.failures(opened.name)
         )
-        if opened.at > calm_at and not (is_expected or is_crash_loop(history, opened.service, opened.reason)):
+        if opened.at > calm_at and not (
+            is_expected or outlasts_the_faults(history, opened.service, opened.reason)
+        ):
             yield f"#{opened.number} {opened.service} opens at {opened.at:.2f}, in perfect calm"
     for closed in replay.closed.values():
         # Nobody votes on what the file has made a heartbeat.

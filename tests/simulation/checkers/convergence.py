@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from simulation.checkers.revisions import is_text_lost
 from simulation.configuration import FALLBACKS
 from simulation.history import History
 from simulation.plans import PODS
 from simulation.replay import Replay
 
 from watchtower.core.model import ChannelRow, Level, Severity, State
+from watchtower.core.revisions import in_force
 from watchtower.core.verdicts.evaluate import CRASH_LOOP_STARTS
 
 SETTLED_S: Final = 8.0
@@ -18,6 +20,7 @@ SETTLED_S: Final = 8.0
 APPLIED_S: Final = 2.0
 """Every peer has applied an entry so long after the first."""
 CRASHES: Final = "keeps crashing"
+BEHIND: Final = "does not run revision"
 LEVELS: Final = {"well": (None,), "refuses": (Level.DOWN,), "hangs": (Level.DOWN,), "slow": (Level.DEGRADED,)}
 
 
@@ -78,12 +81,14 @@ def _untrue(state: State, history: History) -> Iterator[str]:
             yield f"{service} is {condition}, and the ledger says {shown}"
     for name in state.members:
         incident = state.open_incident(f"peer/{name}")
-        # That a peer crashes again and again is notified for longer than a run lasts.
-        if incident is not None and not is_crash_loop(history, incident.service, incident.reason):
+        if incident is not None and not outlasts_the_faults(history, incident.service, incident.reason):
             yield f"peer/{name} is well, and its incident is open"
 
 
-def is_crash_loop(history: History, subject: str, reason: str) -> bool:
-    """Whether an incident says that a peer keeps crashing, and it has been started that often."""
+def outlasts_the_faults(history: History, subject: str, reason: str) -> bool:
+    """Whether an incident truly says that a peer keeps crashing, or lacks the text of the revision."""
+    if reason.startswith(BEHIND):
+        revisions = (in_force(state.revisions) for state in history.finals.values())
+        return any(one is not None and is_text_lost(history, one) for one in revisions)
     starts = sum(f"peer/{process.peer}" == subject for process in history.processes.values())
     return starts >= CRASH_LOOP_STARTS and reason.startswith(CRASHES)

@@ -28,13 +28,13 @@ def check(history: History, replay: Replay) -> Iterator[str]:
         if left := pending(state.revisions):
             yield f"{peer} ends with revision {left.number} {left.stage}"
         wanted, runs = in_force(state.revisions), state.row(peer).config_hash
-        if wanted and {runs, state.config.hash} != {wanted.text_hash} and not _is_lost(history, wanted):
+        if wanted and {runs, state.config.hash} != {wanted.text_hash} and not is_text_lost(history, wanted):
             yield f"revision {wanted.number} is applied, but {peer} runs {runs} under {state.config.hash}"
         if state.revisions and not wanted and runs not in configuration.VERSIONS:
             yield f"no revision is in force, but {peer} runs {runs}"
 
 
-def _is_lost(history: History, revision: Revision) -> bool:
+def is_text_lost(history: History, revision: Revision) -> bool:
     """Whether every peer has lost its disk since the text was proposed. The log holds only its hash."""
     commands = ((one.at, one.entry.command) for one in history.log.values() if one.ok)
     proposed = (at for at, one in commands if isinstance(one, c.ProposeRevision) and one.id == revision.id)
