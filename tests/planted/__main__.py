@@ -11,8 +11,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from planted.faults import FAULTS
-from planted.planting import CRASHES, StalePatchError
-from planted.score import find
+from planted.score import score
 
 
 def main() -> int:
@@ -32,19 +31,6 @@ def main() -> int:
             sys.stdout.flush()
     sys.stdout.write(f"found {counts['found']} of {len(names)}\n")
     return 1 if counts["MISSED"] or counts["STALE"] else 0
-
-
-def score(name: str) -> tuple[str, str]:
-    """The result for one fault, and its detail."""
-    fault = FAULTS[name]
-    if not fault.found_by:
-        return "no finder", fault.apply.__doc__
-    try:
-        found = {finder: find(fault, finder) for finder in fault.found_by}
-    except (StalePatchError, *CRASHES) as error:
-        return "STALE", str(error)
-    missed = [str(finder) for finder, how in found.items() if not how]
-    return ("MISSED", ", ".join(missed)) if missed else ("found", "; ".join(found.values()))
 
 
 if __name__ == "__main__":

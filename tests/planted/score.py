@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from msgspec.structs import replace
+from planted.faults import FAULTS
 from planted.planting import CRASHES, Fault, Finder, PlanFile, Scenario, Seed, StalePatchError, Walk
 from scenarios.index import FOLDER
 from scenarios.script import Event, Script, read
@@ -21,6 +22,19 @@ from support.walks.kinds import WALKS
 
 WALK_SEEDS: Final = 1_500
 SIMULATION_SEEDS: Final = {"ideal": 250, "raft": 30}
+
+
+def score(name: str) -> tuple[str, str]:
+    """The result for one fault, and its detail."""
+    fault = FAULTS[name]
+    if not fault.found_by:
+        return "no finder", fault.apply.__doc__
+    try:
+        found = {finder: find(fault, finder) for finder in fault.found_by}
+    except (StalePatchError, *CRASHES) as error:
+        return "STALE", str(error)
+    missed = [str(finder) for finder, how in found.items() if not how]
+    return ("MISSED", ", ".join(missed)) if missed else ("found", "; ".join(found.values()))
 
 
 def find(fault: Fault, finder: Finder) -> str:
