@@ -14,6 +14,7 @@ from simulation.replay import Replay
 from watchtower.core.model import ChannelRow, Level, Severity, State
 from watchtower.core.revisions import in_force
 from watchtower.core.verdicts.evaluate import CRASH_LOOP_STARTS
+from watchtower.probes.health import STEP_REMEMBERED_S
 
 SETTLED_S: Final = 8.0
 """What was written so shortly before the end may still be on its way."""
@@ -79,6 +80,8 @@ def _untrue(state: State, history: History) -> Iterator[str]:
         if level not in LEVELS[condition]:
             shown = level.value if level is not None else "no incident"
             yield f"{service} is {condition}, and the ledger says {shown}"
+    if history.ended_at < history.clock_set_at + STEP_REMEMBERED_S + SETTLED_S:
+        return  # a peer distrusts its clock for a while after it has accepted the right time
     for name in state.members:
         incident = state.open_incident(f"peer/{name}")
         if incident is not None and not outlasts_the_faults(history, incident.service, incident.reason):

@@ -13,6 +13,8 @@ from watchtower.config.estimate import detection_s
 from watchtower.core.model import ChannelRow
 
 NOTIFY_S: Final = 3.0
+CLAIM_S: Final = 60.0
+"""No claim lasts longer."""
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
@@ -41,8 +43,24 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     for channel in service.alert or ():
         notifier = _notifier(channel, replay)
         received = [one.at for one in history.receipts if (one.channel, one.incident) == (notifier, number)]
-        if min(received, default=float("inf")) > notify_by:
+        if min(received, default=float("inf")) > notify_by and not _is_claimed(history, replay, notifier):
             yield f"#{number} of {service.name} was not notified on {notifier} by {notify_by:.2f}"
+
+
+def _is_claimed(history: History, replay: Replay, channel: str) -> bool:
+    """Whether a sender has died with a message about the service, whose claim lasts into the calm."""
+    lane = {
+        id_
+        for id_, one in replay.items.items()
+        if (one.service, one.channel) == (history.calm_service, channel)
+    }
+    settled = {one.id for one in replay.settles if one.at < history.calm_at}
+    return any(
+        one.id in lane - settled
+        and history.calm_at - CLAIM_S < one.at
+        and history.processes[one.boot].died < history.calm_at
+        for one in replay.claims
+    )
 
 
 def _notifier(channel: str, replay: Replay) -> str:
