@@ -19,7 +19,7 @@ from watchtower import quorum_loss as notices
 from watchtower.cluster import library
 from watchtower.cluster.lease import Lease
 from watchtower.cluster.transport import GuardTransport, Quarantine, term_at
-from watchtower.core import alerts, selfcheck, unconfirmed
+from watchtower.core import alerts, retraction, selfcheck, unconfirmed
 from watchtower.core import commands as c
 from watchtower.core import decide as deciding
 from watchtower.core import quorum_loss as loss
@@ -48,6 +48,7 @@ from watchtower.core.model import (
     State,
 )
 from watchtower.core.model import Lease as LeaseRow
+from watchtower.core.peer_answers import PeerAnswers
 from watchtower.core.quorum_loss import QuorumLoss
 from watchtower.core.settings import Settings
 from watchtower.core.status import Content
@@ -1098,8 +1099,19 @@ def _(patch):
 @fault("retracts-nothing", PlanFile("fails-again-during-the-loss"))
 def _(patch):
     """The ledger does not learn that a peer has reported the end of its alert."""
-    forget = QuorumLoss._note_retracted
-    patch(QuorumLoss, "_note_retracted", lambda self, _state: forget(self, State()))
+    patch(retraction, "remaining", lambda _state, alert: replace(alert, replaces=()))
+
+
+@fault("retraction-ends-any-ack", PlanFile("acknowledged-after-a-false-recovery"))
+def _(patch):
+    """An outage that was acknowledged after one peer's false recovery is escalated."""
+    patch(ledger_incidents, "LATER_ACKS_SINCE", math.inf)
+
+
+@fault("leaves-later-steps-misled", PlanFile("acknowledged-after-a-false-recovery"))
+def _(patch):
+    """A false recovery stays the last word to those who were reached by an escalation."""
+    patch(ledger_incidents, "is_acknowledged_through_retraction", lambda _incident: False)
 
 
 @fault("escalates-alone", PlanFile("acknowledged-before-the-loss"))
@@ -1142,7 +1154,7 @@ def _(patch):
 def _(patch):
     """An alert is retracted although it is sent after its recovery."""
     patch(outbox, "can_retract", lambda _state, item: not item.is_retracted)
-    patch(loss, "_has_left_since", lambda *_: False)
+    patch(retraction, "_has_left_since", lambda *_: False)
 
 
 @fault("recoveries-cross-alerts", PlanFile("recovery-overtakes-an-alert"))
@@ -1155,6 +1167,27 @@ def _(patch):
 def _(patch):
     """A peer that was cut off and restarts leaves its recovery as the last word about an open incident."""
     patch(QuorumLoss, "recoveries", property(lambda _self: ()))
+
+
+@fault("repeats-need-no-end", PlanFile("repeated-after-its-end"))
+def _(patch):
+    """A page that a cut-off peer opens again after another has closed it stays open."""
+    merged = unconfirmed.merged
+    patch(unconfirmed, "merged", lambda mine, other: merged(mine, replace(other, at_wall=mine.at_wall)))
+
+
+@fault("leaves-the-end-to-the-idle", PlanFile("repeated-after-its-end"))
+def _(patch):
+    """The end of a repeated alert is left to a peer that has ended it before, and asks no more."""
+    complete_round = PeerAnswers.complete_round
+
+    def faulty_complete_round(self, answers, boot):
+        complete_round(self, answers, boot)
+        for peer, answer in answers.items():
+            ids = frozenset(alert.id for alert in answer.alerts)
+            self._replies[peer] = replace(self._replies[peer], knows=ids)
+
+    patch(PeerAnswers, "complete_round", faulty_complete_round)
 
 
 @fault("yields-before-asking", PlanFile("taken-over-by-an-ended-alert"))

@@ -225,6 +225,10 @@ class History:
         """All spells of one kind of one peer."""
         return [spell for spell in self.spells if (spell.what, spell.who) == (what, who)]
 
+    def running(self, at: float) -> set[str]:
+        """The peers that had a process then."""
+        return {one.peer for one in self.processes.values() if one.born <= at < one.died}
+
     def mutes(self, service: str) -> list[Spell]:
         """The silences and maintenance that were asked for, whether or not they reached the log."""
         return [*self.of("silence", service), *self.of("maintenance", service)]

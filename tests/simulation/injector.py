@@ -741,6 +741,12 @@ class Injector:
         self._later(fault, self._world.targets.mislead, who[0], who[1], "")
         return ""
 
+    def spared(self, fault: Fault, who: tuple[str, ...]) -> str:
+        """One peer alone still reaches a service that fails."""
+        self._world.targets.mislead(who[0], who[1], "well")
+        self._later(fault, self._world.targets.mislead, who[0], who[1], "")
+        return ""
+
     def sick_all(self, fault: Fault, who: tuple[str, ...]) -> str:
         """One peer sees everything fail; with `much` its reference fails as well."""
         host, targets = self._host(who), self._world.targets

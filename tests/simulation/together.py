@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import combinations
 from random import Random
 from typing import Final
@@ -17,6 +17,8 @@ LONG_LOSSES: Final = 0.2
 LONG_S: Final = 150.0
 SLOWED: Final = 0.15
 """The share of plans whose channels soon reach their hourly limit."""
+SPARED: Final = 0.25
+"""The share of plans in which one peer sees a recovery that the others do not."""
 NEEDS: Final = {"shop": "db", "login": "db", "cart": "cache"}
 FEATURES: Final = (
     "dependencies", "silences", "maintenance", "acknowledgements", "rotations", "heartbeats", "alerts",
@@ -38,6 +40,7 @@ def draw_plan(seed: int, peers: int, level: str) -> Plan:
         faults = random.sample(faults, len(faults) // 2)
         faults.append(_at(random.uniform(15, 45), kind, who, random.uniform(60, 120)))
     faults += _dependents(random, lasts) + _waves(random, lasts) + _others(draw, random, lasts)
+    faults += _spared(Random(f"spared {seed}"), draw.peers, faults)  # noqa: S311 - as above
     shape = replace(
         plan.shape,
         features="all",
@@ -83,6 +86,22 @@ def _waves(random: Random, lasts: float) -> list[Fault]:
             own_s = random.choice((for_s, random.uniform(6, for_s + 20)))
             faults.append(_at(at + random.uniform(0, 1), "fail", (name, "refuses"), own_s))
     return faults
+
+
+def _spared(random: Random, peers: Sequence[str], faults: list[Fault]) -> list[Fault]:
+    """One peer, which is mostly cut off, reaches a service again while its outage goes on."""
+    outages = [one for one in faults if one.kind == "fail" and one.who[0] not in PODS and one.for_s > 30]
+    if not outages or random.random() >= SPARED:
+        return []
+    outage, peer = random.choice(outages), random.choice(peers)
+    service, cut_at = outage.who[0], outage.at + random.uniform(0, 10)
+    at, for_s = cut_at + random.uniform(5, 20), random.uniform(8, 25)
+    wanted = (
+        (1.0, _at(at, "spared", (peer, service), for_s)),
+        (0.8, _at(cut_at, "isolate", (peer,), at - cut_at + for_s * random.uniform(0.7, 1.3))),
+        (0.5, _at(at + random.uniform(0, for_s), "acknowledge", (service,))),
+    )
+    return [fault for share, fault in wanted if random.random() < share]
 
 
 def _others(draw: Draw, random: Random, lasts: float) -> list[Fault]:

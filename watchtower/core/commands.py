@@ -250,10 +250,11 @@ class Drop(Struct, frozen=True, kw_only=True, tag="drop"):
 
 
 class Retract(Struct, frozen=True, kw_only=True, tag="retract"):
-    """A peer has taken over the end of these alerts while there was no quorum."""
+    """A peer has taken over the end of these alerts while there was no quorum, the first at `ended_wall`."""
 
     ids: tuple[str, ...]
     at_wall: float
+    ended_wall: float | UnsetType = UNSET
 
 
 class Coalesce(Struct, frozen=True, kw_only=True, tag="coalesce"):

@@ -15,7 +15,10 @@ PRESENT_S: Final = 12.0
 
 
 class Reply(Struct, frozen=True, kw_only=True):
-    """What another peer has answered, and when; `knows` are the ids of its alerts."""
+    """What another peer has answered, and when; `knows` are the ids of its alerts that have not ended.
+
+    A peer with nothing left to end stops asking, so it does not learn that one of those was repeated.
+    """
 
     boot: float
     answer: PeerAnswer
@@ -36,7 +39,7 @@ class PeerAnswers:
     def complete_round(self, answers: Mapping[str, PeerAnswer], boot: float) -> None:
         """Record the answers of the peers that gave one."""
         for peer, answer in answers.items():
-            ids = frozenset(alert.id for alert in answer.alerts)
+            ids = frozenset(alert.id for alert in answer.alerts if alert.subjects)
             self._replies[peer] = Reply(boot=boot, answer=answer, knows=ids)
         self.answered_boot = self.asked_boot
 

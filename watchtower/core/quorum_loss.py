@@ -7,7 +7,7 @@ Among the peers that reach each other over HTTP, the first by name that can send
 so that another can continue.
 
 When the quorum returns, the ledger takes over what is still down (`notified` prevents duplicates), learns
-which of its own alerts were ended from here (`retraction`), and the other recoveries are sent from here.
+which of its own alerts were ended from here (retraction.py), and the other recoveries are sent from here.
 
 Peers that cannot reach each other each report the same outage. An isolated peer reports what it cannot reach,
 though others may see it up.
@@ -22,13 +22,13 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import unconfirmed
+from watchtower.core import retraction, unconfirmed
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.missed import summary_channel
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
 from watchtower.core.local_incidents import Announced, Due, LocalIncidents
-from watchtower.core.model import Instant, Level, Notification, Outcome, State, Vote
+from watchtower.core.model import Instant, Level, Notification, State, Vote
 from watchtower.core.peer_answers import PeerAnswers
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes, PeerAnswer, Recovery
@@ -54,8 +54,6 @@ ENDED_KEPT: Final = 200
 """Resolved alerts are kept so that a peer that returns late does not send them again."""
 AWAY_S: Final = 8.0
 """A peer that did not run for longer cannot know what the others have reported meanwhile."""
-RETRACTED_MAX: Final = 1_000
-"""Ids in one command, so that it fits into an entry."""
 
 
 class _Now(Struct, frozen=True, kw_only=True):
@@ -152,7 +150,7 @@ class QuorumLoss:
 
         None until the other peers have been asked, and the ledger knows which of its alerts have ended.
         """
-        if self._must_ask or self._retracting:
+        if self._must_ask or retraction.pending(self._state, self._alerts.values()):
             return None
         return frozenset(
             (service, alert.taken_by)
@@ -164,15 +162,7 @@ class QuorumLoss:
 
     def retraction(self, now: Instant) -> Retract | None:
         """The command that tells the ledger which of its alerts were ended from here, while it must."""
-        ids = self._retracting[:RETRACTED_MAX]
-        return Retract(ids=ids, at_wall=now.wall) if ids and self._has_quorum else None
-
-    @property
-    def _retracting(self) -> tuple[str, ...]:
-        """What another attempt is under way for is decided once that has ended."""
-        state, ids = self._state, (id_ for alert in self._alerts.values() for id_ in alert.replaces)
-        items = {id_: state.notifications.get(id_) for id_ in ids}
-        return tuple(id_ for id_, item in items.items() if item is None or outbox.can_retract(state, item))
+        return retraction.command(self._state, self._alerts.values(), now) if self._has_quorum else None
 
     @property
     def _has_quorum(self) -> bool:
@@ -254,9 +244,9 @@ class QuorumLoss:
         self._note_crossed(context.now.boot)
         if self.is_idle:
             return ()
-        self._note_retracted(context.state)
-        replaced = {id_ for alert in self._alerts.values() for id_ in alert.replaces}
-        self._ledger = Announced(context.state, replaced)
+        for alert in [one for one in self._alerts.values() if one.replaces and self._has_quorum]:
+            self._alerts[alert.id] = retraction.remaining(context.state, alert)
+        self._ledger = Announced(context.state, retraction.replaced(self._alerts.values()))
         first = unconfirmed.primary_channel(context)
         if not (first and status.had_quorum):
             return ()  # no channel, or a new cluster that never had a quorum
@@ -318,7 +308,8 @@ class QuorumLoss:
                 alert = replace(alert, maybe_delivered=perhaps, ending=ending)
             elif message.content is Content.RESOLVED:
                 alert = replace(unconfirmed.without(alert, message.subjects), maybe_delivered=())
-                alert = alert if alert.subjects else replace(alert, at_wall=now.wall)
+                # Never before its delivery, by whatever clock: the other peers would take that for a repeat.
+                alert = alert if alert.subjects else replace(alert, at_wall=max(now.wall, alert.at_wall))
             else:
                 # It may have arrived after the ledger's recovery, so it is dated now.
                 alert = replace(alert, taken_by=taken_by, maybe_delivered=(), at_wall=now.wall)
@@ -400,39 +391,20 @@ class QuorumLoss:
         """
         if not (self._has_quorum and self._recovered_wall):
             return
-        state, crossed = self._state, dict[tuple[str, float], list[str]]()
-        replaced = {id_ for alert in self._alerts.values() for id_ in alert.replaces}
-        for item in state.notifications.values():
-            at_wall = self._recovered_wall.get((item.service, item.channel))
-            if at_wall is None or item.is_retracted or item.id in replaced:
-                continue
-            is_sent = outbox.is_open(state, item) and outbox.has_left(state, item)
-            if is_sent and not _has_left_since(state, item, at_wall):
-                crossed.setdefault((item.channel, at_wall), []).append(item.id)
-        for (channel, at_wall), ids in crossed.items():
-            alert = Alert(
-                id=self._new_id(),
+        known = retraction.replaced(self._alerts.values())
+        for (channel, at_wall), ids in retraction.crossed(self._state, self._recovered_wall, known).items():
+            id_ = self._new_id()
+            self._alerts[id_] = Alert(
+                id=id_,
                 by=self._me,
                 channel=channel,
                 taken_by=channel,
                 subjects=(),
                 at_wall=at_wall,
+                replaces=tuple(ids),
             )
-            self._alerts[alert.id] = replace(alert, replaces=tuple(ids))
-        if self._is_back(boot) or state.gate < outbox.RETRACTS_SINCE:
+        if self._is_back(boot) or self._state.gate < outbox.RETRACTS_SINCE:
             self._recovered_wall.clear()
-
-    def _note_retracted(self, state: State) -> None:
-        """Forget the ids that the ledger has retracted, no longer has, or has sent after their end."""
-        for alert in [one for one in self._alerts.values() if one.replaces and self._has_quorum]:
-            items = filter(None, map(state.notifications.get, alert.replaces))
-            ended_wall = math.inf if alert.subjects else alert.at_wall
-            left = tuple(
-                one.id for one in items if not (one.is_retracted or _has_left_since(state, one, ended_wall))
-            )
-            self._alerts[alert.id] = replace(
-                alert, replaces=left if state.gate >= outbox.RETRACTS_SINCE else ()
-            )
 
     def _tidy(self, now: _Now) -> None:
         """Drop undelivered alerts that are resolved, and subjects that need no recovery from here."""
@@ -727,13 +699,6 @@ class _Wanted(Struct, frozen=True):
     step: int = 0
     is_again: bool = False
     is_forwarded: bool = False
-
-
-def _has_left_since(state: State, item: Notification, since_wall: float) -> bool:
-    attempts = outbox.message_of(state, item).attempts
-    return any(
-        one.at_wall > since_wall and one.outcome in (Outcome.ACCEPTED, Outcome.AMBIGUOUS) for one in attempts
-    )
 
 
 def _is_agreed_up(now: _Now, subject: str) -> bool:

@@ -118,8 +118,14 @@ def primary_channel(context: Context) -> str:
 
 
 def merged(mine: Alert, other: Alert) -> Alert:
-    """Merge two peers' records of one alert: a subject is resolved, or may be, if it is in either."""
+    """Merge two peers' records of one alert: a subject is resolved, or may be, if it is in either.
+
+    A peer that did not learn of its delivery may have repeated it after such an end. That needs another end.
+    """
     if not (mine.taken_by and other.taken_by):
         return other if other.taken_by else mine
-    both = replace(mine, ending=tuple(dict.fromkeys((*mine.ending, *other.ending))))
+    earlier, later = sorted((mine, other), key=lambda one: one.at_wall)
+    if later.at_wall > earlier.at_wall and (ended := {*later.subjects} - {*earlier.subjects}):
+        return with_ending(replace(later, maybe_delivered=(later.taken_by,)), (*ended, *earlier.ending))
+    both = replace(mine, ending=tuple(dict.fromkeys((*mine.ending, *other.ending))), at_wall=later.at_wall)
     return without(both, {*mine.subjects, *other.subjects} - ({*mine.subjects} & {*other.subjects}))

@@ -80,11 +80,13 @@ def _untrue(state: State, history: History) -> Iterator[str]:
         if level not in LEVELS[condition]:
             shown = level.value if level is not None else "no incident"
             yield f"{service} is {condition}, and the ledger says {shown}"
-    if history.ended_at < history.clock_set_at + STEP_REMEMBERED_S + SETTLED_S:
-        return  # a peer distrusts its clock for a while after it has accepted the right time
+    # A peer distrusts its clock for a while after it has accepted the right time.
+    is_just_set = history.ended_at < history.clock_set_at + STEP_REMEMBERED_S + SETTLED_S
     for name in state.members:
         incident = state.open_incident(f"peer/{name}")
-        if incident is not None and not outlasts_the_faults(history, incident.service, incident.reason):
+        if incident is None or (is_just_set and "clock" in incident.reason):
+            continue
+        if not outlasts_the_faults(history, incident.service, incident.reason):
             yield f"peer/{name} is well, and its incident is open"
 
 

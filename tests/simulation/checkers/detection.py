@@ -54,9 +54,9 @@ def _is_claimed(history: History, replay: Replay, channel: str) -> bool:
         for id_, one in replay.items.items()
         if (one.service, one.channel) == (history.calm_service, channel)
     }
-    settled = {one.id for one in replay.settles if one.at < history.calm_at}
+    unsettled = lane - {one.id for one in replay.settles if one.at < history.calm_at}
     return any(
-        one.id in lane - settled
+        one.id in unsettled
         and history.calm_at - CLAIM_S < one.at
         and history.processes[one.boot].died < history.calm_at
         for one in replay.claims

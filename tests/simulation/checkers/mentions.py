@@ -97,15 +97,13 @@ def _knows_the_time(history: History, at: float) -> bool:
     peers = {one.peer for one in history.processes.values()}
     spells = [(peer, one) for peer in peers for one in history.of("clock", peer)]
     spells = [(peer, one) for peer, one in spells if one.since <= at <= one.until + EARLY_S]
-    processes = history.processes.values()
-    running = {one.peer for one in processes if one.born <= at < one.died}
     # A process learns the other clocks from their next reports, and may be the alerter before that.
     is_unaware = any(
         one.peer == peer and spell.since <= one.born <= spell.until and one.born <= at < one.born + EARLY_S
         for peer, spell in spells
-        for one in processes
+        for one in history.processes.values()
     )
-    return not spells or (len(running - dict(spells).keys()) > len(peers) // 2 and not is_unaware)
+    return not spells or (len(history.running(at) - dict(spells).keys()) > len(peers) // 2 and not is_unaware)
 
 
 def _blamed(history: History, replay: Replay) -> Iterator[str]:

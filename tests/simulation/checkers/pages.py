@@ -132,8 +132,7 @@ class _Ends:
     def _is_known(self, named: frozenset[str], by: Delivery, at: float) -> bool:
         """Not guaranteed: the end of what only peers that are now away have seen, or heard of."""
         history = self._history
-        running = {one.peer for one in history.processes.values() if one.born <= at < one.died}
-        then = {one.peer for one in history.processes.values() if one.born <= by.at < one.died}
+        running, then = history.running(at), history.running(by.at)
         cut_off = {
             peer for peer in then for one in history.of("no quorum", peer) if one.since <= by.at <= one.until
         }

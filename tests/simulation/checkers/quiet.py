@@ -47,10 +47,21 @@ def check(history: History, replay: Replay) -> Iterator[str]:
             what = f"{delivery.at:.2f} {delivery.channel} gets {delivery.subject!r}, though"
             if _is_muted(history, known, name, delivery):
                 yield f"{what} {name} is muted"
-            if is_follow_up and _acknowledged_at(history, replay, known, name, delivery):
+            is_escalated = is_follow_up and _acknowledged_at(history, replay, known, name, delivery)
+            if is_escalated and not _is_correction(history, name, delivery):
                 yield f"{what} {name} is acknowledged"
             if why := _covered(history, replay, known, name, delivery, cause=causes.get(name, "")):
                 yield f"{what} the cause of {name} is {why}"
+
+
+def _is_correction(history: History, name: str, delivery: Delivery) -> bool:
+    """Whether it is a plain alert to a channel whose last word is a recovery in the midst of the outage."""
+    earlier = (one for one in history.deliveries if one.channel == delivery.channel and one.at < delivery.at)
+    last = max((one for one in earlier if name in read(one)), key=lambda one: one.at, default=None)
+    is_false = (
+        last is not None and read(last)[name] is Word.UP and _lasts(history, name, last.at, delivery.at)
+    )
+    return is_false and "not acknowledged" not in delivery.subject
 
 
 def _began_with_wrong_time(history: History, delivery: Delivery) -> bool:

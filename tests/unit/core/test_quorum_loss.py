@@ -354,6 +354,18 @@ def test_one_alert_that_two_peers_have_delivered_is_ended_on_both_channels() -> 
     assert peer.live(30, ALONE, up=("web",)) == [(name, Content.RESOLVED, "web") for name in ("chat", "mail")]
 
 
+@pytest.mark.parametrize(("ended_s", "left"), [(-5, ("web",)), (5, ())])
+def test_an_alert_that_is_repeated_after_its_end_is_ended_again(ended_s: int, left: tuple[str, ...]) -> None:
+    """Another peer has delivered and ended it, before or after this one's delivery."""
+    peer = Peer(config())
+    peer.live(30, ALONE, "web")
+    (mine,) = (one for one in peer.loss.alerts if one.subjects == ("web",))
+    theirs = replace(mine, subjects=(), at_wall=mine.at_wall + ended_s)
+    peer.answers = {"b": PeerAnswer(has_quorum=False, can_notify=False, alerts=(theirs,))}
+    peer.live(10, ALONE)
+    assert peer.live(30, ALONE, up=("web",)) == [("chat", Content.RESOLVED, one) for one in left]
+
+
 def test_an_unanswered_alert_gets_each_recovery_once_the_majority_is_back() -> None:
     """It is not repeated then, and one of its services is still down."""
     peer = Peer(config())

@@ -162,7 +162,7 @@ def _missing(
     withdrawn = {
         channel
         for item in gone
-        if item.kind in _TRANSITIONS
+        if item.kind in _TRANSITIONS or item.is_retracted
         for channel in routing.in_charge(context, incident, item)
     }
     is_known = any(not _is_behind(context, incident, item) for item in latest.values())
@@ -242,10 +242,13 @@ def _has_grown(context: Context, incident: Incident, item: Notification) -> bool
 def channels_to_update(context: Context, incident: Incident, items: list[Notification]) -> tuple[str, ...]:
     """The incident's current audience, and the channels notified earlier that are still on duty."""
     settings = context.settings
+    # No escalation will reach the later steps again, and their last word is a recovery that was false.
+    is_misinformed = incidents.is_acknowledged_through_retraction(incident)
     notified = [
         channel
         for item in sorted(items, key=lambda item: item.order)
-        if outbox.announces(context.state, item) and not item.notice.instead_of
+        if outbox.announces(context.state, item) or (is_misinformed and item.is_retracted)
+        if not item.notice.instead_of
         for channel in routing.in_charge(context, incident, item)
         if channel in settings.alert_channels and not routing.is_off_duty(context, channel)
     ]

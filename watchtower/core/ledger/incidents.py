@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core.commands import AddNote, Close, Draft, Mute, Open, Shift
+from watchtower.core.commands import AddNote, Close, Draft, Mute, Open, Retract, Shift
 from watchtower.core.ledger import outbox, pages
 from watchtower.core.model import (
     AUTHOR_MAX,
@@ -44,6 +44,9 @@ ALL_NOTES_CHARS_MAX: Final = 500_000
 """Of all incidents together: the state is hashed, so it must stay small."""
 WORST_SINCE: Final = 5
 """The first command version in which a resolved incident keeps its worst level."""
+LATER_ACKS_SINCE: Final = 6
+"""The first command version in which an acknowledgement can outlast a retraction."""
+SEEN_UP_ALONE: Final = "one peer reported it as recovered while there was no quorum"
 _MILDEST_FIRST: Final = (Level.UNKNOWN, Level.UP, Level.PARTIAL, Level.DEGRADED, Level.DOWN)
 
 
@@ -194,6 +197,25 @@ def noted(incident: Incident, at_wall: float, reason: str, finding: str = "") ->
     """The incident with one line more in its timeline."""
     step = Step(at_wall=at_wall, level=incident.level, reason=reason, finding=finding or UNSET)
     return replace(incident, timeline=(*incident.timeline, step)[-TIMELINE_KEPT:])
+
+
+def retracted(state: State, incident: Incident, command: Retract) -> Incident:
+    """The incident after a peer has reported its end without a quorum.
+
+    If it still fails, that is a new outage to whoever acknowledged it before that report. A later
+    acknowledgement was given to a majority that has seen the outage go on.
+    """
+    ack, ended_wall = incident.ack, command.ended_wall
+    stays = state.gate >= LATER_ACKS_SINCE and ack and ended_wall is not UNSET and ack.at_wall > ended_wall
+    return noted(replace(incident, ack=ack if stays else None), command.at_wall, SEEN_UP_ALONE)
+
+
+def is_acknowledged_through_retraction(incident: Incident) -> bool:
+    """True if its acknowledgement has outlasted a retraction."""
+    ack = incident.ack
+    return ack is not None and any(
+        step.reason == SEEN_UP_ALONE and step.at_wall >= ack.at_wall for step in incident.timeline
+    )
 
 
 def note_refusal(state: State, command: AddNote) -> str:

@@ -46,7 +46,6 @@ from watchtower.core.model import (
 from watchtower.core.sent_audit import AUDITS_SINCE
 
 ONLY_BY_LINK: Final = "a fire drill is acknowledged by the link in its message, which proves that it arrived"
-SEEN_UP_ALONE: Final = "one peer reported it as recovered while there was no quorum"
 _Effect = Callable[[State, Entry, Any], Applied]
 
 
@@ -253,7 +252,7 @@ def acknowledge(state: State, command: c.Acknowledge) -> Applied:
 def retract(state: State, command: c.Retract) -> Applied:
     """The alerts no longer count: their incidents get no recovery there, and a new alert if they still fail.
 
-    That would be a new outage, so an acknowledgement ends. What is being sent may arrive last, and stays.
+    What is being sent may arrive last, and stays.
     """
     if state.gate < outbox.RETRACTS_SINCE:
         return state, refuse(f"command version {outbox.RETRACTS_SINCE} is not in force")
@@ -262,10 +261,7 @@ def retract(state: State, command: c.Retract) -> Applied:
     if not items:
         return state, refuse("nothing to retract")
     numbers = sorted({one.incident for one in items.values() if outbox.is_open(state, one)})
-    changed = {
-        number: incidents.noted(replace(state.incidents[number], ack=None), command.at_wall, SEEN_UP_ALONE)
-        for number in numbers
-    }
+    changed = {number: incidents.retracted(state, state.incidents[number], command) for number in numbers}
     state = replace(
         state, notifications={**state.notifications, **items}, incidents={**state.incidents, **changed}
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import permutations
 
 import pytest
+from msgspec import UNSET
 from msgspec.structs import replace
 from support.core.builders import WALL, Book, instant, notice, service, settings, view
 
@@ -13,7 +14,7 @@ from watchtower.core.alerting import assignment, grouping, queue
 from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.pages import PAGES_SINCE
-from watchtower.core.model import Level, NoticeKind, Notification, Outcome, Stage
+from watchtower.core.model import Acknowledgement, Level, NoticeKind, Notification, Outcome, Stage
 from watchtower.notify.render import render
 
 NAMES = ("s1", "s2", "s3", "s4")
@@ -183,3 +184,21 @@ def test_a_late_acceptance_does_not_end_a_retry_after(accepted_s: float, rest_s:
     book.settle(refused, Outcome.REJECTED, retry_after_s=30.0, at_wall=WALL)
     book.settle(late, Outcome.ACCEPTED, at_wall=WALL + accepted_s)
     assert book.state.channels["chat"].retry_after_s == rest_s
+
+
+@pytest.mark.parametrize(
+    ("gate", "ended_wall", "stays"),
+    [(6, WALL - 1, True), (6, WALL + 1, False), (6, UNSET, False), (5, WALL - 1, False)],
+)
+def test_only_a_later_acknowledgement_outlasts_a_retraction(
+    gate: int, ended_wall: float, stays: bool
+) -> None:
+    """Peers of command version 5 end every one, and all must compute the same state."""
+    book = Book()
+    book.state = replace(book.state, gate=gate)
+    (alert,) = book.opened("s1")
+    deliver(book, alert)
+    ack = Acknowledgement(by="ops", note="", at_wall=WALL)
+    book.must("a", c.Acknowledge(incident=1, ack=ack, by="ops", at_wall=WALL))
+    book.must("b", c.Retract(ids=(alert.id,), at_wall=WALL + 9, ended_wall=ended_wall))
+    assert book.state.incidents[1].ack == (ack if stays else None)

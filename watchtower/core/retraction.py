@@ -1,0 +1,80 @@
+"""Which alerts of the ledger a peer without a quorum has ended, and the command that tells the ledger.
+
+The peer's own `Alert` names them in `replaces`, from its recovery until the ledger has retracted them.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+from collections.abc import Set as AbstractSet
+from typing import Final
+
+from msgspec.structs import replace
+
+from watchtower.core.commands import Retract
+from watchtower.core.ledger import outbox
+from watchtower.core.model import Instant, Notification, Outcome, State
+from watchtower.core.status import Alert
+
+RETRACTED_MAX: Final = 1_000
+"""Ids in one command, so that it fits into an entry."""
+
+
+def replaced(alerts: Iterable[Alert]) -> set[str]:
+    """The ids of the ledger's alerts whose end these have taken over."""
+    return {id_ for alert in alerts for id_ in alert.replaces}
+
+
+def command(state: State, alerts: Iterable[Alert], now: Instant) -> Retract | None:
+    """The next retraction, if any is pending."""
+    ended_wall = pending(state, alerts)
+    ids = tuple(ended_wall)[:RETRACTED_MAX]
+    if not ids:
+        return None
+    return Retract(ids=ids, at_wall=now.wall, ended_wall=min(ended_wall[id_] for id_ in ids))
+
+
+def pending(state: State, alerts: Iterable[Alert]) -> dict[str, float]:
+    """The ids to retract now, each with the time of its end. What is being sent is decided afterwards."""
+    return {
+        id_: alert.at_wall
+        for alert in alerts
+        for id_ in alert.replaces
+        if id_ not in state.notifications or outbox.can_retract(state, state.notifications[id_])
+    }
+
+
+def remaining(state: State, alert: Alert) -> Alert:
+    """Without the ids that the ledger has retracted, no longer has, or has sent after their end."""
+    if state.gate < outbox.RETRACTS_SINCE:
+        return replace(alert, replaces=())
+    items = filter(None, map(state.notifications.get, alert.replaces))
+    ended_wall = math.inf if alert.subjects else alert.at_wall
+    left = (one.id for one in items if not (one.is_retracted or _has_left_since(state, one, ended_wall)))
+    return replace(alert, replaces=tuple(left))
+
+
+def crossed(
+    state: State, recovered_wall: Mapping[tuple[str, str], float], known: AbstractSet[str]
+) -> dict[tuple[str, float], list[str]]:
+    """The alerts of open incidents that a recovery has followed, by its channel and time.
+
+    `recovered_wall` is by service and channel; the ids in `known` are left out.
+    """
+    found: dict[tuple[str, float], list[str]] = {}
+    for item in state.notifications.values():
+        at_wall = recovered_wall.get((item.service, item.channel))
+        if at_wall is None or item.is_retracted or item.id in known:
+            continue
+        is_sent = outbox.is_open(state, item) and outbox.has_left(state, item)
+        if is_sent and not _has_left_since(state, item, at_wall):
+            found.setdefault((item.channel, at_wall), []).append(item.id)
+    return found
+
+
+def _has_left_since(state: State, item: Notification, since_wall: float) -> bool:
+    attempts = outbox.message_of(state, item).attempts
+    return any(
+        one.at_wall > since_wall and one.outcome in (Outcome.ACCEPTED, Outcome.AMBIGUOUS) for one in attempts
+    )
