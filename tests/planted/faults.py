@@ -1108,12 +1108,6 @@ def _(patch):
     patch(ledger_incidents, "LATER_ACKS_SINCE", math.inf)
 
 
-@fault("leaves-later-steps-misled", PlanFile("acknowledged-after-a-false-recovery"))
-def _(patch):
-    """A false recovery stays the last word to those who were reached by an escalation."""
-    patch(ledger_incidents, "is_acknowledged_through_retraction", lambda _incident: False)
-
-
 @fault("escalates-alone", PlanFile("acknowledged-before-the-loss"))
 def _(patch):
     """Without a quorum, what was acknowledged is escalated."""

@@ -51,10 +51,11 @@ def main(parser: argparse.ArgumentParser) -> int:
 
 def _plan(arguments: argparse.Namespace) -> Plan:
     if arguments.plan is not None:
-        return plans.load(arguments.plan)
-    drawing = together if arguments.together else plans
-    plan = drawing.draw_plan(arguments.seed, arguments.peers, "ideal" if arguments.ideal else "raft")
-    return replace(plan, without=tuple(arguments.without))
+        plan = plans.load(arguments.plan)
+    else:
+        drawing = together if arguments.together else plans
+        plan = drawing.draw_plan(arguments.seed, arguments.peers, "ideal" if arguments.ideal else "raft")
+    return replace(plan, without=(*plan.without, *arguments.without))
 
 
 def _one(plan: Plan, *, with_trace: bool) -> int:

@@ -49,6 +49,16 @@ def test_reports_that_begin_again_are_noticed() -> None:
         assert peer_view.resumed_boot == resumed_boot
 
 
+def test_reports_begin_again_also_if_all_have_joined_before_the_first() -> None:
+    """That is no new cluster: the votes in them may date from the time without a quorum."""
+    book = Book()
+    peer_view = listen(View(me="a", started_boot=1.0), book.state, instant(1.0))
+    for peer in "abc":
+        book.join(peer)
+    peer_view = listen(peer_view, book.state, instant(60.0))
+    assert heard(book, peer_view, "a", 0.0, 61.0).resumed_boot == 61.0
+
+
 def test_the_clock_of_a_removed_peer_weighs_no_more() -> None:
     """The median is that of the members: a peer that left does not keep another one's clock off."""
     book = Book(peers=("a", "b", "c", "d"))

@@ -17,6 +17,7 @@ from watchtower.core.alerting import announce, assignment
 from watchtower.core.alerting.announce import reminder_at, reminders_due
 from watchtower.core.alerting.context import Context
 from watchtower.core.hours import Hours
+from watchtower.core.ledger.incidents import LATER_ACKS_SINCE
 from watchtower.core.ledger.outbox import MARKED_SINCE
 from watchtower.core.model import Acknowledgement, Level, Notice, NoticeKind, Notification, Outcome, Stage
 from watchtower.core.rotations import Rotation
@@ -362,6 +363,22 @@ def _rotating(*steps: tuple[float, tuple[str, ...]]) -> Settings:
         default_alert=("oncall",),
         escalations={"oncall": tuple(EscalationStep(after_s=s, notify=names) for s, names in steps)},
     )
+
+
+@pytest.mark.parametrize(("is_before", "expected"), [(True, ["chat", "pager"]), (False, ["chat"])])
+def test_a_false_recovery_is_corrected_as_far_as_it_went(is_before: bool, expected: list[str]) -> None:
+    """An acknowledgement that is given only after the retraction is of a new outage, and stops it at once."""
+    story = Story(config(Route(notify=("oncall",))))
+    story.book.state = replace(story.book.state, gate=LATER_ACKS_SINCE)
+    assert story.at(701) == [("pager", "escalation", 1)]
+    ids = tuple(item.id for item in story.items)
+    if is_before:
+        story.acknowledge()
+    story.book.must("b", c.Retract(ids=ids, at_wall=WALL + (1 if is_before else -1), ended_wall=WALL - 9))
+    if not is_before:
+        story.acknowledge()
+    assert story.at(800) == [(channel, "firing", 0) for channel in expected]
+    assert story.at(9_000) == []
 
 
 def test_an_escalation_crosses_the_handover() -> None:
