@@ -1166,8 +1166,7 @@ def _(patch):
 @fault("repeats-need-no-end", PlanFile("repeated-after-its-end"))
 def _(patch):
     """A page that a cut-off peer opens again after another has closed it stays open."""
-    merged = unconfirmed.merged
-    patch(unconfirmed, "merged", lambda mine, other: merged(mine, replace(other, at_wall=mine.at_wall)))
+    patch(unconfirmed, "has_unknown_attempt", lambda *_: False)
 
 
 @fault("leaves-the-end-to-the-idle", PlanFile("repeated-after-its-end"))

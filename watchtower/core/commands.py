@@ -250,11 +250,14 @@ class Drop(Struct, frozen=True, kw_only=True, tag="drop"):
 
 
 class Retract(Struct, frozen=True, kw_only=True, tag="retract"):
-    """A peer has taken over the end of these alerts while there was no quorum, the first at `ended_wall`."""
+    """A peer has taken over the end of these alerts while there was no quorum.
+
+    `ended_wall`: the number of each incident, and when the peer reported its end.
+    """
 
     ids: tuple[str, ...]
     at_wall: float
-    ended_wall: float | UnsetType = UNSET
+    ended_wall: tuple[tuple[int, float], ...] | UnsetType = UNSET
 
 
 class Coalesce(Struct, frozen=True, kw_only=True, tag="coalesce"):

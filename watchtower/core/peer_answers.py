@@ -17,7 +17,7 @@ PRESENT_S: Final = 12.0
 class Reply(Struct, frozen=True, kw_only=True):
     """What another peer has answered, and when; `knows` are the ids of its alerts that have not ended.
 
-    A peer with nothing left to end stops asking, so it does not learn that one of those was repeated.
+    Only the end of these is left to it: it stops asking once all have ended, and misses a later repeat.
     """
 
     boot: float

@@ -104,7 +104,7 @@ class QuorumLoss:
         self._must_ask = True
         self._unheard: frozenset[str] = frozenset()
         # this peer: since when it has a quorum, has none, and can notify; the total time without one
-        self._stepped_boot = self._lost_boot = -math.inf
+        self._stepped_boot = self._lost_boot = self._stepped_wall = -math.inf
         self._back_boot = self._able_boot = math.inf
         self._without_s = 0.0
         self._is_refused = False
@@ -117,6 +117,8 @@ class QuorumLoss:
         self._forwarded: set[tuple[str, str]] = set()
         """Recoveries, by alert and subject, that another channel has got while their own one failed."""
         self._recovered_wall = {(one.service, one.channel): one.at_wall for one in recoveries}
+        self._recovering: dict[str, dict[tuple[str, str], float]] = {}
+        """Recoveries in flight, by their message's first channel."""
         # outages that wait for their message, by service and channel; those that ended so, by channel
         self._waiting_wall: dict[tuple[str, str], float] = {}
         self._missed: dict[str, dict[str, tuple[float, float]]] = {}
@@ -129,8 +131,9 @@ class QuorumLoss:
 
     @property
     def recoveries(self) -> tuple[Recovery, ...]:
-        """The last words from here that are recoveries, until the ledger is compared with them. Saved too."""
-        return tuple(Recovery(*pair, at_wall) for pair, at_wall in self._recovered_wall.items())
+        """Last words from here that may be recoveries, until the ledger is compared with them. Saved too."""
+        known = (self._recovered_wall, *self._recovering.values())
+        return tuple(Recovery(*pair, at_wall) for some in known for pair, at_wall in some.items())
 
     @property
     def is_current(self) -> bool:
@@ -216,6 +219,8 @@ class QuorumLoss:
             self._alerts[known.id], second = sorted((known, other), key=lambda one: one.taken_by)
             other = unconfirmed.copy_for(second, second.taken_by)
             known = self._alerts.get(other.id, other)
+        elif other.taken_by and not known.taken_by and unconfirmed.has_unknown_attempt(known, other):
+            self._note_copies(replace(known, taken_by=other.taken_by), known.maybe_delivered)
         self._alerts[known.id] = unconfirmed.merged(known, other)
 
     def _is_my_turn(self, boot: float, alert: Alert | None = None) -> bool:
@@ -240,7 +245,7 @@ class QuorumLoss:
     def step(self, context: Context, status: ClusterStatus, own: OwnVotes) -> tuple[Outgoing, ...]:
         """The messages that are missing now. For each of them `sent` must follow."""
         self._observe(context, status, own)
-        self._state = context.state
+        self._state, self._stepped_wall = context.state, context.now.wall
         self._note_crossed(context.now.boot)
         if self.is_idle:
             return ()
@@ -276,6 +281,9 @@ class QuorumLoss:
 
     def tries(self, message: Outgoing, channel: str) -> None:
         """Record that `channel` may get the message, in case this process ends before `sent`."""
+        if message.content is Content.RESOLVED:
+            ends = dict.fromkeys(self._last_words(message, channel), self._stepped_wall)
+            self._recovering.setdefault(message.channels[0], {}).update(ends)
         for original in () if message.content is Content.MISSED else message.alerts:
             alert = self._alerts.get(original.id, original)
             perhaps = dict.fromkeys((*alert.maybe_delivered, channel))
@@ -287,8 +295,8 @@ class QuorumLoss:
         """Record which channel accepted the message ("" if none), and which may have got it too."""
         first = message.channels[0]
         self._sending.pop(first, None)
-        if taken_by and taken_by not in self._pagers:
-            self._note_last_word(message, taken_by, now)
+        self._recovering.pop(first, None)
+        self._note_last_word(message, taken_by, maybe_delivered, now)
         if message.content is Content.RESOLVED and taken_by not in ("", first):
             # The channel that has the alert still needs its end.
             self._forwarded |= {(alert.id, one) for alert in message.alerts for one in message.subjects}
@@ -308,21 +316,26 @@ class QuorumLoss:
                 alert = replace(alert, maybe_delivered=perhaps, ending=ending)
             elif message.content is Content.RESOLVED:
                 alert = replace(unconfirmed.without(alert, message.subjects), maybe_delivered=())
-                # Never before its delivery, by whatever clock: the other peers would take that for a repeat.
-                alert = alert if alert.subjects else replace(alert, at_wall=max(now.wall, alert.at_wall))
+                alert = alert if alert.subjects else replace(alert, at_wall=now.wall)
             else:
                 # It may have arrived after the ledger's recovery, so it is dated now.
                 alert = replace(alert, taken_by=taken_by, maybe_delivered=(), at_wall=now.wall)
                 self._note_copies(alert, perhaps)
             self._alerts[alert.id] = alert
 
-    def _note_last_word(self, message: Outgoing, channel: str, now: Instant) -> None:
-        pairs = ((one, channel) for one in message.subjects if one != CLUSTER_SUBJECT)
+    def _note_last_word(
+        self, message: Outgoing, taken_by: str, perhaps: tuple[str, ...], now: Instant
+    ) -> None:
         if message.content is Content.RESOLVED:
-            self._recovered_wall |= dict.fromkeys(pairs, now.wall)
+            self._recovered_wall |= dict.fromkeys(self._last_words(message, taken_by, *perhaps), now.wall)
         elif message.content is Content.DOWN:
-            for pair in pairs:
+            for pair in self._last_words(message, taken_by):
                 self._recovered_wall.pop(pair, None)
+
+    def _last_words(self, message: Outgoing, *channels: str) -> list[tuple[str, str]]:
+        """Its services on each of these channels. On a pager, a message concerns only its own page."""
+        read = [name for name in channels if name and name not in self._pagers]
+        return [(one, name) for one in message.subjects if one != CLUSTER_SUBJECT for name in read]
 
     def _note_accepted(self, message: Outgoing, now: Instant) -> None:
         first = message.channels[0]
@@ -403,6 +416,9 @@ class QuorumLoss:
                 at_wall=at_wall,
                 replaces=tuple(ids),
             )
+        # The ledger's next alert follows the recovery, even if a clock that was ahead says otherwise.
+        for pair in retraction.done(self._state, known):
+            self._recovered_wall.pop(pair, None)
         if self._is_back(boot) or self._state.gate < outbox.RETRACTS_SINCE:
             self._recovered_wall.clear()
 
@@ -458,7 +474,9 @@ class QuorumLoss:
         self._sending[message.channels[0]] = tuple(alert.id for alert in message.alerts)
         ends = message.subjects if message.content is Content.RESOLVED else ()
         for alert in () if message.content is Content.MISSED else message.alerts:
-            self._alerts[alert.id] = unconfirmed.with_ending(alert, ends)
+            attempt = {} if ends else {self._me: alert.attempts.get(self._me, 0) + 1}
+            begun = replace(alert, attempts=alert.attempts | attempt)
+            self._alerts[alert.id] = unconfirmed.with_ending(begun, ends)
         self.tries(message, message.channels[0])
         return message
 

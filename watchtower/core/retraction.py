@@ -17,7 +17,7 @@ from watchtower.core.ledger import outbox
 from watchtower.core.model import Instant, Notification, Outcome, State
 from watchtower.core.status import Alert
 
-RETRACTED_MAX: Final = 1_000
+RETRACTED_MAX: Final = 500
 """Ids in one command, so that it fits into an entry."""
 
 
@@ -28,11 +28,11 @@ def replaced(alerts: Iterable[Alert]) -> set[str]:
 
 def command(state: State, alerts: Iterable[Alert], now: Instant) -> Retract | None:
     """The next retraction, if any is pending."""
-    ended_wall = pending(state, alerts)
-    ids = tuple(ended_wall)[:RETRACTED_MAX]
-    if not ids:
-        return None
-    return Retract(ids=ids, at_wall=now.wall, ended_wall=min(ended_wall[id_] for id_ in ids))
+    by_id = pending(state, alerts)
+    ids = tuple(by_id)[:RETRACTED_MAX]
+    items = filter(None, map(state.notifications.get, sorted(ids, key=by_id.__getitem__)))
+    ended_wall = {item.incident: by_id[item.id] for item in items}
+    return Retract(ids=ids, at_wall=now.wall, ended_wall=tuple(ended_wall.items())) if ids else None
 
 
 def pending(state: State, alerts: Iterable[Alert]) -> dict[str, float]:
@@ -53,6 +53,12 @@ def remaining(state: State, alert: Alert) -> Alert:
     ended_wall = math.inf if alert.subjects else alert.at_wall
     left = (one.id for one in items if not (one.is_retracted or _has_left_since(state, one, ended_wall)))
     return replace(alert, replaces=tuple(left))
+
+
+def done(state: State, ids: Iterable[str]) -> set[tuple[str, str]]:
+    """The service and channel of those that the ledger has retracted."""
+    items = filter(None, map(state.notifications.get, ids))
+    return {(item.service, item.channel) for item in items if item.is_retracted}
 
 
 def crossed(

@@ -279,6 +279,7 @@ class Alert(Struct, frozen=True, kw_only=True):
     `step`: of the escalation. `ending`: the subjects whose recovery may have been delivered.
     `replaces`: the ids of alerts in the ledger whose end is reported from here, until the ledger knows that;
     `key`: their page or mail thread. `at_wall`: when it was delivered, or at last its recovery.
+    `attempts`: how often each peer has begun to send it.
     """
 
     id: str
@@ -293,6 +294,7 @@ class Alert(Struct, frozen=True, kw_only=True):
     ending: tuple[str, ...] = ()
     replaces: tuple[str, ...] = ()
     key: str = ""
+    attempts: dict[str, int] = field(default_factory=dict)
 
     @property
     def thread(self) -> str:

@@ -120,12 +120,29 @@ def primary_channel(context: Context) -> str:
 def merged(mine: Alert, other: Alert) -> Alert:
     """Merge two peers' records of one alert: a subject is resolved, or may be, if it is in either.
 
-    A peer that did not learn of its delivery may have repeated it after such an end. That needs another end.
+    But an attempt that the ending peer did not know of may have come after that end, and needs another.
     """
-    if not (mine.taken_by and other.taken_by):
-        return other if other.taken_by else mine
-    earlier, later = sorted((mine, other), key=lambda one: one.at_wall)
-    if later.at_wall > earlier.at_wall and (ended := {*later.subjects} - {*earlier.subjects}):
-        return with_ending(replace(later, maybe_delivered=(later.taken_by,)), (*ended, *earlier.ending))
-    both = replace(mine, ending=tuple(dict.fromkeys((*mine.ending, *other.ending))), at_wall=later.at_wall)
-    return without(both, {*mine.subjects, *other.subjects} - ({*mine.subjects} & {*other.subjects}))
+    if not (mine.taken_by or other.taken_by):
+        return other if has_unknown_attempt(other, mine) and not has_unknown_attempt(mine, other) else mine
+    base, rest = (mine, other) if mine.taken_by else (other, mine)
+    kept = {*base.subjects} & {*rest.subjects}
+    repeated = (one for one, by in ((base, rest), (rest, base)) if has_unknown_attempt(one, by))
+    revived = [subject for one in repeated for subject in one.subjects if subject not in kept]
+    both = replace(
+        base,
+        subjects=(*(one for one in base.subjects if one in kept), *revived),
+        at_wall=max(base.at_wall, rest.at_wall),
+        maybe_delivered=(base.taken_by,) if revived else base.maybe_delivered,
+        attempts={
+            peer: max(base.attempts.get(peer, 0), rest.attempts.get(peer, 0))
+            for peer in (*base.attempts, *rest.attempts)
+        },
+    )
+    return with_ending(both, (*rest.ending, *revived))
+
+
+def has_unknown_attempt(alert: Alert, other: Alert) -> bool:
+    """True if `other` lacks an attempt of `alert`. Older releases record none, and count as knowing all."""
+    return bool(other.attempts) and any(
+        count > other.attempts.get(peer, 0) for peer, count in alert.attempts.items()
+    )

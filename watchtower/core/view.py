@@ -123,7 +123,7 @@ def listen(view: View, state: State, now: Instant) -> View:
             samples[peer] = (*samples.get(peer, ()), sample_s)[-CLOCK_SAMPLES:]
     last_boot = max(view.reported_boot.values(), default=float("-inf"))
     # A join resets the sequence, and all peers may have joined again before the first of them reports.
-    has_run = any(seq or session > state.session_base + 1 for session, seq in view.report_marks.values())
+    has_run = any(seq or session > 1 for session, seq in view.report_marks.values())
     is_resumed = has_run and reported != view.reported_boot and now.boot - last_boot > STILL_S
     is_regained = is_resumed and bool(view.reported_boot)
     # A peer that was removed has no row any more; its clock must not weigh in the median.

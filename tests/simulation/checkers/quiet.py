@@ -95,9 +95,20 @@ def _acknowledged_at(
         is_same = sum(since < at < delivery.at for at in changes if at) <= 1 and _lasts(
             history, name, applied.at, delivery.at
         )
+        is_same = is_same and not _is_called_off(history, name, applied.at, delivery.at)
         if is_same and not any(applied.at < at < delivery.at for at in shifts):
             return applied.at
     return 0.0
+
+
+def _is_called_off(history: History, name: str, since: float, until: float) -> bool:
+    """Whether a peer without a majority has reported a recovery in that time, or by a wrong clock."""
+    alone = (one for one in history.deliveries if not one.is_confirmed and one.at < until)
+    return any(
+        one.at > since - KNOWN_S or history.of("clock", history.processes[one.process].peer)
+        for one in alone
+        if read(one).get(name) is Word.UP
+    )
 
 
 def _lasts(history: History, name: str, since: float, until: float) -> bool:

@@ -51,7 +51,7 @@ QUIET = Silence(
 SAMPLES: list[Command] = [
     c.Mute(epoch=1, incident=2, muted=Muted(why=MuteReason.SILENCED, text="silenced"), at_wall=WALL),
     c.Drop(epoch=1, id="x", reason="silenced"),
-    c.Retract(ids=("x",), at_wall=WALL),
+    c.Retract(ids=("x",), at_wall=WALL, ended_wall=((1, WALL),)),
     c.Coalesce(
         epoch=1,
         draft=c.Draft(id="d", channel="chat", kind=NoticeKind.DIGEST, sender="a", notice=notice(Level.DOWN)),

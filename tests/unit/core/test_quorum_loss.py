@@ -10,13 +10,13 @@ from support.core.builders import WALL, Book, down, instant, service, settings, 
 from support.walks.quorum_loss import Partitions
 
 from watchtower.core.alerting.context import Context
-from watchtower.core.commands import Retract
+from watchtower.core.commands import Enqueue, Retract
 from watchtower.core.ledger.outbox import RETRACTS_SINCE, incident_key
 from watchtower.core.model import Level, Matcher, Outcome, Severity, State, Verdict
 from watchtower.core.parts import Need
 from watchtower.core.quorum_loss import BACK_S, QuorumLoss
 from watchtower.core.settings import CLUSTER_SUBJECT, EscalationStep, Settings, Window, WithoutQuorum
-from watchtower.core.status import ClusterStatus, Content, Outgoing, OwnVotes, PeerAnswer
+from watchtower.core.status import ClusterStatus, Content, Outgoing, OwnVotes, PeerAnswer, Recovery
 from watchtower.core.status_pages import StatusPage
 from watchtower.core.view import HeldVerdict
 
@@ -354,16 +354,56 @@ def test_one_alert_that_two_peers_have_delivered_is_ended_on_both_channels() -> 
     assert peer.live(30, ALONE, up=("web",)) == [(name, Content.RESOLVED, "web") for name in ("chat", "mail")]
 
 
-@pytest.mark.parametrize(("ended_s", "left"), [(-5, ("web",)), (5, ())])
-def test_an_alert_that_is_repeated_after_its_end_is_ended_again(ended_s: int, left: tuple[str, ...]) -> None:
-    """Another peer has delivered and ended it, before or after this one's delivery."""
+@pytest.mark.parametrize("is_answered", [True, False])
+@pytest.mark.parametrize("is_known", [True, False])
+def test_an_alert_that_is_repeated_after_its_end_is_ended_again(is_answered: bool, is_known: bool) -> None:
+    """Another peer has delivered and ended it, with or without knowing of this one's attempts."""
     peer = Peer(config())
-    peer.live(30, ALONE, "web")
+    peer.live(30, ALONE)
+    peer.broken = peer.lossy = set() if is_answered else {"chat"}
+    peer.live(9, ALONE, "web")
     (mine,) = (one for one in peer.loss.alerts if one.subjects == ("web",))
-    theirs = replace(mine, subjects=(), at_wall=mine.at_wall + ended_s)
-    peer.answers = {"b": PeerAnswer(has_quorum=False, can_notify=False, alerts=(theirs,))}
-    peer.live(10, ALONE)
-    assert peer.live(30, ALONE, up=("web",)) == [("chat", Content.RESOLVED, one) for one in left]
+    attempts = {"b": 1} | (mine.attempts if is_known else {})
+    theirs = replace(mine, subjects=(), taken_by="chat", maybe_delivered=(), attempts=attempts)
+    peer.loss.on_answers({"b": PeerAnswer(has_quorum=False, alerts=(theirs,))}, instant(peer.now))
+    peer.broken = peer.lossy = set()
+    assert (("chat", Content.RESOLVED, "web") in peer.live(60, ALONE, up=("web",))) is not is_known
+
+
+@pytest.mark.parametrize("restarts", [True, False], ids=["stopped meanwhile", "not answered"])
+def test_an_alert_that_an_unanswered_recovery_may_have_followed_is_retracted(restarts: bool) -> None:
+    """This peer was cut off, and did not know of the majority's incident."""
+    peer, book = announced(config())
+    peer.live(30, ALONE, "web")
+    (item,) = book.opened("web")
+    book.claim(item)
+    book.settle(item, Outcome.ACCEPTED)
+    peer.broken = peer.lossy = {"chat"}
+    if restarts:
+        peer.loss.sent = lambda *_: None
+    peer.live(3, ALONE, up=("web",))
+    if restarts:
+        peer.loss = QuorumLoss("a", peer._new_id, peer.loss.alerts, 1.0, peer.loss.recoveries)
+    peer.state = book.state
+    peer.live(2, WELL, "web")
+    assert peer.loss.retraction(instant(peer.now)).ids == (item.id,)
+
+
+def test_a_recovery_dated_by_a_clock_ahead_retracts_only_once() -> None:
+    """The alert that corrects it seems to be older than it."""
+    peer, book = announced(config(), "web")
+    peer.loss = QuorumLoss("a", peer._new_id, recoveries=[Recovery("web", "chat", WALL + 3_600)])
+    peer.live(1, WELL, "web")
+    book.must("a", peer.loss.retraction(instant(peer.now)))
+    peer.state = book.state
+    peer.live(1, WELL, "web")
+    draft = book.draft("chat", "web", "1.1")
+    book.must("a", Enqueue(epoch=1, incident=1, draft=draft, at_wall=WALL, policy_rev=book.state.policy_rev))
+    book.claim(book.state.notifications[draft.id])
+    book.settle(book.state.notifications[draft.id], Outcome.ACCEPTED)
+    peer.state = book.state
+    peer.live(1, WELL, "web")
+    assert peer.loss.retraction(instant(peer.now)) is None
 
 
 def test_an_unanswered_alert_gets_each_recovery_once_the_majority_is_back() -> None:

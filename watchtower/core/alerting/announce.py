@@ -321,15 +321,16 @@ def follow_ups(
 
 
 def first_alert(context: Context, incident: Incident, items: list[Notification]) -> Notification | None:
-    """The first alert of the incident at its current severity or a higher one."""
+    """The first alert of the incident at its current severity or a higher one.
+
+    A retracted one counts if only a follow-up has outlasted it: no new alert is sent then.
+    """
     rank = _SEVERITIES.index(incident.severity)
-    alerts = [
-        item
-        for item in items
-        if outbox.announces(context.state, item)
-        and item.kind not in _FOLLOW_UPS
-        and _SEVERITIES.index(item.notice.severity) <= rank
-    ]
+    severe = [item for item in items if _SEVERITIES.index(item.notice.severity) <= rank]
+    standing = [item for item in severe if outbox.announces(context.state, item)]
+    alerts = [item for item in standing if item.kind not in _FOLLOW_UPS]
+    if standing and not alerts:
+        alerts = [item for item in severe if item.is_retracted and item.kind not in _FOLLOW_UPS]
     return min(alerts, key=lambda item: item.order, default=None)
 
 

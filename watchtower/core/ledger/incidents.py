@@ -205,8 +205,9 @@ def retracted(state: State, incident: Incident, command: Retract) -> Incident:
     If it still fails, that is a new outage to whoever acknowledged it before that report. A later
     acknowledgement was given to a majority that has seen the outage go on.
     """
-    ack, ended_wall = incident.ack, command.ended_wall
-    stays = state.gate >= LATER_ACKS_SINCE and ack and ended_wall is not UNSET and ack.at_wall > ended_wall
+    ack, ended_wall = incident.ack, dict(command.ended_wall or ()).get(incident.number, command.at_wall)
+    # An acknowledgement that seems later than the command shows that the peer's clock is behind.
+    stays = state.gate >= LATER_ACKS_SINCE and ack and ended_wall < ack.at_wall <= command.at_wall
     return noted(replace(incident, ack=ack if stays else None), command.at_wall, SEEN_UP_ALONE)
 
 

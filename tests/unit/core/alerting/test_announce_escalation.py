@@ -374,11 +374,24 @@ def test_a_false_recovery_is_corrected_as_far_as_it_went(is_before: bool, expect
     ids = tuple(item.id for item in story.items)
     if is_before:
         story.acknowledge()
-    story.book.must("b", c.Retract(ids=ids, at_wall=WALL + (1 if is_before else -1), ended_wall=WALL - 9))
+    story.book.must(
+        "b", c.Retract(ids=ids, at_wall=WALL + (1 if is_before else -1), ended_wall=((1, WALL - 9),))
+    )
     if not is_before:
         story.acknowledge()
     assert story.at(800) == [(channel, "firing", 0) for channel in expected]
     assert story.at(9_000) == []
+
+
+def test_an_escalation_goes_on_if_only_a_reminder_outlasts_a_retraction() -> None:
+    """The majority has sent it after the recovery, so no new alert is due that it could be timed from."""
+    steps = (EscalationStep(after_s=0.0, notify=("chat",)), EscalationStep(after_s=HOUR_S, notify=("pager",)))
+    story = Story(replace(config(Route(notify=("oncall",))), escalations={"oncall": steps}))
+    story.book.state = replace(story.book.state, gate=LATER_ACKS_SINCE)
+    assert story.at(1_901) == [("chat", "reminder", 1)]
+    story.book.must("b", c.Retract(ids=(story.items[0].id,), at_wall=WALL + 2_000))
+    assert story.at(2_010) == []
+    assert story.at(3_701) == [("pager", "escalation", 1)]
 
 
 def test_an_escalation_crosses_the_handover() -> None:

@@ -187,12 +187,16 @@ def test_a_late_acceptance_does_not_end_a_retry_after(accepted_s: float, rest_s:
 
 
 @pytest.mark.parametrize(
-    ("gate", "ended_wall", "stays"),
-    [(6, WALL - 1, True), (6, WALL + 1, False), (6, UNSET, False), (5, WALL - 1, False)],
+    ("gate", "ended_wall", "retracted_s", "stays"),
+    [
+        (6, ((1, WALL - 1),), 9, True),
+        (6, ((1, WALL + 1), (2, WALL - 1)), 9, False),
+        pytest.param(6, ((1, WALL - 9),), -1, False, id="its clock is behind"),
+        (6, UNSET, 9, False),
+        (5, ((1, WALL - 1),), 9, False),
+    ],
 )
-def test_only_a_later_acknowledgement_outlasts_a_retraction(
-    gate: int, ended_wall: float, stays: bool
-) -> None:
+def test_only_a_later_acknowledgement_outlasts_a_retraction(gate, ended_wall, retracted_s, stays) -> None:
     """Peers of command version 5 end every one, and all must compute the same state."""
     book = Book()
     book.state = replace(book.state, gate=gate)
@@ -200,5 +204,5 @@ def test_only_a_later_acknowledgement_outlasts_a_retraction(
     deliver(book, alert)
     ack = Acknowledgement(by="ops", note="", at_wall=WALL)
     book.must("a", c.Acknowledge(incident=1, ack=ack, by="ops", at_wall=WALL))
-    book.must("b", c.Retract(ids=(alert.id,), at_wall=WALL + 9, ended_wall=ended_wall))
+    book.must("b", c.Retract(ids=(alert.id,), at_wall=WALL + retracted_s, ended_wall=ended_wall))
     assert book.state.incidents[1].ack == (ack if stays else None)
