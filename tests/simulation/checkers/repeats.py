@@ -62,8 +62,11 @@ def _begun_anew(history: History, replay: Replay) -> Iterator[str]:
 def _is_news(history: History, replay: Replay, service: str, earlier: Receipt, again: Receipt) -> bool:
     """Whether only some see it fail, or it has been anything but down in between."""
     opened = replay.opened.get(again.incident)
-    changes = (one for at, name, one in history.truth if name == service and earlier.at < at <= again.at)
-    return opened is None or opened.level is not Level.DOWN or any(one in ("well", "slow") for one in changes)
+    truth = [(at, one) for at, name, one in history.truth if name == service and at <= again.at]
+    # It may have recovered just before the earlier alert arrived.
+    between = truth[-1 - sum(at > earlier.at for at, _ in truth) :]
+    is_other = any(one in ("well", "slow") for _, one in between)
+    return opened is None or opened.level is not Level.DOWN or is_other
 
 
 def _could_know(history: History, earlier: Receipt, again: Receipt) -> bool:
