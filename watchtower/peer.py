@@ -457,7 +457,10 @@ class Peer:
             log.warning(
                 "quorum is back" if has_quorum else "no quorum: a majority of the peers is not reachable"
             )
-        self._view = replace(self._view, namesakes=self._namesakes(), has_quorum=has_quorum)
+        alone_boot = self._view.alone_boot if has_quorum and self._view.has_quorum else now.boot
+        self._view = replace(
+            self._view, namesakes=self._namesakes(), has_quorum=has_quorum, alone_boot=alone_boot
+        )
         held_verdicts = evaluate.observe(state, self._settings, self._view, now)
         self._view = replace(self._view, held_verdicts=held_verdicts)
         with self._tasks.contained("the event stream"):

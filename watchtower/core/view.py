@@ -51,7 +51,7 @@ class View(Struct, frozen=True, kw_only=True):
     `starts_boot`: its latest starts that followed no planned stop, by boot id.
     `kinds_before`: by service, its kind of probe before the reload.
     `revision_boot`: by number and stage, when this process saw the pending revision reach that stage.
-    `namesakes`, `has_quorum`: as in ClusterStatus.
+    `namesakes`, `has_quorum`: as in ClusterStatus. `alone_boot`: when it last had no quorum.
     """
 
     me: str
@@ -78,6 +78,7 @@ class View(Struct, frozen=True, kw_only=True):
     revision_boot: dict[tuple[int, RevisionStage], float] = {}
     namesakes: dict[str, str] = {}
     has_quorum: bool = True
+    alone_boot: float = float("-inf")
 
     @property
     def clock_offset_s(self) -> dict[str, float]:

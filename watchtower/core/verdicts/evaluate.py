@@ -49,7 +49,7 @@ _DIFFERS: Final = "the state of peers "
 JOIN_GRACE_S: Final = 120.0
 SINGLE_VOTE_ALERT_AFTER_S: Final = 120.0
 COMING_S: Final = 10.0
-"""For this long after a join, down votes may date from the peer's absence."""
+"""For this long after a join or a loss of quorum, down votes may date from the peer's absence."""
 AWAY_MAX_S: Final = 60.0
 """Older down votes are not about a single absence: the peer comes and goes."""
 CONFIG_DIFFERS_ALERT_AFTER_S: Final = 120.0
@@ -430,7 +430,9 @@ def _peer_verdict(peer: str, votes: Verdict, state: State, view: View, now: Inst
         is_first = row.session <= state.session_base + 1
         was_away_once = now.wall - votes.since_wall < AWAY_MAX_S
         is_new = (is_first or was_away_once) and quorum.joined_s(peer, view, now) < COMING_S
-        return replace(votes, level=None, reason="has just started") if is_new else votes
+        is_back = now.boot - view.alone_boot < COMING_S
+        excuse = "has just started" if is_new else quorum.RESUMING if is_back else ""
+        return replace(votes, level=None, reason=excuse) if excuse else votes
     return _by_its_reports(peer, state, votes, view, now)
 
 

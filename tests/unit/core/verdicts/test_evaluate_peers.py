@@ -165,6 +165,12 @@ def test_nothing_is_held_against_a_peer_just_after_a_time_without_a_majority(
     assert judged(Book(), peer_view=view(boot=100.0, **back))[0] is Level.UP
 
 
+@pytest.mark.parametrize(("back_s", "level"), [(9.0, None), (10.0, Level.DOWN)])
+def test_votes_against_a_peer_that_reports_wait_after_any_loss(back_s: float, level: Level | None) -> None:
+    """Reports may have got through in the midst of it, so that they never seemed to pause."""
+    assert judged(Book(), DOWN, view(boot=100.0, alone_boot=100.0 - back_s))[0] is level
+
+
 @pytest.mark.parametrize("reported_boot", [dict.fromkeys("abc", 80.0), {}], ids=["long ago", "never"])
 def test_nothing_is_held_against_a_peer_before_the_first_report(reported_boot: dict[str, float]) -> None:
     """The first alerter after a loss of quorum has seen no reports, not even its own."""
