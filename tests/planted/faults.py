@@ -1183,6 +1183,12 @@ def _(patch):
     patch(PeerAnswers, "complete_round", faulty_complete_round)
 
 
+@fault("keeps-a-future-ping", PlanFile("pinged-at-a-clock-ahead"))
+def _(patch):
+    """A ping that a wrong clock has dated hides the job's pings for an hour."""
+    patch(peers, "REDATES_SINCE", math.inf)
+
+
 @fault("yields-before-asking", PlanFile("taken-over-by-an-ended-alert"))
 def _(patch):
     """An alert of the ledger takes over although another peer has sent its recovery."""

@@ -744,6 +744,8 @@ class Injector:
     def spared(self, fault: Fault, who: tuple[str, ...]) -> str:
         """One peer alone still reaches a service that fails."""
         self._world.targets.mislead(who[0], who[1], "well")
+        self._world.history.begin("spared", " ".join(who))
+        self._later(fault, self._world.history.end, "spared", " ".join(who))
         self._later(fault, self._world.targets.mislead, who[0], who[1], "")
         return ""
 

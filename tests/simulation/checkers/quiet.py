@@ -102,11 +102,15 @@ def _acknowledged_at(
 
 
 def _is_called_off(history: History, name: str, since: float, until: float) -> bool:
-    """Whether a peer without a majority has reported a recovery in that time, or by a wrong clock."""
-    alone = (one for one in history.deliveries if not one.is_confirmed and one.at < until)
+    """Whether a peer without a majority has seen or reported a recovery in that time, or by a wrong clock."""
+    for alone in (one for one in history.spells if one.what == "no quorum"):
+        spared = history.of("spared", f"{alone.who} {name}")
+        if any(max(since, alone.since, one.since) < min(until, alone.until, one.until) for one in spared):
+            return True
+    sent = (one for one in history.deliveries if not one.is_confirmed and one.at < until)
     return any(
         one.at > since - KNOWN_S or history.of("clock", history.processes[one.process].peer)
-        for one in alone
+        for one in sent
         if read(one).get(name) is Word.UP
     )
 

@@ -35,6 +35,10 @@ HEARTBEATS_MAX_AT_FIRST: Final = 5_000
 """The limit of command version 1, which applies until all peers are upgraded."""
 PATHS_MAX: Final = 100
 BLIND_GAP_S: Final = 30.0
+REDATES_SINCE: Final = 6
+"""The first command version in which a ping replaces one from the future."""
+MISDATED_S: Final = 60.0
+"""A ping that is less far ahead is soon overtaken."""
 LATE_PINGS_SINCE: Final = 5
 """The first command version in which a refused ping can be recorded later."""
 
@@ -301,6 +305,8 @@ def ping(state: State, _entry: Entry, command: c.Ping) -> Applied:
     last = state.heartbeats.get(command.service, Heartbeat())
     if ping_refusal(state, command.service):
         return state, refuse("too many heartbeats")
+    if _is_misdated(state, last, command):
+        last = replace(last, at_wall=0.0)
     updated = _signalled(last, command)
     is_outdated = (
         command.is_late and max(last.at_wall, last.started_wall, last.failed_wall) >= command.at_wall
@@ -308,6 +314,19 @@ def ping(state: State, _entry: Entry, command: c.Ping) -> Applied:
     if updated == last or is_outdated:
         return state, Answer(ok=True, reason="a later ping is known")
     return replace(state, heartbeats={**state.heartbeats, command.service: updated}), DONE
+
+
+def _is_misdated(state: State, last: Heartbeat, command: c.Ping) -> bool:
+    """True if a clock that was ahead has dated the last success, which would hide all pings until then.
+
+    The new ping may be the wrong one instead, so the reports of a majority must bear out its time.
+    """
+    is_success = command.signal is Signal.SUCCESS
+    if state.gate < REDATES_SINCE or not is_success or last.at_wall <= command.at_wall + MISDATED_S:
+        return False
+    reported = (state.row(name).reported_wall for name in state.members)
+    agreeing = sum(abs(at_wall - command.at_wall) < MISDATED_S / 2 for at_wall in reported)
+    return agreeing > len(state.members) // 2
 
 
 def ping_refusal(state: State, service: str) -> str:

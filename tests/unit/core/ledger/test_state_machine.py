@@ -396,6 +396,19 @@ def test_a_run_begins_and_ends() -> None:
     assert _after(start, (Signal.FAIL, 9.0, 2, "oh")) == Heartbeat(failed_wall=WALL + 9, exit=2, text="oh")
 
 
+@pytest.mark.parametrize(
+    ("gate", "first_s", "second_s", "kept_s"),
+    [(6, 3_600, 0, 0), (6, 0, -3_600, 0), (6, 30, 0, 30), (5, 3_600, 0, 3_600)],
+)
+def test_only_a_ping_from_the_future_is_replaced(gate: int, first_s: int, second_s: int, kept_s: int) -> None:
+    """Not a right one by one from the past: the peers' reports say which clock was wrong."""
+    book = Book()
+    book.state = replace(book.state, gate=gate)
+    for offset_s in (first_s, second_s):
+        book.must("b", c.Ping(service="job", at_wall=WALL + offset_s))
+    assert book.state.heartbeats["job"].at_wall == WALL + kept_s
+
+
 def test_a_failure_stays_until_the_next_ping() -> None:
     """It dates from the first and has the text of the latest; neither a start nor a log message ends it."""
     failed = (Signal.FAIL, 1.0, 2, "first")
