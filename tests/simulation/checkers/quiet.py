@@ -105,7 +105,8 @@ def _is_called_off(history: History, name: str, since: float, until: float) -> b
     """Whether a peer without a majority has seen or reported a recovery in that time, or by a wrong clock."""
     for alone in (one for one in history.spells if one.what == "no quorum"):
         spared = history.of("spared", f"{alone.who} {name}")
-        if any(max(since, alone.since, one.since) < min(until, alone.until, one.until) for one in spared):
+        both = ((max(alone.since, one.since), min(alone.until, one.until, until)) for one in spared)
+        if any(since - KNOWN_S < began < ended for began, ended in both):
             return True
     sent = (one for one in history.deliveries if not one.is_confirmed and one.at < until)
     return any(
