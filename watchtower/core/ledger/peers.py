@@ -319,10 +319,11 @@ def ping(state: State, _entry: Entry, command: c.Ping) -> Applied:
 def _is_misdated(state: State, last: Heartbeat, command: c.Ping) -> bool:
     """True if a clock that was ahead has dated the last success, which would hide all pings until then.
 
-    The new ping may be the wrong one instead, so the reports of a majority must bear out its time.
+    The new ping may be the wrong one instead, so the reports of a majority must bear out its time. A late
+    ping proves nothing: it is old by right, and so are the reports just after a loss of the quorum.
     """
-    is_success = command.signal is Signal.SUCCESS
-    if state.gate < REDATES_SINCE or not is_success or last.at_wall <= command.at_wall + MISDATED_S:
+    is_new = command.signal is Signal.SUCCESS and not command.is_late
+    if state.gate < REDATES_SINCE or not is_new or last.at_wall <= command.at_wall + MISDATED_S:
         return False
     reported = (state.row(name).reported_wall for name in state.members)
     agreeing = sum(abs(at_wall - command.at_wall) < MISDATED_S / 2 for at_wall in reported)

@@ -409,6 +409,15 @@ def test_only_a_ping_from_the_future_is_replaced(gate: int, first_s: int, second
     assert book.state.heartbeats["job"].at_wall == WALL + kept_s
 
 
+def test_a_late_ping_replaces_no_newer_one() -> None:
+    """Just after a long loss of the quorum, the reports are as old as a ping that was kept from its start."""
+    book = Book()
+    book.state = replace(book.state, gate=6)
+    for after_s in (300, 10):
+        book.must("b", c.Ping(service="job", at_wall=WALL + after_s, is_late=True))
+    assert book.state.heartbeats["job"].at_wall == WALL + 300
+
+
 def test_a_failure_stays_until_the_next_ping() -> None:
     """It dates from the first and has the text of the latest; neither a start nor a log message ends it."""
     failed = (Signal.FAIL, 1.0, 2, "first")
