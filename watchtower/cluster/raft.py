@@ -51,7 +51,7 @@ OnCall = Callable[[str, Message], None]
 _TRANSFER_S: Final = 2.0
 _CHECK_S: Final = 0.5
 _STUCK_CHECKS: Final = 10
-"""Raft counts as dead after this many checks (5 s) without a successful tick."""
+"""Raft counts as dead after this many checks (5 s) without a successful tick or an applied entry."""
 
 PendingAnswer = asyncio.Future[Answer | None]
 
@@ -235,11 +235,12 @@ class Cluster:
 
     async def _watch(self) -> None:
         """Detect a dead Raft thread. Counts checks instead of time, so a suspended machine passes."""
-        ticks, stuck = -1, 0
+        progress, stuck = (-1, -1), 0
         while not self._fatal:
             await asyncio.sleep(until_tick(self._loop.time(), _CHECK_S))  # noqa: TID251 - the watchdog paces itself
-            stuck = stuck + 1 if self._raft.ticks == ticks else 0
-            ticks = self._raft.ticks
+            # A peer that catches up applies all that it has missed in a single tick.
+            before, progress = progress, (self._raft.ticks, self._replica.state.entries)
+            stuck = stuck + 1 if progress == before else 0
             if not self._raft.is_alive:
                 self._end("the Raft thread has ended")
             elif stuck >= _STUCK_CHECKS:

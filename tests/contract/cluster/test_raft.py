@@ -7,6 +7,7 @@ import logging
 import socket
 import threading
 import time
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -16,7 +17,8 @@ from support.raft.peers import OTHER_SECRET, PATIENCE_S, Peer, Trio, settings_of
 
 from watchtower.cluster import raft
 from watchtower.core.commands import Answer, Entry, Found, Leaving, Ping, encode
-from watchtower.core.model import COMMAND_VERSION
+from watchtower.core.ledger import state_machine
+from watchtower.core.model import COMMAND_VERSION, State
 from watchtower.errors import ClusterError
 
 
@@ -241,6 +243,33 @@ def test_a_raft_thread_without_progress_ends_the_peer(
         assert peer.cluster.status().tick_gap_s > 0.9
         go_on.set()
         await peer.cluster.stop()
+
+    asyncio.run(scenario())
+
+
+def test_a_peer_that_catches_up_slowly_is_not_taken_for_stuck(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """All that a peer has missed is applied in one tick, which on a busy host outlasts the watchdog."""
+    missed, entry_s = 100, 0.05
+
+    def slowly(state: State, entry: Entry) -> tuple[State, Answer]:
+        time.sleep(entry_s)
+        return state_machine.apply(state, entry)
+
+    async def scenario() -> None:
+        async with Trio(tmp_path) as trio:
+            away = trio.followers[0]
+            await away.cluster.stop()
+            for number in range(missed):
+                await trio.leader.commit(partial(trio.leader.cluster.submit, beat(float(number))))
+            monkeypatch.setattr(raft, "_STUCK_CHECKS", 6)
+            back = trio.make(away.name, "boot2")
+            back.replica.apply = slowly
+            await back.cluster.start()
+            await until(trio.equal)
+            assert back.cluster.status().tick_gap_s > 0.9 * missed * entry_s
+            assert back.fatal == []
 
     asyncio.run(scenario())
 

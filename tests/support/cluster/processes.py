@@ -20,6 +20,7 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -268,8 +269,19 @@ class Cluster:
 
     def wait_ready(self, *peers: str, timeout_s: float = 30.0) -> None:
         """Until these peers (all without arguments) are ready to serve."""
+
+        def is_ready(peer: str) -> bool:
+            self.check_alive(peer)
+            return self.is_true(peer, "/readyz")
+
         for peer in peers or tuple(self.processes):
-            wait_for(lambda name=peer: self.is_true(name, "/readyz"), timeout_s, f"peer {peer} ready")  # type: ignore[misc] # the default binds the name
+            wait_for(partial(is_ready, peer), timeout_s, f"peer {peer} ready")
+
+    def check_alive(self, *peers: str) -> None:
+        """None of these peers (all without arguments) has ended that nobody killed."""
+        for name in peers or tuple(self.processes):
+            code = self.processes[name].poll()
+            assert code is None, f"peer {name} ended by itself with code {code}:\n{self.log(name)[-2000:]}"
 
     def wait_command_version(self, timeout_s: float) -> None:
         """Until every peer accepts all commands. A new cluster is ready a moment before that."""

@@ -197,14 +197,7 @@ class Rig:
         seconds = chosen_s if self.is_long else short_s
         until = time.monotonic() + seconds
         wait_for(lambda: time.monotonic() >= until, seconds + 5, "time to pass")
-        self.check_alive()
-
-    def check_alive(self) -> None:
-        """No peer has ended that nobody killed."""
-        for name, process in self.cluster.processes.items():
-            code = process.poll()
-            tail = "" if code is None else self.cluster.log(name)[-2000:]
-            assert code is None, f"peer {name} ended by itself with code {code}:\n{tail}"
+        self.cluster.check_alive()
 
     def others(self, name: str) -> tuple[str, ...]:
         """All names but this one."""

@@ -71,13 +71,13 @@ class Peer:
         self.boot_id = boot_id
         self.applied: list[tuple[State, int]] = []
         self.fatal: list[str] = []
-        replica = Replica()
-        self.raft = RaftThread(settings, SystemClock(), replica, lambda: f"{settings.me}-{boot_id}")
+        self.replica = Replica()
+        self.raft = RaftThread(settings, SystemClock(), self.replica, lambda: f"{settings.me}-{boot_id}")
         self.cluster = Cluster(
             settings,
             boot_id,
             self.raft,
-            replica,
+            self.replica,
             on_applied=lambda state, index: self.applied.append((state, index)),
             on_fatal=self.fatal.append,
         )
