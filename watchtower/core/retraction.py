@@ -30,6 +30,7 @@ def command(state: State, alerts: Iterable[Alert], now: Instant) -> Retract | No
     """The next retraction, if any is pending."""
     by_id = pending(state, alerts)
     ids = tuple(by_id)[:RETRACTED_MAX]
+    # In the order of their ends, so that each incident is left with its latest.
     items = filter(None, map(state.notifications.get, sorted(ids, key=by_id.__getitem__)))
     ended_wall = {item.incident: by_id[item.id] for item in items}
     return Retract(ids=ids, at_wall=now.wall, ended_wall=tuple(ended_wall.items())) if ids else None

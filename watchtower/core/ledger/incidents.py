@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core.commands import AddNote, Close, Draft, Mute, Open, Retract, Shift
+from watchtower.core.commands import AddNote, Close, Draft, Mute, Open, Shift
 from watchtower.core.ledger import outbox, pages
 from watchtower.core.model import (
     AUTHOR_MAX,
@@ -199,16 +199,16 @@ def noted(incident: Incident, at_wall: float, reason: str, finding: str = "") ->
     return replace(incident, timeline=(*incident.timeline, step)[-TIMELINE_KEPT:])
 
 
-def retracted(state: State, incident: Incident, command: Retract) -> Incident:
-    """The incident after a peer has reported its end without a quorum.
+def retracted(state: State, incident: Incident, ended_wall: float, at_wall: float) -> Incident:
+    """The incident after a peer without a quorum has reported its end, at `ended_wall`.
 
     If it still fails, that is a new outage to whoever acknowledged it before that report. A later
     acknowledgement was given to a majority that has seen the outage go on.
     """
-    ack, ended_wall = incident.ack, dict(command.ended_wall or ()).get(incident.number, command.at_wall)
+    ack = incident.ack
     # An acknowledgement that seems later than the command shows that the peer's clock is behind.
-    stays = state.gate >= LATER_ACKS_SINCE and ack and ended_wall < ack.at_wall <= command.at_wall
-    return noted(replace(incident, ack=ack if stays else None), command.at_wall, SEEN_UP_ALONE)
+    stays = state.gate >= LATER_ACKS_SINCE and ack and ended_wall < ack.at_wall <= at_wall
+    return noted(replace(incident, ack=ack if stays else None), at_wall, SEEN_UP_ALONE)
 
 
 def is_acknowledged_through_retraction(incident: Incident) -> bool:

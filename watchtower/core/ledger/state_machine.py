@@ -261,7 +261,11 @@ def retract(state: State, command: c.Retract) -> Applied:
     if not items:
         return state, refuse("nothing to retract")
     numbers = sorted({one.incident for one in items.values() if outbox.is_open(state, one)})
-    changed = {number: incidents.retracted(state, state.incidents[number], command) for number in numbers}
+    ended_wall, at_wall = dict(command.ended_wall or ()), command.at_wall
+    changed = {
+        number: incidents.retracted(state, state.incidents[number], ended_wall.get(number, at_wall), at_wall)
+        for number in numbers
+    }
     state = replace(
         state, notifications={**state.notifications, **items}, incidents={**state.incidents, **changed}
     )
