@@ -310,8 +310,8 @@ def follow_ups(
                 yield context.drop(item, f"acknowledged by {incident.ack.by}")
         return
     first = first_alert(context, incident, items)
-    if first is None:
-        return
+    if first is None or (first.is_retracted and just_notified):
+        return  # they are timed from the new alert
     audience = routing.of(context, incident)
     steps = tuple(_steps(context, incident, audience, first=first, items=items))
     yield from steps
@@ -323,14 +323,17 @@ def follow_ups(
 def first_alert(context: Context, incident: Incident, items: list[Notification]) -> Notification | None:
     """The first alert of the incident at its current severity or a higher one.
 
-    A retracted one counts if only a follow-up has outlasted it: no new alert is sent then.
+    The one that was retracted last counts if only a follow-up has outlasted it: no new alert is sent then.
     """
     rank = _SEVERITIES.index(incident.severity)
     severe = [item for item in items if _SEVERITIES.index(item.notice.severity) <= rank]
     standing = [item for item in severe if outbox.announces(context.state, item)]
     alerts = [item for item in standing if item.kind not in _FOLLOW_UPS]
     if standing and not alerts:
-        alerts = [item for item in severe if item.is_retracted and item.kind not in _FOLLOW_UPS]
+        retracted = (item for item in severe if item.is_retracted and item.kind not in _FOLLOW_UPS)
+        return max(
+            retracted, key=lambda item: (item.kind is not NoticeKind.CHANGED, item.order), default=None
+        )
     return min(alerts, key=lambda item: item.order, default=None)
 
 

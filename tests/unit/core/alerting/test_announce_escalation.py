@@ -394,6 +394,31 @@ def test_an_escalation_goes_on_if_only_a_reminder_outlasts_a_retraction() -> Non
     assert story.at(3_701) == [("pager", "escalation", 1)]
 
 
+def test_an_escalation_begins_anew_with_the_alert_that_corrects_a_recovery() -> None:
+    """The page of a later step has outlasted the retraction, which has ended the acknowledgement."""
+    story = Story(config(Route(notify=("oncall",))))
+    story.book.state = replace(story.book.state, gate=LATER_ACKS_SINCE)
+    assert story.at(701) == [("pager", "escalation", 1)]
+    story.acknowledge()
+    story.book.must("b", c.Retract(ids=(story.items[0].id,), at_wall=WALL + 1_499))
+    assert story.at(1_500) == [("chat", "firing", 0)]
+    assert story.at(2_110) == [("pager", "escalation", 1)]
+
+
+def test_an_escalation_keeps_its_times_through_a_second_retraction() -> None:
+    """They count from the alert that was retracted last, if a reminder has outlasted it."""
+    steps = (EscalationStep(after_s=0.0, notify=("chat",)), EscalationStep(after_s=HOUR_S, notify=("pager",)))
+    story = Story(replace(config(Route(notify=("oncall",))), escalations={"oncall": steps}))
+    story.book.state = replace(story.book.state, gate=LATER_ACKS_SINCE)
+    story.book.must("b", c.Retract(ids=(story.items[0].id,), at_wall=WALL + 2_999))
+    assert story.at(3_000) == [("chat", "firing", 0)]
+    second = story.items[-1]
+    assert story.at(4_810) == [("chat", "reminder", 1)]
+    story.book.must("b", c.Retract(ids=(second.id,), at_wall=WALL + 4_899))
+    assert story.at(4_900) == []
+    assert story.at(6_610) == [("pager", "escalation", 1)]
+
+
 def test_an_escalation_crosses_the_handover() -> None:
     """Each step and reminder goes once to who is on call then, and the end to all who were notified."""
     story = Story(_rotating((0, ("chat",)), (600, ("duty",)), (3_000, ("duty",))))
