@@ -291,6 +291,7 @@ class Settle(Struct, frozen=True, kw_only=True, tag="settle"):
     """How attempt `attempt` ended. `detail` is redacted; `retry_after_s` is what the provider asked for.
 
     `is_permanent`: the channel will reject every message until its configuration is fixed.
+    `took_s`: the time from the claim to `at_wall`.
     """
 
     id: str
@@ -301,6 +302,7 @@ class Settle(Struct, frozen=True, kw_only=True, tag="settle"):
     detail: str = ""
     retry_after_s: float = 0.0
     is_permanent: bool = False
+    took_s: float | UnsetType = UNSET
 
 
 # Pings, silences, acknowledgements and tests

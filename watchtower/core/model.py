@@ -465,13 +465,14 @@ class Outcome(StrEnum):
 
 
 class Attempt(Struct, frozen=True, kw_only=True):
-    """One attempt to send, as its sender settled it."""
+    """One attempt to send, as its sender settled it. It began `took_s` before `at_wall`."""
 
     number: int
     peer: str
     outcome: Outcome
     detail: str
     at_wall: float
+    took_s: float | UnsetType = UNSET
 
 
 class Notice(Struct, frozen=True, kw_only=True):

@@ -110,14 +110,15 @@ class QuorumLoss:
         self._is_refused = False
         self._refused_boot = -math.inf
         self._noticed_boot = -math.inf
-        # by a message's first channel: alerts in flight, the rate limit, failed attempts
+        # by a message's first channel: alerts in flight and since when, the rate limit, failed attempts
         self._sending: dict[str, tuple[str, ...]] = {}
+        self._begun_boot: dict[str, float] = {}
         self._limit_boot: dict[str, float] = {}
         self._retries: dict[str, tuple[int, float]] = {}
         self._forwarded: set[tuple[str, str]] = set()
         """Recoveries, by alert and subject, that another channel has got while their own one failed."""
-        self._recovered_wall = {(one.service, one.channel): one.at_wall for one in recoveries}
-        self._recovering: dict[str, dict[tuple[str, str], float]] = {}
+        self._recovered = {(one.service, one.channel): one for one in recoveries}
+        self._recovering: dict[str, dict[tuple[str, str], Recovery]] = {}
         """Recoveries in flight, by their message's first channel."""
         # outages that wait for their message, by service and channel; those that ended so, by channel
         self._waiting_wall: dict[tuple[str, str], float] = {}
@@ -132,8 +133,7 @@ class QuorumLoss:
     @property
     def recoveries(self) -> tuple[Recovery, ...]:
         """Last words from here that may be recoveries, until the ledger is compared with them. Saved too."""
-        known = (self._recovered_wall, *self._recovering.values())
-        return tuple(Recovery(*pair, at_wall) for some in known for pair, at_wall in some.items())
+        return tuple(one for some in (self._recovered, *self._recovering.values()) for one in some.values())
 
     @property
     def is_current(self) -> bool:
@@ -208,7 +208,7 @@ class QuorumLoss:
                 self._alerts[alert.id] = alert
             elif alert.id not in self._in_flight:
                 self._merge(known, alert)
-        for id_ in self._others.dropped(self._alerts.values(), answers):
+        for id_ in self._others.dropped(self._alerts.values(), answers) - self._in_flight:
             del self._alerts[id_]
         if self._others.answered_boot >= self._back_boot:
             self._must_ask, self._unheard = False, self._unheard - answers.keys()
@@ -282,7 +282,7 @@ class QuorumLoss:
     def tries(self, message: Outgoing, channel: str) -> None:
         """Record that `channel` may get the message, in case this process ends before `sent`."""
         if message.content is Content.RESOLVED:
-            ends = dict.fromkeys(self._last_words(message, channel), self._stepped_wall)
+            ends = {pair: Recovery(*pair, self._stepped_wall) for pair in self._last_words(message, channel)}
             self._recovering.setdefault(message.channels[0], {}).update(ends)
         for original in () if message.content is Content.MISSED else message.alerts:
             alert = self._alerts.get(original.id, original)
@@ -296,7 +296,8 @@ class QuorumLoss:
         first = message.channels[0]
         self._sending.pop(first, None)
         self._recovering.pop(first, None)
-        self._note_last_word(message, taken_by, maybe_delivered, now)
+        took_s = now.boot - self._begun_boot.pop(first, now.boot)
+        self._note_last_word(message, taken_by, maybe_delivered, now, took_s)
         if message.content is Content.RESOLVED and taken_by not in ("", first):
             # The channel that has the alert still needs its end.
             self._forwarded |= {(alert.id, one) for alert in message.alerts for one in message.subjects}
@@ -316,7 +317,7 @@ class QuorumLoss:
                 alert = replace(alert, maybe_delivered=perhaps, ending=ending)
             elif message.content is Content.RESOLVED:
                 alert = replace(unconfirmed.without(alert, message.subjects), maybe_delivered=())
-                alert = alert if alert.subjects else replace(alert, at_wall=now.wall)
+                alert = alert if alert.subjects else replace(alert, at_wall=now.wall, took_s=took_s)
             else:
                 # It may have arrived after the ledger's recovery, so it is dated now.
                 alert = replace(alert, taken_by=taken_by, maybe_delivered=(), at_wall=now.wall)
@@ -324,13 +325,14 @@ class QuorumLoss:
             self._alerts[alert.id] = alert
 
     def _note_last_word(
-        self, message: Outgoing, taken_by: str, perhaps: tuple[str, ...], now: Instant
+        self, message: Outgoing, taken_by: str, perhaps: tuple[str, ...], now: Instant, took_s: float
     ) -> None:
         if message.content is Content.RESOLVED:
-            self._recovered_wall |= dict.fromkeys(self._last_words(message, taken_by, *perhaps), now.wall)
+            for pair in self._last_words(message, taken_by, *perhaps):
+                self._recovered[pair] = Recovery(*pair, now.wall, took_s)
         elif message.content is Content.DOWN:
             for pair in self._last_words(message, taken_by):
-                self._recovered_wall.pop(pair, None)
+                self._recovered.pop(pair, None)
 
     def _last_words(self, message: Outgoing, *channels: str) -> list[tuple[str, str]]:
         """Its services on each of these channels. On a pager, a message concerns only its own page."""
@@ -402,10 +404,12 @@ class QuorumLoss:
 
         This peer did not know of them then. It looks until the quorum is stable, as its ledger may lag.
         """
-        if not (self._has_quorum and self._recovered_wall):
+        if not (self._has_quorum and self._recovered):
             return
         known = retraction.replaced(self._alerts.values())
-        for (channel, at_wall), ids in retraction.crossed(self._state, self._recovered_wall, known).items():
+        for (channel, at_wall, took_s), ids in retraction.crossed(
+            self._state, self._recovered, known
+        ).items():
             id_ = self._new_id()
             self._alerts[id_] = Alert(
                 id=id_,
@@ -414,13 +418,14 @@ class QuorumLoss:
                 taken_by=channel,
                 subjects=(),
                 at_wall=at_wall,
+                took_s=took_s,
                 replaces=tuple(ids),
             )
         # The ledger's next alert follows the recovery, even if a clock that was ahead says otherwise.
         for pair in retraction.done(self._state, known):
-            self._recovered_wall.pop(pair, None)
+            self._recovered.pop(pair, None)
         if self._is_back(boot) or self._state.gate < outbox.RETRACTS_SINCE:
-            self._recovered_wall.clear()
+            self._recovered.clear()
 
     def _tidy(self, now: _Now) -> None:
         """Drop undelivered alerts that are resolved, and subjects that need no recovery from here."""
@@ -472,6 +477,7 @@ class QuorumLoss:
     def _begun(self, message: Outgoing) -> Outgoing:
         """Mark the message as in flight: until `sent`, it may have been delivered."""
         self._sending[message.channels[0]] = tuple(alert.id for alert in message.alerts)
+        self._begun_boot[message.channels[0]] = self._stepped_boot
         ends = message.subjects if message.content is Content.RESOLVED else ()
         for alert in () if message.content is Content.MISSED else message.alerts:
             attempt = {} if ends else {self._me: alert.attempts.get(self._me, 0) + 1}

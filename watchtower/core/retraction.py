@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
-from watchtower.core.model import Instant, Notification, Outcome, State
-from watchtower.core.status import Alert
+from watchtower.core.model import Attempt, Instant, Notification, Outcome, State
+from watchtower.core.status import Alert, Recovery
 
 RETRACTED_MAX: Final = 500
 """Ids in one command, so that it fits into an entry."""
@@ -47,13 +47,20 @@ def pending(state: State, alerts: Iterable[Alert]) -> dict[str, float]:
 
 
 def remaining(state: State, alert: Alert) -> Alert:
-    """Without the ids that the ledger has retracted, no longer has, or has sent after their end."""
+    """Without the ids that the ledger has retracted, no longer has, or has sent after their end.
+
+    If one was in flight together with its end, either may have arrived last: the end is due once more.
+    """
     if state.gate < outbox.RETRACTS_SINCE:
         return replace(alert, replaces=())
     items = filter(None, map(state.notifications.get, alert.replaces))
     ended_wall = math.inf if alert.subjects else alert.at_wall
-    left = (one.id for one in items if not (one.is_retracted or _has_left_since(state, one, ended_wall)))
-    return replace(alert, replaces=tuple(left))
+    left = [one for one in items if not (one.is_retracted or _has_left_since(state, one, ended_wall))]
+    alert = replace(alert, replaces=tuple(one.id for one in left))
+    crossing = (one for one in left if _was_in_flight_after(state, one, ended_wall - alert.took_s))
+    if subjects := tuple(dict.fromkeys(one.service for one in crossing)):
+        return replace(alert, subjects=subjects, ending=subjects, maybe_delivered=(alert.taken_by,))
+    return alert
 
 
 def done(state: State, ids: Iterable[str]) -> set[tuple[str, str]]:
@@ -63,25 +70,31 @@ def done(state: State, ids: Iterable[str]) -> set[tuple[str, str]]:
 
 
 def crossed(
-    state: State, recovered_wall: Mapping[tuple[str, str], float], known: AbstractSet[str]
-) -> dict[tuple[str, float], list[str]]:
-    """The alerts of open incidents that a recovery has followed, by its channel and time.
+    state: State, recoveries: Mapping[tuple[str, str], Recovery], known: AbstractSet[str]
+) -> dict[tuple[str, float, float], list[str]]:
+    """The alerts of open incidents that a recovery may have followed, by its channel, time and duration.
 
-    `recovered_wall` is by service and channel; the ids in `known` are left out.
+    `recoveries` is by service and channel; the ids in `known` are left out.
     """
-    found: dict[tuple[str, float], list[str]] = {}
+    found: dict[tuple[str, float, float], list[str]] = {}
     for item in state.notifications.values():
-        at_wall = recovered_wall.get((item.service, item.channel))
-        if at_wall is None or item.is_retracted or item.id in known:
+        end = recoveries.get((item.service, item.channel))
+        if end is None or item.is_retracted or item.id in known:
             continue
         is_sent = outbox.is_open(state, item) and outbox.has_left(state, item)
-        if is_sent and not _has_left_since(state, item, at_wall):
-            found.setdefault((item.channel, at_wall), []).append(item.id)
+        if is_sent and not _has_left_since(state, item, end.at_wall):
+            found.setdefault((item.channel, end.at_wall, end.took_s), []).append(item.id)
     return found
 
 
 def _has_left_since(state: State, item: Notification, since_wall: float) -> bool:
+    return any(one.at_wall - (one.took_s or 0.0) > since_wall for one in _deliveries(state, item))
+
+
+def _was_in_flight_after(state: State, item: Notification, after_wall: float) -> bool:
+    return any(one.at_wall > after_wall for one in _deliveries(state, item))
+
+
+def _deliveries(state: State, item: Notification) -> list[Attempt]:
     attempts = outbox.message_of(state, item).attempts
-    return any(
-        one.at_wall > since_wall and one.outcome in (Outcome.ACCEPTED, Outcome.AMBIGUOUS) for one in attempts
-    )
+    return [one for one in attempts if one.outcome in (Outcome.ACCEPTED, Outcome.AMBIGUOUS)]

@@ -279,7 +279,7 @@ class Alert(Struct, frozen=True, kw_only=True):
     `step`: of the escalation. `ending`: the subjects whose recovery may have been delivered.
     `replaces`: the ids of alerts in the ledger whose end is reported from here, until the ledger knows that;
     `key`: their page or mail thread. `at_wall`: when it was delivered, or at last its recovery.
-    `attempts`: how often each peer has begun to send it.
+    `attempts`: how often each peer has begun to send it. `took_s`: how long its recovery was in flight.
     """
 
     id: str
@@ -295,6 +295,7 @@ class Alert(Struct, frozen=True, kw_only=True):
     replaces: tuple[str, ...] = ()
     key: str = ""
     attempts: dict[str, int] = field(default_factory=dict)
+    took_s: float = 0.0
 
     @property
     def thread(self) -> str:
@@ -303,11 +304,15 @@ class Alert(Struct, frozen=True, kw_only=True):
 
 
 class Recovery(Struct, frozen=True, array_like=True):
-    """A recovery that a channel has got from one peer, and not through the ledger."""
+    """A recovery that a channel has got from one peer, and not through the ledger.
+
+    It arrived within `took_s` before `at_wall`.
+    """
 
     service: str
     channel: str
     at_wall: float
+    took_s: float = 0.0
 
 
 class Content(StrEnum):

@@ -123,7 +123,11 @@ def merged(mine: Alert, other: Alert) -> Alert:
     But an attempt that the ending peer did not know of may have come after that end, and needs another.
     """
     if not (mine.taken_by or other.taken_by):
-        return other if has_unknown_attempt(other, mine) and not has_unknown_attempt(mine, other) else mine
+        if not has_unknown_attempt(other, mine) or has_unknown_attempt(mine, other):
+            return mine
+        return replace(
+            other, maybe_delivered=tuple(dict.fromkeys((*mine.maybe_delivered, *other.maybe_delivered)))
+        )
     base, rest = (mine, other) if mine.taken_by else (other, mine)
     kept = {*base.subjects} & {*rest.subjects}
     repeated = (one for one, by in ((base, rest), (rest, base)) if has_unknown_attempt(one, by))

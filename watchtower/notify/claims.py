@@ -323,6 +323,7 @@ class Claims:
             detail=ending.detail,
             retry_after_s=ending.retry_after_s,
             is_permanent=ending.is_permanent,
+            took_s=round(now.boot - held.t0_boot, 3),
         )
 
     def _settles(self, state: State, session: int, now: Instant) -> Iterator[Settle]:

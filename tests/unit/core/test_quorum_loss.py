@@ -11,13 +11,14 @@ from support.walks.quorum_loss import Partitions
 
 from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Enqueue, Retract
-from watchtower.core.ledger.outbox import RETRACTS_SINCE, incident_key
+from watchtower.core.ledger.outbox import DURATIONS_SINCE, RETRACTS_SINCE, incident_key
 from watchtower.core.model import Level, Matcher, Outcome, Severity, State, Verdict
 from watchtower.core.parts import Need
 from watchtower.core.quorum_loss import BACK_S, QuorumLoss
 from watchtower.core.settings import CLUSTER_SUBJECT, EscalationStep, Settings, Window, WithoutQuorum
-from watchtower.core.status import ClusterStatus, Content, Outgoing, OwnVotes, PeerAnswer, Recovery
+from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes, PeerAnswer, Recovery
 from watchtower.core.status_pages import StatusPage
+from watchtower.core.unconfirmed import merged
 from watchtower.core.view import HeldVerdict
 
 WEB, DB = service("web"), service("db")
@@ -387,6 +388,63 @@ def test_an_alert_that_an_unanswered_recovery_may_have_followed_is_retracted(res
     peer.state = book.state
     peer.live(2, WELL, "web")
     assert peer.loss.retraction(instant(peer.now)).ids == (item.id,)
+
+
+@pytest.mark.parametrize(
+    ("settled_s", "took_s", "is_retracted", "is_ended_again"),
+    [
+        pytest.param(-3, 1, True, False, id="before it"),
+        pytest.param(-1, 1, True, True, id="answered before it"),
+        pytest.param(1, 2, True, True, id="answered after it"),
+        pytest.param(2, 1, False, False, id="after it"),
+    ],
+)
+def test_an_alert_and_a_recovery_in_flight_together_are_both_doubted(
+    settled_s: int, took_s: int, is_retracted: bool, is_ended_again: bool
+) -> None:
+    """Either may be the channel's last word. The recovery took two seconds, and the outage ends."""
+    book = Book()
+    book.state = replace(book.state, gate=DURATIONS_SINCE)
+    (item,) = book.opened("web")
+    book.claim(item)
+    book.settle(item, Outcome.ACCEPTED, at_wall=WALL + settled_s, took_s=took_s)
+    peer = Peer(config(), book.state)
+    peer.loss = QuorumLoss("a", peer._new_id, recoveries=[Recovery("web", "chat", WALL, took_s=2.0)])
+    peer.live(1, WELL, "web")
+    command = peer.loss.retraction(instant(peer.now))
+    assert (command is not None) is is_retracted
+    if command:
+        book.must("a", command)
+    peer.state = book.state
+    assert peer.live(60, WELL, up=("web",)) == [("chat", Content.RESOLVED, "web")] * is_ended_again
+
+
+def test_an_alert_in_flight_is_ended_although_its_first_sender_has_ended_it() -> None:
+    """That peer has delivered it after all, and knows nothing of this one's slow attempt."""
+    peer = Peer(config())
+    peer.live(30, ALONE)
+    theirs = Alert(id="x", by="b", channel="chat", subjects=("web",), at_wall=WALL, maybe_delivered=("chat",))
+    theirs = replace(theirs, attempts={"b": 1})
+    peer.loss.on_answers({"b": PeerAnswer(has_quorum=False, alerts=(theirs,))}, instant(peer.now))
+    in_flight = []
+    peer.loss.sent = lambda message, *_: in_flight.append(message)
+    peer.live(9, ALONE, "web")
+    ended = replace(theirs, subjects=(), taken_by="chat", maybe_delivered=())
+    peer.answers = {"b": PeerAnswer(has_quorum=False, alerts=(ended,))}
+    peer.live(20, ALONE, "web")
+    del peer.loss.sent
+    (message,) = in_flight
+    assert message.id == "x"
+    peer.loss.sent(message, "chat", instant(peer.now))
+    assert ("chat", Content.RESOLVED, "web") in peer.live(60, ALONE, up=("web",))
+
+
+def test_a_later_attempt_elsewhere_does_not_hide_where_an_alert_may_have_arrived() -> None:
+    """The other peer learned of it before its fallback was tried."""
+    mine = Alert(id="x", by="a", channel="chat", subjects=("web",), at_wall=WALL, attempts={"a": 1})
+    theirs = replace(mine, maybe_delivered=("chat",), attempts={"a": 1, "b": 1})
+    both = merged(replace(mine, maybe_delivered=("pager",)), theirs)
+    assert (set(both.maybe_delivered), both.attempts) == ({"chat", "pager"}, theirs.attempts)
 
 
 def test_a_recovery_dated_by_a_clock_ahead_retracts_only_once() -> None:

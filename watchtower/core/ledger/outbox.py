@@ -11,6 +11,7 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from watchtower.core import commands as c
@@ -55,6 +56,8 @@ DIGEST_SUBJECT: Final = "*"
 """The subject of digests; not a valid service name."""
 RETRACTS_SINCE: Final = 5
 """The first command version in which alerts can be retracted."""
+DURATIONS_SINCE: Final = 6
+"""The first command version in which an attempt records how long it took."""
 STORMS_SINCE: Final = 5
 """The first command version in which digests overtake each other, missed alerts are kept for their summary,
 and a delivery does not end a Retry-After."""
@@ -152,7 +155,7 @@ def settle(state: State, entry: Entry, command: c.Settle) -> Applied:
         return state, refuse("not from the live claim")
     if settled == item:
         return state, refuse("nothing changes")
-    state = _put(state, _recorded(settled, entry, command))
+    state = _put(state, _recorded(state, settled, entry, command))
     return tidy(_with_channel(state, item.channel, command)), DONE
 
 
@@ -193,13 +196,14 @@ def _not_accepted(item: Notification, outcome: Outcome) -> Notification:
     return replace(item, stage=stage, arrival=arrival)
 
 
-def _recorded(item: Notification, entry: Entry, command: c.Settle) -> Notification:
+def _recorded(state: State, item: Notification, entry: Entry, command: c.Settle) -> Notification:
     attempt = Attempt(
         number=command.attempt,
         peer=entry.by,
         outcome=command.outcome,
         detail=command.detail[:200],
         at_wall=command.at_wall,
+        took_s=command.took_s if state.gate >= DURATIONS_SINCE else UNSET,
     )
     failed = command.outcome not in (Outcome.ACCEPTED, Outcome.SUPERSEDED)
     return replace(
