@@ -1148,13 +1148,19 @@ def _(patch):
 def _(patch):
     """An alert is retracted although it is sent after its recovery."""
     patch(outbox, "can_retract", lambda _state, item: not item.is_retracted)
-    patch(retraction, "_has_left_since", lambda *_: False)
+    patch(retraction, "_deliveries", lambda *_: [])
 
 
 @fault("recoveries-cross-alerts", PlanFile("recovery-overtakes-an-alert"))
 def _(patch):
     """A late recovery stays the last word about a new outage."""
     patch(QuorumLoss, "_note_crossed", lambda *_: None)
+
+
+@fault("orders-by-the-answers", PlanFile("alert-and-recovery-in-flight"))
+def _(patch):
+    """An alert is taken for ended by a recovery that arrived before it and was answered after it."""
+    patch(retraction, "ended_again", lambda *_: None)
 
 
 @fault("forgets-its-recoveries", PlanFile("recovery-of-an-unknown-incident"))

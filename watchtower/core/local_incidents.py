@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
+from functools import cached_property
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -209,6 +210,14 @@ class Announced:
             outbox.has_arrived(self._state, end) and end.notice.at_wall > alert.at_wall for end in ends
         )
 
+    def has_page(self, service: str, alert: Alert) -> bool:
+        """True if the open incident of `service` has the page of `alert`."""
+        return self._pages.opened(self._state.service(service).open, alert.taken_by) == alert.thread
+
+    @cached_property
+    def _pages(self) -> Pages:
+        return Pages(self._state)
+
     def contradicts(self, service: str, alert: Alert) -> bool:
         """True if the recovery of an earlier outage reaches the channel after `alert`."""
         ends = (outbox.message_of(self._state, end) for end in self._ends.get((service, alert.taken_by), ()))
@@ -216,8 +225,8 @@ class Announced:
 
     def unended(self) -> Iterator[tuple[str, str, list[Notification]]]:
         """The alerts that no recovery has followed yet, with their channel and page, incident by incident."""
-        state, pages = self._state, Pages(self._state)
+        state = self._state
         for (number, channel), items in self._left.items():
             ends = (end for end in self._ends.get((items[0].service, channel), ()) if end.incident == number)
             if outbox.is_open(state, items[0]) or any(outbox.is_unfinished(state, end) for end in ends):
-                yield channel, pages.opened(number, channel), items
+                yield channel, self._pages.opened(number, channel), items

@@ -250,7 +250,9 @@ class QuorumLoss:
         if self.is_idle:
             return ()
         for alert in [one for one in self._alerts.values() if one.replaces and self._has_quorum]:
-            self._alerts[alert.id] = retraction.remaining(context.state, alert)
+            self._alerts[alert.id] = left = retraction.remaining(context.state, alert)
+            if again := retraction.ended_again(context.state, left):
+                self._alerts.setdefault(again.id, again)
         self._ledger = Announced(context.state, retraction.replaced(self._alerts.values()))
         first = unconfirmed.primary_channel(context)
         if not (first and status.had_quorum):
@@ -461,8 +463,12 @@ class QuorumLoss:
 
     def _is_settled(self, now: _Now, subject: str, alert: Alert) -> bool:
         """True if the ledger has taken over, or it is resolved and recoveries are turned off."""
-        if subject == CLUSTER_SUBJECT or alert.taken_by in self._pagers:
+        if subject == CLUSTER_SUBJECT:
             return False
+        if alert.taken_by in self._pagers:
+            # A page is closed from here, unless the ledger has gone on under its key.
+            kept = (one for one in alert.subjects if self._is_taken_over(now, one, alert))
+            return any(now.ledger.has_page(one, alert) for one in kept)
         if self._is_taken_over(now, subject, alert):
             return True
         return not now.settings.alerting.resolved and self._is_resolved(now, subject)

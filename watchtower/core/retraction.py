@@ -47,20 +47,28 @@ def pending(state: State, alerts: Iterable[Alert]) -> dict[str, float]:
 
 
 def remaining(state: State, alert: Alert) -> Alert:
-    """Without the ids that the ledger has retracted, no longer has, or has sent after their end.
-
-    If one was in flight together with its end, either may have arrived last: the end is due once more.
-    """
+    """Without the ids that the ledger has retracted, no longer has, or has sent after their end."""
     if state.gate < outbox.RETRACTS_SINCE:
         return replace(alert, replaces=())
     items = filter(None, map(state.notifications.get, alert.replaces))
     ended_wall = math.inf if alert.subjects else alert.at_wall
-    left = [one for one in items if not (one.is_retracted or _has_left_since(state, one, ended_wall))]
-    alert = replace(alert, replaces=tuple(one.id for one in left))
-    crossing = (one for one in left if _was_in_flight_after(state, one, ended_wall - alert.took_s))
-    if subjects := tuple(dict.fromkeys(one.service for one in crossing)):
-        return replace(alert, subjects=subjects, ending=subjects, maybe_delivered=(alert.taken_by,))
-    return alert
+    left = (one.id for one in items if not (one.is_retracted or _has_left_since(state, one, ended_wall)))
+    return replace(alert, replaces=tuple(left))
+
+
+def ended_again(state: State, alert: Alert) -> Alert | None:
+    """A second end for those of its `remaining` alerts that were in flight together with the first.
+
+    Either may have arrived last. The id is the same on all peers, and not the one that a receiver has seen.
+    """
+    begun_wall = math.inf if alert.subjects else alert.at_wall - alert.took_s
+    items = filter(None, map(state.notifications.get, alert.replaces))
+    crossing = (item for item in items if any(one.at_wall > begun_wall for one in _deliveries(state, item)))
+    subjects = tuple(dict.fromkeys(item.service for item in crossing))
+    if not subjects:
+        return None
+    again = replace(alert, id=f"{alert.id}-again", key=alert.thread, maybe_delivered=(alert.taken_by,))
+    return replace(again, subjects=subjects, ending=subjects, replaces=())
 
 
 def done(state: State, ids: Iterable[str]) -> set[tuple[str, str]]:
@@ -89,10 +97,6 @@ def crossed(
 
 def _has_left_since(state: State, item: Notification, since_wall: float) -> bool:
     return any(one.at_wall - (one.took_s or 0.0) > since_wall for one in _deliveries(state, item))
-
-
-def _was_in_flight_after(state: State, item: Notification, after_wall: float) -> bool:
-    return any(one.at_wall > after_wall for one in _deliveries(state, item))
 
 
 def _deliveries(state: State, item: Notification) -> list[Attempt]:

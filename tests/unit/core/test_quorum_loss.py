@@ -12,7 +12,7 @@ from support.walks.quorum_loss import Partitions
 from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Enqueue, Retract
 from watchtower.core.ledger.outbox import DURATIONS_SINCE, RETRACTS_SINCE, incident_key
-from watchtower.core.model import Level, Matcher, Outcome, Severity, State, Verdict
+from watchtower.core.model import Level, Matcher, NoticeKind, Outcome, Severity, State, Verdict
 from watchtower.core.parts import Need
 from watchtower.core.quorum_loss import BACK_S, QuorumLoss
 from watchtower.core.settings import CLUSTER_SUBJECT, EscalationStep, Settings, Window, WithoutQuorum
@@ -417,6 +417,55 @@ def test_an_alert_and_a_recovery_in_flight_together_are_both_doubted(
         book.must("a", command)
     peer.state = book.state
     assert peer.live(60, WELL, up=("web",)) == [("chat", Content.RESOLVED, "web")] * is_ended_again
+
+
+def crossing_on_a_pager() -> tuple[Peer, Book]:
+    """A cut-off peer has closed a page while the majority was sending its alert."""
+    wanted = config(channels={"chat": "", "pager": ""})
+    pager = replace(wanted.channels["pager"], schema="pagerduty")
+    book = Book()
+    book.state = replace(book.state, gate=DURATIONS_SINCE)
+    (item,) = book.opened("web", ("pager",))
+    book.claim(item)
+    peer = Peer(replace(wanted, channels=wanted.channels | {"pager": pager}), book.state)
+    peer.live(5, WELL, "web")
+    peer.live(30, ALONE, "web")
+    assert peer.live(1, ALONE, up=("web",)) == [(name, Content.RESOLVED, "web") for name in ("chat", "pager")]
+    book.settle(item, Outcome.ACCEPTED, at_wall=instant(peer.now).wall + 1, took_s=2.0)
+    return peer, book
+
+
+def returns(peer: Peer, book: Book) -> None:
+    """It has a quorum again, and retracts."""
+    peer.state = book.state
+    peer.live(1, WELL, "web")
+    book.must("a", peer.loss.retraction(instant(peer.now)))
+    peer.state = book.state
+
+
+def test_a_page_that_an_alert_may_have_opened_again_is_closed_again() -> None:
+    """Under another id, or the receiver would drop it; and whatever another peer's older record says."""
+    peer, book = crossing_on_a_pager()
+    first, older = peer.sent[-1][1], peer.loss.alerts
+    returns(peer, book)
+    peer.answers = {"b": PeerAnswer(has_quorum=True, alerts=older)}
+    peer.live(60, WELL, up=("web",))
+    (second,) = (one for taken, one in peer.sent if taken == "pager" and one.id != first.id)
+    assert (second.content, second.alerts[0].thread) == (Content.RESOLVED, first.alerts[0].thread)
+
+
+def test_a_page_that_the_majority_has_gone_on_with_is_not_closed_again() -> None:
+    """Its reminder outlasts the retraction, so no new page takes the place of this one."""
+    peer, book = crossing_on_a_pager()
+    draft, at_wall = book.draft("pager", "web", "1.1", NoticeKind.REMINDER), instant(peer.now).wall + 20
+    book.must(
+        "a", Enqueue(epoch=1, incident=1, draft=draft, at_wall=at_wall, policy_rev=book.state.policy_rev)
+    )
+    book.claim(book.state.notifications[draft.id])
+    book.settle(book.state.notifications[draft.id], Outcome.ACCEPTED, at_wall=at_wall)
+    returns(peer, book)
+    assert peer.live(90, WELL, "web") == [("chat", Content.RESOLVED, CLUSTER_SUBJECT)]
+    assert peer.loss.is_idle
 
 
 def test_an_alert_in_flight_is_ended_although_its_first_sender_has_ended_it() -> None:

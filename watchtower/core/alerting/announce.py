@@ -331,9 +331,7 @@ def first_alert(context: Context, incident: Incident, items: list[Notification])
     alerts = [item for item in standing if item.kind not in _FOLLOW_UPS]
     if standing and not alerts:
         retracted = (item for item in severe if item.is_retracted and item.kind not in _FOLLOW_UPS)
-        return max(
-            retracted, key=lambda item: (item.kind is not NoticeKind.CHANGED, item.order), default=None
-        )
+        return max(retracted, key=lambda item: (item.kind is NoticeKind.FIRING, item.order), default=None)
     return min(alerts, key=lambda item: item.order, default=None)
 
 

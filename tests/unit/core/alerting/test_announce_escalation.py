@@ -419,6 +419,25 @@ def test_an_escalation_keeps_its_times_through_a_second_retraction() -> None:
     assert story.at(6_610) == [("pager", "escalation", 1)]
 
 
+def test_no_step_is_repeated_after_a_retraction_of_an_alert_and_its_update() -> None:
+    """The follow-ups that outlast it were timed from the alert, not from the update."""
+    steps = (EscalationStep(after_s=0.0, notify=("chat",)), EscalationStep(after_s=HOUR_S, notify=("pager",)))
+    story = Story(replace(config(Route(notify=("oncall",))), escalations={"oncall": steps}))
+    book = story.book
+    book.state = replace(book.state, gate=LATER_ACKS_SINCE)
+    draft = book.draft("chat", "web", "1.1", NoticeKind.SETTLED)
+    book.must(
+        "a",
+        c.Enqueue(epoch=1, incident=1, draft=draft, at_wall=WALL + 1_200, policy_rev=book.state.policy_rev),
+    )
+    story.deliver(book.state.notifications[draft.id], 1_201)
+    ids = tuple(item.id for item in story.items)
+    assert story.at(1_910) == [("chat", "reminder", 1)]
+    assert story.at(3_710) == [("pager", "escalation", 1)]
+    book.must("b", c.Retract(ids=ids, at_wall=WALL + 3_800))
+    assert story.at(4_810) == []
+
+
 def test_an_escalation_crosses_the_handover() -> None:
     """Each step and reminder goes once to who is on call then, and the end to all who were notified."""
     story = Story(_rotating((0, ("chat",)), (600, ("duty",)), (3_000, ("duty",))))
