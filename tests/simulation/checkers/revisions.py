@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from typing import Final
 
@@ -22,7 +23,9 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     for revision in replay.state.revisions or ():
         if revision.stage is RevisionStage.APPLIED:
             yield from _without_consent(history, revision, previous.number if previous else 0)
-            yield from _unannounced(history, revision, previous.text_hash if previous else "")
+            # Peers that have lost a text run their files, so the next revision is no change from that text.
+            if not (previous and is_text_lost(history, previous, _proposed_at(history, revision))):
+                yield from _unannounced(history, revision, previous.text_hash if previous else "")
             previous = revision
     for peer, state in history.finals.items():
         if left := pending(state.revisions):
@@ -34,12 +37,16 @@ def check(history: History, replay: Replay) -> Iterator[str]:
             yield f"no revision is in force, but {peer} runs {runs}"
 
 
-def is_text_lost(history: History, revision: Revision) -> bool:
+def is_text_lost(history: History, revision: Revision, until: float = math.inf) -> bool:
     """Whether every peer has lost its disk since the text was proposed. The log holds only its hash."""
+    at = _proposed_at(history, revision)
+    return all(any(at < one.since < until for one in history.of("wiped", peer)) for peer in history.finals)
+
+
+def _proposed_at(history: History, revision: Revision) -> float:
     commands = ((one.at, one.entry.command) for one in history.log.values() if one.ok)
     proposed = (at for at, one in commands if isinstance(one, c.ProposeRevision) and one.id == revision.id)
-    at = min(proposed, default=history.ended_at)
-    return all(any(spell.since > at for spell in history.of("wiped", peer)) for peer in history.finals)
+    return min(proposed, default=history.ended_at)
 
 
 def _without_consent(history: History, revision: Revision, base: int) -> Iterator[str]:
