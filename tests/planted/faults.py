@@ -1163,6 +1163,12 @@ def _(patch):
     patch(retraction, "ended_again", lambda *_: None)
 
 
+@fault("votes-outlast-a-drain", PlanFile("drained-just-after-an-absence"))
+def _(patch):
+    """Down votes from a peer's absence stand while it is drained, and count when the drain ends."""
+    patch(votes, "_is_unready_peer", lambda *_: False)
+
+
 @fault("forgets-its-recoveries", PlanFile("recovery-of-an-unknown-incident"))
 def _(patch):
     """A peer that was cut off and restarts leaves its recovery as the last word about an open incident."""

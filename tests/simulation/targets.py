@@ -93,6 +93,7 @@ class Targets:
             text=text,
             at_wall=began.wall,
             duration_ms=20.0,
+            facts={"status": 503.0} if condition == "unready" else {},
         )
 
     def _condition(self, me: str, service: Service) -> str:

@@ -48,6 +48,7 @@ class View(Struct, frozen=True, kw_only=True):
     `free_boot`: when the lease expires or was released; `unclaimed_boot`: see `last_unclaimed_boot`.
     `differs_boot`: since when it reports a config that is not in force; `section_hashes`: of its file.
     `opened_boot`: by incident, when this process saw it open.
+    `joins_boot`: its last two joins. Unlike `joined_boot`, it leaves out the ends of sessions.
     `starts_boot`: its latest starts that followed no planned stop, by boot id.
     `kinds_before`: by service, its kind of probe before the reload.
     `revision_boot`: by number and stage, when this process saw the pending revision reach that stage.
@@ -71,6 +72,7 @@ class View(Struct, frozen=True, kw_only=True):
     differs_boot: dict[str, float] = {}
     section_hashes: dict[str, dict[str, str]] = {}
     opened_boot: dict[int, float] = {}
+    joins_boot: dict[str, tuple[float, ...]] = {}
     left_boot: dict[str, float] = {}
     starts_boot: dict[str, dict[str, float]] = {}
     kinds_before: dict[str, str] = {}
@@ -103,10 +105,12 @@ def listen(view: View, state: State, now: Instant) -> View:
     if view.report_marks is None:
         return replace(view, report_marks=marks)
     reported, samples, joined = dict(view.reported_boot), dict(view.clock_samples_s), dict(view.joined_boot)
-    starts = dict(view.starts_boot)
+    starts, joins = dict(view.starts_boot), dict(view.joins_boot)
     for peer, mark in marks.items():
         if mark[0] != view.report_marks.get(peer, (0, 0))[0]:
             joined[peer] = now.boot
+            if state.row(peer).boot_id:
+                joins[peer] = (*joins.get(peer, ()), now.boot)[-2:]
             # A starting process replays old joins, which must not count.
             row, known = state.row(peer), starts.get(peer, {})
             is_now = abs(now.wall - row.joined_wall) < JUST_NOW_S
@@ -134,6 +138,7 @@ def listen(view: View, state: State, now: Instant) -> View:
         report_marks=marks,
         reported_boot=reported,
         joined_boot=joined,
+        joins_boot=joins,
         starts_boot=starts,
         resumed_boot=now.boot if is_resumed else view.resumed_boot,
         lost_boot=last_boot if is_regained else view.lost_boot,

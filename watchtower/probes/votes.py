@@ -297,6 +297,9 @@ class Vantage:
             early = replace(result, opinion=Opinion.UNKNOWN, text=text[:EVIDENCE_TEXT_MAX])
             track.take(early, now.boot)
             return Recheck(service=result.service, in_s=pause_s)
+        if _BADNESS[track.opinion] and _is_unready_peer(track.service, result):
+            # It is alive again. A vote that stood until it is ready would then be held against it.
+            track = self._tracks[result.service] = Track(track.service, now.boot)
         in_s = track.take(result, now.boot)
         self._proof.take(result, track, now.boot)
         if not track.is_plain:
@@ -571,6 +574,12 @@ def _truncate(changes: Mapping[str, Vote | None]) -> dict[str, Vote | None]:
             break
         taken[name] = vote
     return taken
+
+
+def _is_unready_peer(service: Service, result: Result) -> bool:
+    """True if a peer has answered that it is not ready, as while it starts or is drained."""
+    has_answered = result.opinion is Opinion.UNKNOWN and "status" in result.facts
+    return has_answered and isinstance(service.target, PeerTarget)
 
 
 def _difference(old: Mapping[str, Vote], new: Mapping[str, Vote]) -> dict[str, Vote | None]:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 from support.core.builders import down
-from support.probes.vantage import DEGRADED, DOWN, UNKNOWN, UP, Watch, watching
+from support.probes.vantage import DEGRADED, DOWN, UNKNOWN, UP, Watch, result, watching
 
 from watchtower.core.model import EVIDENCE_TEXT_MAX, ResultKind, Vote
 from watchtower.core.revisions import Revision
 from watchtower.core.settings import ProbeSettings, Service
+from watchtower.core.targets import PeerTarget
 from watchtower.probes.votes import Track
 
 SUSPECT = Vote(opinion=UP, suspect=True)
@@ -46,6 +47,17 @@ def test_what_is_pending_is_unknown_and_the_rest_votes() -> None:
     watch.see("db", UP)
     watch.settle()
     assert watch.votes() == {"web": (UP, False), "db": (UP, False), "mail": (UNKNOWN, False)}
+
+
+@pytest.mark.parametrize(("facts", "expected"), [({"status": 503.0}, UP), ({}, DOWN)])
+def test_a_peer_that_answers_is_not_down_when_it_is_ready_again(facts, expected) -> None:
+    """It was drained as soon as it was back. A probe that could not be made says nothing about it."""
+    watch = Watch("peer/b", target=PeerTarget(peer="b", url="http://b.example"))
+    watch.see("peer/b", DOWN, DOWN)
+    watch.vantage.take(replace(result("peer/b", UNKNOWN), facts=facts), watch.now)
+    watch.see("peer/b", UP)
+    watch.checked()
+    assert watch.vote("peer/b").opinion is expected
 
 
 def test_another_membership_is_confirmed_at_once() -> None:

@@ -50,8 +50,8 @@ JOIN_GRACE_S: Final = 120.0
 SINGLE_VOTE_ALERT_AFTER_S: Final = 120.0
 COMING_S: Final = 10.0
 """For this long after a join or a loss of quorum, down votes may date from the peer's absence."""
-AWAY_MAX_S: Final = 60.0
-"""Older down votes are not about a single absence: the peer comes and goes."""
+COMES_AND_GOES_S: Final = 60.0
+"""Down votes that have outlasted an earlier join count once they are this old."""
 CONFIG_DIFFERS_ALERT_AFTER_S: Final = 120.0
 """Time to roll a new file out to all hosts."""
 CLOCKS_AGREE_S: Final = 10.0
@@ -426,10 +426,10 @@ def _peer_verdict(peer: str, votes: Verdict, state: State, view: View, now: Inst
     crashes = _crashes(peer, view, now)
     votes = _discount_single_vote(votes, now)
     if not crashes and votes.level in (Level.DOWN, Level.DEGRADED, Level.PARTIAL):
-        # It may have only just joined, for the first time or after one absence.
-        is_first = row.session <= state.session_base + 1
-        was_away_once = now.wall - votes.since_wall < AWAY_MAX_S
-        is_new = (is_first or was_away_once) and quorum.joined_s(peer, view, now) < COMING_S
+        # It may have only just joined, for the first time or after one absence of any length.
+        failing_s, earlier = now.wall - votes.since_wall, view.joins_boot.get(peer, ())[:-1]
+        comes_and_goes = failing_s >= COMES_AND_GOES_S and any(now.boot - at < failing_s for at in earlier)
+        is_new = not comes_and_goes and quorum.joined_s(peer, view, now) < COMING_S
         is_back = now.boot - view.alone_boot < COMING_S
         excuse = "has just started" if is_new else quorum.RESUMING if is_back else ""
         return replace(votes, level=None, reason=excuse) if excuse else votes

@@ -12,7 +12,7 @@ from support.core.builders import WALL, Book, instant, view
 from watchtower.core import commands as c
 from watchtower.core.model import Level, Opinion, State, Verdict
 from watchtower.core.verdicts import evaluate, quorum
-from watchtower.core.view import View
+from watchtower.core.view import View, listen
 
 UP = Verdict(level=Level.UP, reason="2 of 2 peers see it up")
 NONE = Verdict(level=None, reason="no 2 of 2 peers agree")
@@ -130,28 +130,31 @@ def test_before_the_founding_nothing_is_down() -> None:
 
 
 @pytest.mark.parametrize(
-    ("joined_s", "votes_age_s", "joins", "level"),
+    ("joined_s", "votes_age_s", "joined_before_s", "level"),
     [
-        (9.0, 20.0, 3, None),
-        (10.0, 20.0, 3, Level.DOWN),
-        (9.0, 59.0, 3, None),
-        (9.0, 60.0, 3, Level.DOWN),
-        (9.0, 600.0, 1, None),
-        (10.0, 600.0, 1, Level.DOWN),
+        pytest.param(9.0, 20.0, 900.0, None, id="just back"),
+        pytest.param(10.0, 20.0, 900.0, Level.DOWN, id="back for long"),
+        pytest.param(9.0, 600.0, 900.0, None, id="back from a reboot"),
+        pytest.param(9.0, 59.0, 20.0, None, id="restarted twice"),
+        pytest.param(9.0, 60.0, 20.0, Level.DOWN, id="comes and goes"),
+        pytest.param(9.0, 600.0, None, None, id="just added"),
+        pytest.param(10.0, 600.0, None, Level.DOWN, id="added, not there"),
     ],
-    ids=["just back", "back for long", "away for long", "comes and goes", "just added", "added, not there"],
 )
 def test_votes_cast_while_it_was_away_do_not_count_at_once(
-    joined_s: float, votes_age_s: float, joins: int, level: Level | None
+    joined_s: float, votes_age_s: float, joined_before_s: float | None, level: Level | None
 ) -> None:
     """A planned restart, or a first start, pages nobody; a peer that comes and goes does."""
     book = Book()
-    book.state = replace(
-        book.state, peers={**book.state.peers, "b": replace(book.state.row("b"), session=joins)}
-    )
-    peer_view = view(boot=100.0, joined_boot={"b": 100.0 - joined_s})
-    votes = replace(DOWN, since_wall=instant(100.0).wall - votes_age_s)
-    assert judged(book, votes, peer_view)[0] is level
+    peer_view = listen(view(boot=1_000.0), book.state, instant(0.0))
+    for ago_s in filter(None, (joined_before_s, joined_s)):
+        if ago_s == joined_s:
+            book.must("a", c.Gone(epoch=1, peer="b", peer_session=book.state.row("b").session))
+            peer_view = listen(peer_view, book.state, instant(999.0 - ago_s))
+        book.join("b", f"boot {ago_s}")
+        peer_view = listen(peer_view, book.state, instant(1_000.0 - ago_s))
+    votes = replace(DOWN, since_wall=instant(1_000.0).wall - votes_age_s)
+    assert judged(book, votes, peer_view, boot=1_000.0)[0] is level
 
 
 @pytest.mark.parametrize(("resumed_s", "level"), [(14.0, None), (15.0, Level.DOWN)])
