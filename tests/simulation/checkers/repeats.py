@@ -99,10 +99,8 @@ def _could_know(history: History, earlier: Receipt, again: Receipt) -> bool:
 
 def _violations(history: History, replay: Replay, earlier: Receipt, again: Receipt) -> Iterator[str]:
     what = f"{again.at:.2f} {again.process} repeats {again.delivery_id} on {again.channel}"
-    claimed = max(
-        (one.at for one in replay.claims if (one.id, one.boot) == (again.delivery_id, again.process)),
-        default=0.0,
-    )
+    claim = again.delivery_id, again.process, again.attempt
+    claimed = max((one.at for one in replay.claims if (one.id, one.boot, one.attempt) == claim), default=0.0)
     known = min(
         (
             one.at
