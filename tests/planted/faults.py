@@ -1157,9 +1157,9 @@ def _(patch):
     patch(QuorumLoss, "_note_crossed", lambda *_: None)
 
 
-@fault("orders-by-the-answers", PlanFile("alert-and-recovery-in-flight"))
+@fault("orders-by-two-clocks", PlanFile("alert-and-recovery-in-flight"))
 def _(patch):
-    """An alert is taken for ended by a recovery that arrived before it and was answered after it."""
+    """An alert is taken for ended by a recovery that arrived before it, but is dated after it."""
     patch(retraction, "ended_again", lambda *_: None)
 
 

@@ -34,6 +34,7 @@ from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes, PeerAnswer, Recovery
 
 ASK_EVERY_S: Final = 5.0
+JUMP_S: Final = 1.0
 ASK_FOR_S: Final = 60.0
 """After the first round, a peer that has not answered is asked for so long. Nothing waits for it."""
 HANDOVER_S: Final = 15.0
@@ -110,15 +111,14 @@ class QuorumLoss:
         self._is_refused = False
         self._refused_boot = -math.inf
         self._noticed_boot = -math.inf
-        # by a message's first channel: alerts in flight and since when, the rate limit, failed attempts
+        # by a message's first channel: alerts in flight, the rate limit, failed attempts
         self._sending: dict[str, tuple[str, ...]] = {}
-        self._begun_boot: dict[str, float] = {}
         self._limit_boot: dict[str, float] = {}
         self._retries: dict[str, tuple[int, float]] = {}
         self._forwarded: set[tuple[str, str]] = set()
         """Recoveries, by alert and subject, that another channel has got while their own one failed."""
-        self._recovered = {(one.service, one.channel): one for one in recoveries}
-        self._recovering: dict[str, dict[tuple[str, str], Recovery]] = {}
+        self._recovered_wall = {(one.service, one.channel): one.at_wall for one in recoveries}
+        self._recovering: dict[str, dict[tuple[str, str], float]] = {}
         """Recoveries in flight, by their message's first channel."""
         # outages that wait for their message, by service and channel; those that ended so, by channel
         self._waiting_wall: dict[tuple[str, str], float] = {}
@@ -133,7 +133,8 @@ class QuorumLoss:
     @property
     def recoveries(self) -> tuple[Recovery, ...]:
         """Last words from here that may be recoveries, until the ledger is compared with them. Saved too."""
-        return tuple(one for some in (self._recovered, *self._recovering.values()) for one in some.values())
+        known = (self._recovered_wall, *self._recovering.values())
+        return tuple(Recovery(*pair, at_wall) for some in known for pair, at_wall in some.items())
 
     @property
     def is_current(self) -> bool:
@@ -244,6 +245,7 @@ class QuorumLoss:
 
     def step(self, context: Context, status: ClusterStatus, own: OwnVotes) -> tuple[Outgoing, ...]:
         """The messages that are missing now. For each of them `sent` must follow."""
+        self._follow_clock(context.now)
         self._observe(context, status, own)
         self._state, self._stepped_wall = context.state, context.now.wall
         self._note_crossed(context.now.boot)
@@ -284,7 +286,7 @@ class QuorumLoss:
     def tries(self, message: Outgoing, channel: str) -> None:
         """Record that `channel` may get the message, in case this process ends before `sent`."""
         if message.content is Content.RESOLVED:
-            ends = {pair: Recovery(*pair, self._stepped_wall) for pair in self._last_words(message, channel)}
+            ends = dict.fromkeys(self._last_words(message, channel), self._stepped_wall)
             self._recovering.setdefault(message.channels[0], {}).update(ends)
         for original in () if message.content is Content.MISSED else message.alerts:
             alert = self._alerts.get(original.id, original)
@@ -298,8 +300,7 @@ class QuorumLoss:
         first = message.channels[0]
         self._sending.pop(first, None)
         self._recovering.pop(first, None)
-        took_s = now.boot - self._begun_boot.pop(first, now.boot)
-        self._note_last_word(message, taken_by, maybe_delivered, now, took_s)
+        self._note_last_word(message, taken_by, maybe_delivered, now)
         if message.content is Content.RESOLVED and taken_by not in ("", first):
             # The channel that has the alert still needs its end.
             self._forwarded |= {(alert.id, one) for alert in message.alerts for one in message.subjects}
@@ -319,7 +320,7 @@ class QuorumLoss:
                 alert = replace(alert, maybe_delivered=perhaps, ending=ending)
             elif message.content is Content.RESOLVED:
                 alert = replace(unconfirmed.without(alert, message.subjects), maybe_delivered=())
-                alert = alert if alert.subjects else replace(alert, at_wall=now.wall, took_s=took_s)
+                alert = alert if alert.subjects else replace(alert, at_wall=now.wall)
             else:
                 # It may have arrived after the ledger's recovery, so it is dated now.
                 alert = replace(alert, taken_by=taken_by, maybe_delivered=(), at_wall=now.wall)
@@ -327,14 +328,13 @@ class QuorumLoss:
             self._alerts[alert.id] = alert
 
     def _note_last_word(
-        self, message: Outgoing, taken_by: str, perhaps: tuple[str, ...], now: Instant, took_s: float
+        self, message: Outgoing, taken_by: str, perhaps: tuple[str, ...], now: Instant
     ) -> None:
         if message.content is Content.RESOLVED:
-            for pair in self._last_words(message, taken_by, *perhaps):
-                self._recovered[pair] = Recovery(*pair, now.wall, took_s)
+            self._recovered_wall |= dict.fromkeys(self._last_words(message, taken_by, *perhaps), now.wall)
         elif message.content is Content.DOWN:
             for pair in self._last_words(message, taken_by):
-                self._recovered.pop(pair, None)
+                self._recovered_wall.pop(pair, None)
 
     def _last_words(self, message: Outgoing, *channels: str) -> list[tuple[str, str]]:
         """Its services on each of these channels. On a pager, a message concerns only its own page."""
@@ -364,6 +364,13 @@ class QuorumLoss:
             copy = unconfirmed.copy_for(alert, channel)
             if channel != alert.taken_by:
                 self._alerts.setdefault(copy.id, copy)
+
+    def _follow_clock(self, now: Instant) -> None:
+        """Date the recoveries anew when the wall clock jumps, as when the majority corrects it."""
+        if self._recovered_wall and self._stepped_boot > -math.inf:
+            jump_s = (now.wall - self._stepped_wall) - (now.boot - self._stepped_boot)
+            if abs(jump_s) > JUMP_S:
+                self._recovered_wall = {pair: at + jump_s for pair, at in self._recovered_wall.items()}
 
     def _observe(self, context: Context, status: ClusterStatus, own: OwnVotes) -> None:
         """Update the time without a quorum, and whether this peer can notify."""
@@ -406,12 +413,10 @@ class QuorumLoss:
 
         This peer did not know of them then. It looks until the quorum is stable, as its ledger may lag.
         """
-        if not (self._has_quorum and self._recovered):
+        if not (self._has_quorum and self._recovered_wall):
             return
         known = retraction.replaced(self._alerts.values())
-        for (channel, at_wall, took_s), ids in retraction.crossed(
-            self._state, self._recovered, known
-        ).items():
+        for (channel, at_wall), ids in retraction.crossed(self._state, self._recovered_wall, known).items():
             id_ = self._new_id()
             self._alerts[id_] = Alert(
                 id=id_,
@@ -420,14 +425,14 @@ class QuorumLoss:
                 taken_by=channel,
                 subjects=(),
                 at_wall=at_wall,
-                took_s=took_s,
                 replaces=tuple(ids),
+                may_cross=True,
             )
         # The ledger's next alert follows the recovery, even if a clock that was ahead says otherwise.
         for pair in retraction.done(self._state, known):
-            self._recovered.pop(pair, None)
+            self._recovered_wall.pop(pair, None)
         if self._is_back(boot) or self._state.gate < outbox.RETRACTS_SINCE:
-            self._recovered.clear()
+            self._recovered_wall.clear()
 
     def _tidy(self, now: _Now) -> None:
         """Drop undelivered alerts that are resolved, and subjects that need no recovery from here."""
@@ -483,7 +488,6 @@ class QuorumLoss:
     def _begun(self, message: Outgoing) -> Outgoing:
         """Mark the message as in flight: until `sent`, it may have been delivered."""
         self._sending[message.channels[0]] = tuple(alert.id for alert in message.alerts)
-        self._begun_boot[message.channels[0]] = self._stepped_boot
         ends = message.subjects if message.content is Content.RESOLVED else ()
         for alert in () if message.content is Content.MISSED else message.alerts:
             attempt = {} if ends else {self._me: alert.attempts.get(self._me, 0) + 1}
@@ -520,6 +524,7 @@ class QuorumLoss:
                 subjects=tuple(dict.fromkeys(item.service for item in items)),
                 at_wall=now.context.now.wall,
                 replaces=tuple(item.id for item in items),
+                may_cross=any(outbox.is_unfinished(now.context.state, item) for item in items),
                 key=page or (outbox.incident_key(now.context.state, items[0].incident) if is_single else ""),
             )
             self._alerts[alert.id] = alert

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Attempt, Instant, Notification, Outcome, State
-from watchtower.core.status import Alert, Recovery
+from watchtower.core.status import Alert
 
 RETRACTED_MAX: Final = 500
 """Ids in one command, so that it fits into an entry."""
@@ -51,21 +51,20 @@ def remaining(state: State, alert: Alert) -> Alert:
     if state.gate < outbox.RETRACTS_SINCE:
         return replace(alert, replaces=())
     items = filter(None, map(state.notifications.get, alert.replaces))
-    ended_wall = math.inf if alert.subjects else alert.at_wall
+    ended_wall = alert.at_wall if alert.may_cross and not alert.subjects else math.inf
     left = (one.id for one in items if not (one.is_retracted or _has_left_since(state, one, ended_wall)))
     return replace(alert, replaces=tuple(left))
 
 
 def ended_again(state: State, alert: Alert) -> Alert | None:
-    """A second end for those of its `remaining` alerts that were in flight together with the first.
+    """A second end for those of its `remaining` alerts that the ledger has sent unknown to this peer.
 
-    Either may have arrived last. The id is the same on all peers, and not the one that a receiver has seen.
+    Two clocks cannot prove that the first end arrived last, and after the retraction the ledger sends none.
+    The id is the same on all peers, and not the one that a receiver has seen.
     """
-    begun_wall = math.inf if alert.subjects else alert.at_wall - alert.took_s
     items = filter(None, map(state.notifications.get, alert.replaces))
-    crossing = (item for item in items if any(one.at_wall > begun_wall for one in _deliveries(state, item)))
-    subjects = tuple(dict.fromkeys(item.service for item in crossing))
-    if not subjects:
+    subjects = tuple(dict.fromkeys(item.service for item in items if _deliveries(state, item)))
+    if alert.subjects or not (alert.may_cross and subjects):
         return None
     again = replace(alert, id=f"{alert.id}-again", key=alert.thread, maybe_delivered=(alert.taken_by,))
     return replace(again, subjects=subjects, ending=subjects, replaces=())
@@ -78,20 +77,20 @@ def done(state: State, ids: Iterable[str]) -> set[tuple[str, str]]:
 
 
 def crossed(
-    state: State, recoveries: Mapping[tuple[str, str], Recovery], known: AbstractSet[str]
-) -> dict[tuple[str, float, float], list[str]]:
-    """The alerts of open incidents that a recovery may have followed, by its channel, time and duration.
+    state: State, recovered_wall: Mapping[tuple[str, str], float], known: AbstractSet[str]
+) -> dict[tuple[str, float], list[str]]:
+    """The alerts of open incidents that a recovery may have followed, by its channel and time.
 
-    `recoveries` is by service and channel; the ids in `known` are left out.
+    `recovered_wall` is by service and channel; the ids in `known` are left out.
     """
-    found: dict[tuple[str, float, float], list[str]] = {}
+    found: dict[tuple[str, float], list[str]] = {}
     for item in state.notifications.values():
-        end = recoveries.get((item.service, item.channel))
-        if end is None or item.is_retracted or item.id in known:
+        at_wall = recovered_wall.get((item.service, item.channel))
+        if at_wall is None or item.is_retracted or item.id in known:
             continue
         is_sent = outbox.is_open(state, item) and outbox.has_left(state, item)
-        if is_sent and not _has_left_since(state, item, end.at_wall):
-            found.setdefault((item.channel, end.at_wall, end.took_s), []).append(item.id)
+        if is_sent and not _has_left_since(state, item, at_wall):
+            found.setdefault((item.channel, at_wall), []).append(item.id)
     return found
 
 

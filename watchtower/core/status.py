@@ -279,7 +279,8 @@ class Alert(Struct, frozen=True, kw_only=True):
     `step`: of the escalation. `ending`: the subjects whose recovery may have been delivered.
     `replaces`: the ids of alerts in the ledger whose end is reported from here, until the ledger knows that;
     `key`: their page or mail thread. `at_wall`: when it was delivered, or at last its recovery.
-    `attempts`: how often each peer has begun to send it. `took_s`: how long its recovery was in flight.
+    `attempts`: how often each peer has begun to send it.
+    `may_cross`: the ledger may have sent what it replaces without this peer's knowledge.
     """
 
     id: str
@@ -295,7 +296,7 @@ class Alert(Struct, frozen=True, kw_only=True):
     replaces: tuple[str, ...] = ()
     key: str = ""
     attempts: dict[str, int] = field(default_factory=dict)
-    took_s: float = 0.0
+    may_cross: bool = False
 
     @property
     def thread(self) -> str:
@@ -304,15 +305,11 @@ class Alert(Struct, frozen=True, kw_only=True):
 
 
 class Recovery(Struct, frozen=True, array_like=True):
-    """A recovery that a channel has got from one peer, and not through the ledger.
-
-    It arrived within `took_s` before `at_wall`.
-    """
+    """A recovery that a channel has got from one peer, and not through the ledger."""
 
     service: str
     channel: str
     at_wall: float
-    took_s: float = 0.0
 
 
 class Content(StrEnum):

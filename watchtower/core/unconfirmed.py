@@ -132,12 +132,10 @@ def merged(mine: Alert, other: Alert) -> Alert:
     kept = {*base.subjects} & {*rest.subjects}
     repeated = (one for one, by in ((base, rest), (rest, base)) if has_unknown_attempt(one, by))
     revived = [subject for one in repeated for subject in one.subjects if subject not in kept]
-    later = max(base, rest, key=lambda one: one.at_wall)
     both = replace(
         base,
         subjects=(*(one for one in base.subjects if one in kept), *revived),
-        at_wall=later.at_wall,
-        took_s=later.took_s,
+        at_wall=max(base.at_wall, rest.at_wall),
         maybe_delivered=(base.taken_by,) if revived else base.maybe_delivered,
         attempts={
             peer: max(base.attempts.get(peer, 0), rest.attempts.get(peer, 0))

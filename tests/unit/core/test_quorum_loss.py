@@ -43,6 +43,7 @@ class Peer:
         self.settings = wanted
         self.state = state or State()
         self.now = 100.0
+        self.ahead_s = 0.0
         self.ids = 0
         self.loss = QuorumLoss("a", self._new_id)
         self.broken: set[str] = set()
@@ -72,7 +73,7 @@ class Peer:
         own = OwnVotes(down={name: down(WALL) for name in fails}, up=frozenset(up), is_cut_off=is_cut_off)
         for _ in range(seconds):
             self.now += 1
-            now = instant(self.now)
+            now = replace(instant(self.now), wall=instant(self.now).wall + self.ahead_s)
             scene = Context(self.state, self.settings, view(held_verdicts=held_verdicts), now)
             for outgoing in self.loss.step(scene, status, own):
                 taken = next((name for name in outgoing.channels if name not in self.broken), "")
@@ -391,32 +392,31 @@ def test_an_alert_that_an_unanswered_recovery_may_have_followed_is_retracted(res
 
 
 @pytest.mark.parametrize(
-    ("settled_s", "took_s", "is_retracted", "is_ended_again"),
+    ("settled_s", "took_s", "is_doubted"),
     [
-        pytest.param(-3, 1, True, False, id="before it"),
-        pytest.param(-1, 1, True, True, id="answered before it"),
-        pytest.param(1, 2, True, True, id="answered after it"),
-        pytest.param(2, 1, False, False, id="after it"),
+        pytest.param(-20, 1, True, id="before it, if the clocks agree"),
+        pytest.param(1, 2, True, id="in flight with it"),
+        pytest.param(2, 1, False, id="after it"),
     ],
 )
-def test_an_alert_and_a_recovery_in_flight_together_are_both_doubted(
-    settled_s: int, took_s: int, is_retracted: bool, is_ended_again: bool
+def test_an_unknown_alert_that_a_recovery_may_have_followed_is_retracted_and_ended(
+    settled_s: int, took_s: int, is_doubted: bool
 ) -> None:
-    """Either may be the channel's last word. The recovery took two seconds, and the outage ends."""
+    """Either may be the channel's last word, and the outage ends before a new alert is sent."""
     book = Book()
     book.state = replace(book.state, gate=DURATIONS_SINCE)
     (item,) = book.opened("web")
     book.claim(item)
     book.settle(item, Outcome.ACCEPTED, at_wall=WALL + settled_s, took_s=took_s)
     peer = Peer(config(), book.state)
-    peer.loss = QuorumLoss("a", peer._new_id, recoveries=[Recovery("web", "chat", WALL, took_s=2.0)])
+    peer.loss = QuorumLoss("a", peer._new_id, recoveries=[Recovery("web", "chat", WALL)])
     peer.live(1, WELL, "web")
     command = peer.loss.retraction(instant(peer.now))
-    assert (command is not None) is is_retracted
+    assert (command is not None) is is_doubted
     if command:
         book.must("a", command)
     peer.state = book.state
-    assert peer.live(60, WELL, up=("web",)) == [("chat", Content.RESOLVED, "web")] * is_ended_again
+    assert peer.live(60, WELL, up=("web",)) == [("chat", Content.RESOLVED, "web")] * is_doubted
 
 
 def crossing_on_a_pager() -> tuple[Peer, Book]:
@@ -494,6 +494,32 @@ def test_a_later_attempt_elsewhere_does_not_hide_where_an_alert_may_have_arrived
     theirs = replace(mine, maybe_delivered=("chat",), attempts={"a": 1, "b": 1})
     both = merged(replace(mine, maybe_delivered=("pager",)), theirs)
     assert (set(both.maybe_delivered), both.attempts) == ({"chat", "pager"}, theirs.attempts)
+
+
+def test_a_recovery_dated_by_a_clock_behind_is_corrected_with_the_clock() -> None:
+    """Until then it seems to be older than the majority's alert, which it has followed."""
+    peer, book = announced(config())
+    peer.ahead_s = -3_600.0
+    peer.live(30, ALONE, "web")
+    (item,) = book.opened("web")
+    book.claim(item)
+    book.settle(item, Outcome.ACCEPTED)
+    peer.live(3, ALONE, up=("web",))
+    peer.state = book.state
+    peer.live(2, WELL, "web")
+    peer.ahead_s = 0.0
+    peer.live(1, WELL, "web")
+    assert peer.loss.retraction(instant(peer.now)).ids == (item.id,)
+
+
+def test_an_alert_from_before_the_loss_is_retracted_whatever_the_clock_says() -> None:
+    """It was delivered when this peer reported its end, so the ledger cannot have sent it later."""
+    peer, book = announced(config(), "web")
+    peer.ahead_s = -3_600.0
+    peer.live(30, ALONE, "web")
+    assert peer.live(5, ALONE, up=("web",)) == [("chat", Content.RESOLVED, "web")]
+    peer.live(3, WELL, "web")
+    assert peer.loss.retraction(instant(peer.now)).ids == tuple(book.state.notifications)
 
 
 def test_a_recovery_dated_by_a_clock_ahead_retracts_only_once() -> None:
