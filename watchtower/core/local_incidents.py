@@ -212,7 +212,7 @@ class Announced:
 
     def has_page(self, service: str, alert: Alert) -> bool:
         """True if the open incident of `service` has the page of `alert`."""
-        return self._pages.opened(self._state.service(service).open, alert.taken_by) == alert.thread
+        return self._pages.opened(self._state.service(service).incident, alert.taken_by) == alert.thread
 
     @cached_property
     def _pages(self) -> Pages:

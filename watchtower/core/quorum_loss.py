@@ -34,7 +34,6 @@ from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes, PeerAnswer, Recovery
 
 ASK_EVERY_S: Final = 5.0
-JUMP_S: Final = 1.0
 ASK_FOR_S: Final = 60.0
 """After the first round, a peer that has not answered is asked for so long. Nothing waits for it."""
 HANDOVER_S: Final = 15.0
@@ -43,6 +42,8 @@ BACK_S: Final = 10.0
 """A shorter return of the quorum is ignored."""
 PAUSED_S: Final = 5.0
 """A longer gap between steps means that the process was suspended."""
+JUMP_S: Final = 1.0
+"""A greater change of the wall clock against the boot clock, between two steps, is no drift."""
 PROBED_S: Final = 10.0
 """Time to probe again after an isolated peer's notice was delivered: its network may just have returned."""
 LOST_S: Final = 3.0
@@ -558,6 +559,14 @@ class QuorumLoss:
         If that has failed before, other channels get those that none has got yet. A pager would show nothing.
         """
         pairs = [(alert, one) for alert in alerts for one in alert.subjects if self._is_resolved(now, one)]
+        if (
+            self._has_quorum
+        ):  # or this end and the new alert of a flapping service could cross again and again
+            pairs = [
+                (alert, one)
+                for alert, one in pairs
+                if not (alert.may_cross and self._state.service(one).open)
+            ]
         unsent = [(alert, one) for alert, one in pairs if (alert.id, one) not in self._forwarded]
         falls_back = bool(unsent) and channel in self._retries
         pairs = unsent if falls_back else pairs
@@ -648,6 +657,7 @@ class QuorumLoss:
             subjects=wanted.subjects,
             at_wall=now.context.now.wall,
             step=wanted.step,
+            may_cross=False,
         )
 
     def _wanted(self, now: _Now) -> Iterator[_Wanted]:

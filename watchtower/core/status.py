@@ -280,7 +280,7 @@ class Alert(Struct, frozen=True, kw_only=True):
     `replaces`: the ids of alerts in the ledger whose end is reported from here, until the ledger knows that;
     `key`: their page or mail thread. `at_wall`: when it was delivered, or at last its recovery.
     `attempts`: how often each peer has begun to send it.
-    `may_cross`: the ledger may have sent what it replaces without this peer's knowledge.
+    `may_cross`: the ledger may have sent what it replaces unknown to this peer. Older releases do not say.
     """
 
     id: str
@@ -296,7 +296,7 @@ class Alert(Struct, frozen=True, kw_only=True):
     replaces: tuple[str, ...] = ()
     key: str = ""
     attempts: dict[str, int] = field(default_factory=dict)
-    may_cross: bool = False
+    may_cross: bool = True
 
     @property
     def thread(self) -> str:

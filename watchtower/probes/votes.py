@@ -297,7 +297,7 @@ class Vantage:
             early = replace(result, opinion=Opinion.UNKNOWN, text=text[:EVIDENCE_TEXT_MAX])
             track.take(early, now.boot)
             return Recheck(service=result.service, in_s=pause_s)
-        if _BADNESS[track.opinion] and _is_unready_peer(track.service, result):
+        if track.opinion is Opinion.DOWN and _is_unready_peer(track.service, result):
             # It is alive again. A vote that stood until it is ready would then be held against it.
             track = self._tracks[result.service] = Track(track.service, now.boot)
         in_s = track.take(result, now.boot)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec import convert
 from msgspec.structs import replace
 from support.core.builders import WALL, Book, down, instant, service, settings, view
 from support.walks.quorum_loss import Partitions
@@ -416,6 +417,9 @@ def test_an_unknown_alert_that_a_recovery_may_have_followed_is_retracted_and_end
     if command:
         book.must("a", command)
     peer.state = book.state
+    assert peer.live(60, WELL, up=("web",)) == [], "the ledger speaks of it while its incident is open"
+    book.must("a", book.closing("web", policy_rev=book.state.policy_rev))
+    peer.state = book.state
     assert peer.live(60, WELL, up=("web",)) == [("chat", Content.RESOLVED, "web")] * is_doubted
 
 
@@ -425,6 +429,7 @@ def crossing_on_a_pager() -> tuple[Peer, Book]:
     pager = replace(wanted.channels["pager"], schema="pagerduty")
     book = Book()
     book.state = replace(book.state, gate=DURATIONS_SINCE)
+    book.opened("db")
     (item,) = book.opened("web", ("pager",))
     book.claim(item)
     peer = Peer(replace(wanted, channels=wanted.channels | {"pager": pager}), book.state)
@@ -457,15 +462,26 @@ def test_a_page_that_an_alert_may_have_opened_again_is_closed_again() -> None:
 def test_a_page_that_the_majority_has_gone_on_with_is_not_closed_again() -> None:
     """Its reminder outlasts the retraction, so no new page takes the place of this one."""
     peer, book = crossing_on_a_pager()
-    draft, at_wall = book.draft("pager", "web", "1.1", NoticeKind.REMINDER), instant(peer.now).wall + 20
+    draft, at_wall = book.draft("pager", "web", "2.1", NoticeKind.REMINDER), instant(peer.now).wall + 20
     book.must(
-        "a", Enqueue(epoch=1, incident=1, draft=draft, at_wall=at_wall, policy_rev=book.state.policy_rev)
+        "a", Enqueue(epoch=1, incident=2, draft=draft, at_wall=at_wall, policy_rev=book.state.policy_rev)
     )
     book.claim(book.state.notifications[draft.id])
     book.settle(book.state.notifications[draft.id], Outcome.ACCEPTED, at_wall=at_wall)
     returns(peer, book)
     assert peer.live(90, WELL, "web") == [("chat", Content.RESOLVED, CLUSTER_SUBJECT)]
     assert peer.loss.is_idle
+
+
+def test_an_end_from_an_older_release_does_not_retract_a_later_alert() -> None:
+    """Its record does not say whether the alert was still to be sent."""
+    peer, book = announced(config(), "web")
+    old = {"id": "x", "by": "b", "channel": "chat", "taken_by": "chat", "subjects": [], "at_wall": WALL - 50}
+    peer.loss = QuorumLoss(
+        "a", peer._new_id, [convert(old | {"replaces": [*book.state.notifications]}, Alert)]
+    )
+    peer.live(1, WELL, "web")
+    assert peer.loss.retraction(instant(peer.now)) is None
 
 
 def test_an_alert_in_flight_is_ended_although_its_first_sender_has_ended_it() -> None:

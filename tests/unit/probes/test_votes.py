@@ -49,11 +49,14 @@ def test_what_is_pending_is_unknown_and_the_rest_votes() -> None:
     assert watch.votes() == {"web": (UP, False), "db": (UP, False), "mail": (UNKNOWN, False)}
 
 
-@pytest.mark.parametrize(("facts", "expected"), [({"status": 503.0}, UP), ({}, DOWN)])
-def test_a_peer_that_answers_is_not_down_when_it_is_ready_again(facts, expected) -> None:
-    """It was drained as soon as it was back. A probe that could not be made says nothing about it."""
+@pytest.mark.parametrize(
+    ("seen", "facts", "expected"),
+    [(DOWN, {"status": 503.0}, UP), (DOWN, {}, DOWN), (DEGRADED, {"status": 503.0}, DEGRADED)],
+)
+def test_a_peer_that_answers_is_not_down_when_it_is_ready_again(seen, facts, expected) -> None:
+    """It was drained as soon as it was back. That says nothing of its link, nor does a local error."""
     watch = Watch("peer/b", target=PeerTarget(peer="b", url="http://b.example"))
-    watch.see("peer/b", DOWN, DOWN)
+    watch.see("peer/b", seen, seen)
     watch.vantage.take(replace(result("peer/b", UNKNOWN), facts=facts), watch.now)
     watch.see("peer/b", UP)
     watch.checked()
