@@ -15,6 +15,8 @@ from simulation.plans import PODS
 from simulation.receivers import Word, read
 from simulation.replay import Replay
 
+from watchtower.core.commands import PutAlerts
+
 SUMMARY_S: Final = 65.0
 """After its end, or after the healing, an outage is in a summary within this time."""
 WATCHED_S: Final = 8.0
@@ -88,7 +90,7 @@ def _never_recovered(history: History, name: str, at: float) -> bool:
     """Whether its first failure, which no peer anticipated, lasts until `at`."""
     failures = history.failures(name)
     is_sound = name != JOB and not any(service == name for _, service, _, _ in history.misled)
-    is_sound &= name not in PODS or _knows_the_time(history, at)
+    is_sound &= name not in PODS or (_knows_the_time(history, at) and not _is_misread(history, name, at))
     return is_sound and bool(failures) and failures[0][0] < at < failures[0][1]
 
 
@@ -104,6 +106,22 @@ def _knows_the_time(history: History, at: float) -> bool:
         for one in history.processes.values()
     )
     return not spells or (len(history.running(at) - dict(spells).keys()) > len(peers) // 2 and not is_unaware)
+
+
+def _is_misread(history: History, pod: str, at: float) -> bool:
+    """Whether such an unaware process has stored a resend as an end. Its message may come much later."""
+    for one in history.log.values():
+        command = one.entry.command
+        if not (one.ok and one.at < at and isinstance(command, PutAlerts)):
+            continue
+        born = history.processes[one.entry.boot].born
+        is_misled = any(spell.since <= born <= spell.until for spell in history.of("clock", one.entry.by))
+        ended = {
+            alert.labels["pod"] for alert in command.alerts.values() if alert.ends_wall <= alert.received_wall
+        }
+        if is_misled and one.at < born + EARLY_S and pod in ended:
+            return True
+    return False
 
 
 def _blamed(history: History, replay: Replay) -> Iterator[str]:
