@@ -19,7 +19,7 @@ from watchtower import quorum_loss as notices
 from watchtower.cluster import library
 from watchtower.cluster.lease import Lease
 from watchtower.cluster.transport import GuardTransport, Quarantine, term_at
-from watchtower.core import alerts, retraction, selfcheck, unconfirmed
+from watchtower.core import alerts, retraction, rollout, selfcheck, unconfirmed
 from watchtower.core import commands as c
 from watchtower.core import decide as deciding
 from watchtower.core import quorum_loss as loss
@@ -1167,6 +1167,12 @@ def _(patch):
 def _(patch):
     """Down votes from a peer's absence stand while it is drained, and count when the drain ends."""
     patch(votes, "_is_unready_peer", lambda *_: False)
+
+
+@fault("away-by-missed-reports", PlanFile("revision-after-catching-up"))
+def _(patch):
+    """An alerter that was cut off counts a peer as away from the last report that it saw in time."""
+    patch(rollout, "_has_recent_report", lambda *_: False)
 
 
 @fault("forgets-its-recoveries", PlanFile("recovery-of-an-unknown-incident"))

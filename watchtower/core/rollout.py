@@ -85,7 +85,14 @@ def _is_away(context: Context, peer: str) -> bool:
     if not context.state.row(peer).boot_id:
         # The view takes the end of a session for a join, but it is no sign of life.
         silent_s = now.boot - view.reported_boot.get(peer, view.started_boot)
-    return silent_s >= AWAY_AFTER_S and not quorum.is_resuming(view, now)
+    return silent_s >= AWAY_AFTER_S and not (
+        _has_recent_report(context, peer) or quorum.is_resuming(view, now)
+    )
+
+
+def _has_recent_report(context: Context, peer: str) -> bool:
+    """By its date, because the view leaves out the reports that this peer has caught up on late."""
+    return 0 <= context.now.wall - context.state.row(peer).reported_wall < AWAY_AFTER_S
 
 
 def _reasons(lacking: dict[str, str]) -> str:
