@@ -189,18 +189,20 @@ class Claims:
         now: Instant,
         full: Collection[str] = (),
         *,
-        notified: Collection[tuple[str, str]] = (),
+        notified: Collection[tuple[str, str]] | None = (),
     ) -> Orders:
         """Compare the held claims with the applied `state` and return what to do.
 
         `full`: channels that cannot take another send now. `notified`: (service, channel) pairs that were
-        notified without a quorum, and so are not in the ledger (core/quorum_loss.py).
+        notified without a quorum, and so are not in the ledger (core/quorum_loss.py). While that is None,
+        they are not known, and nothing is claimed or begun.
         """
         self._timers.observe(state, now)
         if session == 0:
             return Orders(wake_boot=now.boot + IDLE_S)
         begun = tuple(self._begun(state, session, settings, now, notified))
         settles = tuple(self._settles(state, session, now))
+        full = full if notified is not None else settings.channels.keys()
         claims = tuple(self._new_claims(state, settings, now, full))
         return Orders(
             claims=claims,
@@ -267,7 +269,7 @@ class Claims:
         session: int,
         settings: Settings,
         now: Instant,
-        notified: Collection[tuple[str, str]],
+        notified: Collection[tuple[str, str]] | None,
     ) -> Iterator[Search | Sending]:
         """Claims that the applied state shows to be ours: search, send, or settle without sending."""
         for held in [one for one in self._held.values() if one.phase in _NOT_YET_SENDING]:
@@ -286,6 +288,8 @@ class Claims:
                 self._settling(held, instead, now)
             elif channel is not None and item.arrival is Arrival.MAYBE and held.found is None:
                 yield from self._search(held, item, channel, now)
+            elif notified is None:
+                continue
             elif (news := _news(item, state, notified, held.found)) is None:
                 known = Ending(outcome=Outcome.ACCEPTED, detail="already sent while there was no quorum")
                 self._settling(held, known, now)

@@ -192,9 +192,7 @@ class Dispatcher:
     def _step(self) -> float:
         now = self._clock.now()
         full = self._transport.full | self.paths.shut(now) | frozenset(self._notifying)
-        if self._notified is None:
-            full |= self._settings.channels.keys()
-        notified = self._notified or ()
+        notified = self._notified
         orders = self._claims.step(self._state, self._session, self._settings, now, full, notified=notified)
         # If one of these tasks fails, its claim expires and is taken over.
         for claim in orders.claims:

@@ -594,6 +594,22 @@ def _turn(bench: Bench, dice: random.Random, sent: list[Arrival], *, is_idle: bo
             bench.sender.ended(order, NOT_SENT, instant(bench.boot))
 
 
+def test_a_claim_waits_while_it_is_unknown_what_was_notified_without_quorum() -> None:
+    """Another peer's answer can put that in doubt between the claim and its grant."""
+    bench = Bench()
+    bench.book.opened()
+
+    def step(notified):
+        now = instant(bench.boot)
+        return bench.sender.step(bench.book.state, bench.session, bench.settings, now, notified=notified)
+
+    assert step(None).claims == ()
+    (claim,) = step(()).claims
+    bench.apply(claim)
+    assert step(None).sends == ()
+    assert [one.item.id for one in step(()).sends] == [claim.id]
+
+
 def test_what_was_notified_without_quorum_is_not_sent_again() -> None:
     """The ledger records the delivery, and later sends the resolution itself."""
     bench = Bench()
