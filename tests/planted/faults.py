@@ -359,8 +359,8 @@ def _(patch):
     """The Retry-After of a channel is not replicated."""
     recorded, learned = outbox._recorded, outbox._with_channel
 
-    def faulty_recorded(item, entry, command):
-        return recorded(item, entry, replace(command, retry_after_s=0.0))
+    def faulty_recorded(state, item, entry, command):
+        return recorded(state, item, entry, replace(command, retry_after_s=0.0))
 
     def faulty_with_channel(state, name, command):
         return learned(state, name, replace(command, retry_after_s=0.0))
