@@ -57,15 +57,16 @@ def remaining(state: State, alert: Alert) -> Alert:
 
 
 def ended_again(state: State, alert: Alert) -> Alert | None:
-    """A second end for those of its `remaining` alerts that the ledger has sent unknown to this peer.
+    """A second end for its `remaining` alerts, if the ledger has sent any unknown to this peer.
 
     Two clocks cannot prove that the first end arrived last, and after the retraction the ledger sends none.
     The id is the same on all peers, and not the one that a receiver has seen.
     """
-    items = filter(None, map(state.notifications.get, alert.replaces))
-    subjects = tuple(dict.fromkeys(item.service for item in items if _deliveries(state, item)))
-    if alert.subjects or not (alert.may_cross and subjects):
+    items = list(filter(None, map(state.notifications.get, alert.replaces)))
+    if alert.subjects or not (alert.may_cross and any(_deliveries(state, item) for item in items)):
         return None
+    # All of them, because it is made once and the others may be delivered later.
+    subjects = tuple(dict.fromkeys(item.service for item in items))
     again = replace(alert, id=f"{alert.id}-again", key=alert.thread, maybe_delivered=(alert.taken_by,))
     return replace(again, subjects=subjects, ending=subjects, replaces=())
 

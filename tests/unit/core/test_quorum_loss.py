@@ -473,6 +473,28 @@ def test_a_page_that_the_majority_has_gone_on_with_is_not_closed_again() -> None
     assert peer.loss.is_idle
 
 
+def test_a_second_end_also_covers_an_alert_that_is_still_being_sent() -> None:
+    """One recovery has crossed two alerts, and the ledger learns of their deliveries one after the other."""
+    book = Book()
+    book.state = replace(book.state, gate=DURATIONS_SINCE)
+    items = (*book.opened("web"), *book.opened("db"))
+    for item in items:
+        book.claim(item)
+    peer = Peer(config())
+    peer.loss = QuorumLoss(
+        "a", peer._new_id, recoveries=[Recovery(one, "chat", WALL) for one in ("web", "db")]
+    )
+    for item in items:
+        book.settle(item, Outcome.ACCEPTED, at_wall=WALL + 1, took_s=2.0)
+        peer.state = book.state
+        peer.live(1, WELL, "web", "db")
+        book.must("a", peer.loss.retraction(instant(peer.now)))
+    for item in items:
+        book.must("a", book.closing(item.service, policy_rev=book.state.policy_rev))
+    peer.state = book.state
+    assert peer.live(60, WELL, up=("web", "db")) == [("chat", Content.RESOLVED, "web", "db")]
+
+
 def test_an_end_from_an_older_release_does_not_retract_a_later_alert() -> None:
     """Its record does not say whether the alert was still to be sent."""
     peer, book = announced(config(), "web")
