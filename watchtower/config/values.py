@@ -24,7 +24,8 @@ _GENERATE_FIX: Final = "`watchtower init` makes one; so does `openssl rand -hex 
 _COMMON_WORDS: Final = re.compile(
     r"changeme|change-me|password|passwort|passphrase|watchtower|example|letmein|qwert|secret", re.IGNORECASE
 )
-_RUN_MAX: Final = 0.5
+_RUN_MAX: Final = 2 / 3
+"""Of random secrets with 32 hexadecimal digits, fewer than one in a billion has more (see `_steps`)."""
 _DISTINCT_MIN: Final = 8
 
 _WHOLE_LINE: Final = 400

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-import secrets
+from base64 import urlsafe_b64encode
+from random import Random
 from typing import Any
 
 import pytest
@@ -69,10 +70,12 @@ def test_durations_read_back(milliseconds: int) -> None:
 
 
 def test_random_secrets_are_strong_enough() -> None:
-    """What generators make of 128 bits or more passes, every time."""
+    """What generators make of 128 bits or more passes, also if half of its digits happen to be neighbours."""
+    check_secret("789fccde14065bbc6c3d6ded01287776")
+    random = Random(0)  # noqa: S311 - a test repeats itself
     for _ in range(500):
-        check_secret(secrets.token_hex(16))
-        check_secret(secrets.token_urlsafe(24))
+        check_secret(random.randbytes(16).hex())
+        check_secret(urlsafe_b64encode(random.randbytes(24)).decode())
 
 
 @pytest.mark.parametrize(
@@ -82,6 +85,7 @@ def test_random_secrets_are_strong_enough() -> None:
         "short",
         "a" * 64,
         "0123456789abcdef" * 4,
+        "00112233445566778899aabbccddeeff",
         "abcdefghijklmnopqrstuvwxyz0123456789",
         "correct horse battery staple correct horse",
         "14d491fde5a040bd61465c677b463f",
