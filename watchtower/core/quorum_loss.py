@@ -442,7 +442,7 @@ class QuorumLoss:
             if alert.id in in_flight:
                 continue
             if alert.taken_by:
-                settled = [one for one in alert.subjects if self._is_settled(now, one, alert)]
+                settled = self._settled(now, alert)
                 self._alerts[alert.id] = unconfirmed.without(self._in_doubt(now, alert), settled)
             elif alert.by in present or any(self._lasts(now, subject) for subject in alert.subjects):
                 continue  # left to its sender
@@ -467,17 +467,15 @@ class QuorumLoss:
         """True while an alert about it may still be sent from here."""
         return not self._is_back(now.boot) and (subject == CLUSTER_SUBJECT or subject in now.own.down)
 
-    def _is_settled(self, now: _Now, subject: str, alert: Alert) -> bool:
-        """True if the ledger has taken over, or it is resolved and recoveries are turned off."""
-        if subject == CLUSTER_SUBJECT:
-            return False
+    def _settled(self, now: _Now, alert: Alert) -> list[str]:
+        """Its services that the ledger has taken over, or that are resolved while recoveries are off."""
+        services = [one for one in alert.subjects if one != CLUSTER_SUBJECT]
+        taken_over = {one for one in services if self._is_taken_over(now, one, alert)}
         if alert.taken_by in self._pagers:
             # A page is closed from here, unless the ledger has gone on under its key.
-            kept = (one for one in alert.subjects if self._is_taken_over(now, one, alert))
-            return any(now.ledger.has_page(one, alert) for one in kept)
-        if self._is_taken_over(now, subject, alert):
-            return True
-        return not now.settings.alerting.resolved and self._is_resolved(now, subject)
+            return services if any(now.ledger.has_page(one, alert) for one in taken_over) else []
+        is_quiet = not now.settings.alerting.resolved
+        return [one for one in services if one in taken_over or (is_quiet and self._is_resolved(now, one))]
 
     def _is_taken_over(self, now: _Now, subject: str, alert: Alert) -> bool:
         """Not before the other peers have been asked: one of them may have ended the ledger's alert."""
@@ -558,15 +556,12 @@ class QuorumLoss:
 
         If that has failed before, other channels get those that none has got yet. A pager would show nothing.
         """
-        pairs = [(alert, one) for alert in alerts for one in alert.subjects if self._is_resolved(now, one)]
-        if (
-            self._has_quorum
-        ):  # or this end and the new alert of a flapping service could cross again and again
-            pairs = [
-                (alert, one)
-                for alert, one in pairs
-                if not (alert.may_cross and self._state.service(one).open)
-            ]
+        pairs = [
+            (alert, one)
+            for alert in alerts
+            for one in alert.subjects
+            if self._is_resolved(now, one) and not self._would_cross_again(alert, one)
+        ]
         unsent = [(alert, one) for alert, one in pairs if (alert.id, one) not in self._forwarded]
         falls_back = bool(unsent) and channel in self._retries
         pairs = unsent if falls_back else pairs
@@ -578,6 +573,10 @@ class QuorumLoss:
         )
         others = (name for name in message.channels[1:] if falls_back and name not in self._pagers)
         return replace(message, is_confirmed=self._has_quorum, channels=(channel, *others))
+
+    def _would_cross_again(self, alert: Alert, subject: str) -> bool:
+        """True if it has a new incident: the alerts and ends of a flapping service would keep crossing."""
+        return self._has_quorum and alert.may_cross and bool(self._state.service(subject).open)
 
     def _closing(self, now: _Now, alert: Alert) -> Outgoing | None:
         """Close a page once all its subjects are resolved or taken over."""
