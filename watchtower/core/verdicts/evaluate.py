@@ -200,7 +200,8 @@ def _verdict(service: Service, voting: _Voters, state: State, view: View, now: I
 def _opened_by(incident: Incident, voters: Sequence[str], voting: _Voters, view: View) -> int:
     """How many votes it rests on; 0 while a peer's vote may be older, as that shows no recovery."""
     opened_boot = view.opened_boot.get(incident.number, 0.0)
-    if any(view.reported_boot[peer] <= opened_boot for peer in voters if peer in voting.eligible):
+    counted = (peer for peer in voters if peer in voting.eligible or peer in voting.others)
+    if any(view.reported_boot[peer] <= opened_boot for peer in counted):
         return 0
     return sum(one.opinion in _FAILING for one in incident.evidence)
 

@@ -4,7 +4,18 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from support.core.builders import PEERS, WALL, Book, down, instant, peer_services, service, settings, view
+from support.core.builders import (
+    HASH,
+    PEERS,
+    WALL,
+    Book,
+    down,
+    instant,
+    peer_services,
+    service,
+    settings,
+    view,
+)
 
 from watchtower.core.model import Evidence, Level, Opinion, Vote
 from watchtower.core.settings import Confirm
@@ -94,15 +105,17 @@ def test_only_a_later_report_is_the_recovery_of_a_peer(
     assert level(book, 100.0, seen, "peer/b") is expected
 
 
+@pytest.mark.parametrize("config_hash", [HASH, "another"])
 @pytest.mark.parametrize(("reported_boot", "expected"), [(97.0, None), (99.0, Level.UP)])
 def test_only_a_later_vote_ends_what_one_peer_has_opened(
-    reported_boot: float, expected: Level | None
+    reported_boot: float, expected: Level | None, config_hash: str
 ) -> None:
     """The incident opened at 98 s on the vote of b, which no longer knows. Only c votes, for up."""
     book = Book()
     book.must("a", book.opening("web", evidence=(Evidence(peer="b", opinion=Opinion.DOWN),)))
     for peer in ("a", "b"):
         book.report(peer, {"web": Vote(opinion=Opinion.UNKNOWN)})
+    book.report("c", {"web": Vote(opinion=Opinion.UP)}, config_hash=config_hash)
     known = view(opened_boot={1: 98.0})
     seen = replace(known, reported_boot={**known.reported_boot, "c": reported_boot})
     assert level(book, 100.0, seen) is expected
