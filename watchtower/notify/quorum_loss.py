@@ -20,6 +20,7 @@ from watchtower.notify.wording import (
     NAME_MAX,
     NAMED_MAX,
     and_more,
+    ending,
     links,
     name_of,
     overview,
@@ -134,8 +135,10 @@ def _down(outgoing: Outgoing, settings: Settings) -> Message:
 
 
 def _resolved(outgoing: Outgoing, settings: Settings) -> Message:
-    """The recovery of services, of the quorum, or of both."""
-    names = tuple(one for one in outgoing.subjects if one not in (CLUSTER_SUBJECT, *outgoing.goes_on))
+    """The recovery of services, of the quorum, or of both. What was removed or paused has not recovered."""
+    ended = [one for one in outgoing.subjects if one not in (CLUSTER_SUBJECT, *outgoing.goes_on)]
+    names = tuple(one for one in ended if one in settings.services)
+    gone = tuple(one for one in ended if one not in settings.services)
     shown = [name_of(one, settings) for one in names]
     is_back = CLUSTER_SUBJECT in outgoing.subjects
     if is_back:
@@ -147,18 +150,26 @@ def _resolved(outgoing: Outgoing, settings: Settings) -> Message:
         subject = subject_line([f"[RECOVERED] {shown[0]}", more, score], settings)
         who = "a majority of the peers" if outgoing.is_confirmed else f"peer {settings.me} alone"
         summary = f"{_listed(shown)} {'are' if len(names) > 1 else 'is'} up again, seen by {who}."
+    elif gone:
+        more = _and_more(len(gone)).removesuffix(",")
+        subject = subject_line([f"[CLOSED] {name_of(gone[0], settings)}", more], settings)
+        summary = f"{_listed(gone)} {'are' if len(gone) > 1 else 'is'} no longer monitored."
     else:
         going = _listed([name_of(one, settings) for one in outgoing.goes_on])
         subject = subject_line([f"[CLOSED] {going}: a confirmed alert has taken over"], settings)
         summary = "The unconfirmed alert of one peer is replaced by a confirmed one."
+    groups = (
+        *_listing("Up again", names, shown, settings),
+        *_listing("No longer monitored", gone, [name_of(one, settings) for one in gone], settings),
+    )
     return Message(
-        state="RECOVERED" if names or is_back else NOTICE.upper(),
+        state="RECOVERED" if names or is_back else "CLOSED" if gone else NOTICE.upper(),
         tone=Tone.SUCCESS,
         subject=subject,
         summary=clean(summary, LINE_MAX),
         notes=(UNDELIVERED_NOTE,) if all(alert.copy_of for alert in outgoing.alerts) else (),
-        groups=_listing("Up again", names, shown, settings) if is_back or len(names) > 1 else (),
-        members=_members(names, NoticeKind.RESOLVED, Level.UP, settings),
+        groups=groups if is_back or len(ended) > 1 else (),
+        members=_members(ended, NoticeKind.RESOLVED, Level.UP, settings),
         links=overview(settings),
         level=Level.UP.value,
     )
@@ -228,7 +239,7 @@ def _members(names: Sequence[str], kind: NoticeKind, level: Level, settings: Set
             kind=kind.value,
             level=level.value,
             severity=settings.services[name].severity.value if name in settings.services else "",
-            state=Level.DOWN.upper() if level is Level.DOWN else "RECOVERED",
+            state=Level.DOWN.upper() if level is Level.DOWN else ending(name, "", settings)[0],
             labels=dict(settings.services[name].labels) if name in settings.services else {},
         )
         for name in names[:MEMBERS_MAX]

@@ -38,7 +38,7 @@ from watchtower.core.model import (
     Vote,
 )
 from watchtower.core.secret import Secret
-from watchtower.core.settings import Channel, Rate, Service, WithoutQuorum
+from watchtower.core.settings import CLUSTER_SUBJECT, Channel, Rate, Service, WithoutQuorum
 from watchtower.core.status import Alert, Content, Outgoing
 from watchtower.notify import quorum_loss, wording
 from watchtower.notify.email import mail_parts
@@ -269,6 +269,20 @@ def test_with_policy_hold_the_notice_says_that_no_alerts_are_sent() -> None:
     settings = replace(settings, cluster=cluster)
     message = quorum_loss.describe(UNCONFIRMED["no_majority"], settings, 1.0, may_repeat=False)
     assert any("No service alert is sent" in note for note in message.notes)
+
+
+@pytest.mark.parametrize("others", [(), ("shop",), (CLUSTER_SUBJECT,)])
+def test_without_a_majority_a_removed_service_has_not_recovered(others: tuple[str, ...]) -> None:
+    """Alone, beside a service that is up again, or in the notice that the majority is back."""
+    outgoing = replace(UNCONFIRMED["no_majority"], content=Content.RESOLVED, subjects=("removed", *others))
+    message = quorum_loss.describe(outgoing, made.settings(), 1.0, may_repeat=False)
+    assert message.members[0].state == "CLOSED"
+    if others:
+        assert "removed" not in message.subject + message.summary
+        assert [one.title for one in message.groups if "removed" in one.lines] == ["No longer monitored (1)"]
+    else:
+        assert message.subject.startswith("[CLOSED] removed")
+        assert message.summary == "removed is no longer monitored."
 
 
 def test_who_needs_what_fails_is_counted_before_any_of_them_fails() -> None:
