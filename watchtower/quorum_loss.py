@@ -44,6 +44,7 @@ from watchtower.core.status import (
     PeerAnswer,
     QuorumDoc,
     Recovery,
+    Unsent,
 )
 from watchtower.core.view import View
 from watchtower.notify.dispatcher import Dispatcher
@@ -128,6 +129,7 @@ class QuorumLossNotices:
             self._saved.alerts,
             away_s if away_s >= 0 else math.inf,
             self._saved.recoveries,
+            unsent=self._saved.unsent,
         )
         self._publish()
         loop = asyncio.get_running_loop()
@@ -223,9 +225,14 @@ class QuorumLossNotices:
         return outgoing.content is not Content.DOWN or not was_back
 
     def _content(self) -> SavedAlerts:
-        current_wall = self._clock.now().wall if self._loss.is_current else 0.0
+        loss = self._loss
+        current_wall = self._clock.now().wall if loss.is_current else 0.0
         return replace(
-            self._saved, alerts=self._loss.alerts, current_wall=current_wall, recoveries=self._loss.recoveries
+            self._saved,
+            alerts=loss.alerts,
+            current_wall=current_wall,
+            recoveries=loss.recoveries,
+            unsent=loss.unsent,
         )
 
     async def _save(self) -> None:
@@ -241,6 +248,7 @@ class SavedAlerts(Struct, frozen=True, kw_only=True):
     alerts: tuple[Alert, ...]
     current_wall: float = 0.0
     recoveries: tuple[Recovery, ...] = ()
+    unsent: tuple[Unsent, ...] = ()
 
 
 def kept(content: bytes, cluster: str) -> SavedAlerts:

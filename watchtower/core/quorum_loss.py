@@ -31,7 +31,17 @@ from watchtower.core.local_incidents import Announced, Due, LocalIncidents
 from watchtower.core.model import Instant, Level, Notification, State, Vote
 from watchtower.core.peer_answers import PeerAnswers
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
-from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes, PeerAnswer, Recovery
+from watchtower.core.status import (
+    Alert,
+    ClusterStatus,
+    Content,
+    Outgoing,
+    OwnVotes,
+    PeerAnswer,
+    Recovery,
+    Unsent,
+)
+from watchtower.core.unsent_outages import UnsentOutages
 
 ASK_EVERY_S: Final = 5.0
 ASK_FOR_S: Final = 60.0
@@ -80,7 +90,7 @@ class _Now(Struct, frozen=True, kw_only=True):
 class QuorumLoss:
     """The alerts sent without a quorum, and what peer `me` knows of the other peers.
 
-    `new_id` returns a random identifier; `alerts` and `recoveries` were saved before a restart, `away_s` ago.
+    `new_id` returns a random identifier. `alerts`, `recoveries` and `unsent` were saved `away_s` ago.
     """
 
     def __init__(
@@ -90,6 +100,8 @@ class QuorumLoss:
         alerts: Iterable[Alert] = (),
         away_s: float = math.inf,
         recoveries: Iterable[Recovery] = (),
+        *,
+        unsent: Iterable[Unsent] = (),
     ) -> None:
         self._me = me
         self._new_id = new_id
@@ -121,10 +133,7 @@ class QuorumLoss:
         self._recovered_wall = {(one.service, one.channel): one.at_wall for one in recoveries}
         self._recovering: dict[str, dict[tuple[str, str], float]] = {}
         """Recoveries in flight, by their message's first channel."""
-        # outages that wait for their message, by service and channel; those that ended so, by channel
-        self._waiting_wall: dict[tuple[str, str], float] = {}
-        self._missed: dict[str, dict[str, tuple[float, float]]] = {}
-        self._summary_boot: dict[str, float] = {}
+        self._unsent = UnsentOutages(unsent)
 
     @property
     def alerts(self) -> tuple[Alert, ...]:
@@ -138,6 +147,11 @@ class QuorumLoss:
         return tuple(Recovery(*pair, at_wall) for some in known for pair, at_wall in some.items())
 
     @property
+    def unsent(self) -> tuple[Unsent, ...]:
+        """The outages that wait for their alert or for a summary. Saved too."""
+        return self._unsent.saved
+
+    @property
     def is_current(self) -> bool:
         """True while there are open alerts without a quorum, and no absence has put them in doubt."""
         return not (self._has_quorum or self._is_behind) and any(alert.subjects for alert in self.alerts)
@@ -147,7 +161,7 @@ class QuorumLoss:
         """True while there is a quorum and nothing is left to do from its loss."""
         is_left = any(alert.subjects or alert.replaces for alert in self.alerts)
         is_asking = self._must_ask or self._unheard
-        return self._has_quorum and not (is_asking or is_left or self._waiting_wall or self._missed)
+        return self._has_quorum and not (is_asking or is_left or self._unsent)
 
     @property
     def notified(self) -> frozenset[tuple[str, str]] | None:
@@ -351,13 +365,7 @@ class QuorumLoss:
         elif message.content is Content.DOWN:
             self._limit_boot[first] = max(self._limit_boot.get(first, 0.0), now.boot) + NEWS_EVERY_S
         elif message.content is Content.MISSED:
-            self._summary_boot[first] = now.boot
-            left = {
-                one: span
-                for one, span in self._missed.pop(first, {}).items()
-                if message.periods.get(one) != span
-            }
-            self._missed |= {first: left} if left else {}
+            self._unsent.summarized(first, message.periods, now.boot)
 
     def _note_copies(self, alert: Alert, channels: tuple[str, ...]) -> None:
         """Record a copy for each channel that may have got the alert, so that it gets the recovery."""
@@ -473,7 +481,8 @@ class QuorumLoss:
         taken_over = {one for one in services if self._is_taken_over(now, one, alert)}
         if alert.taken_by in self._pagers:
             # A page is closed from here, unless the ledger has gone on under its key.
-            return services if any(now.ledger.has_page(one, alert) for one in taken_over) else []
+            is_kept = any(now.ledger.has_page(one, alert) for one in taken_over)
+            taken_over = set(services if is_kept else ())
         is_quiet = not now.settings.alerting.resolved
         return [one for one in services if one in taken_over or (is_quiet and self._is_resolved(now, one))]
 
@@ -536,8 +545,11 @@ class QuorumLoss:
 
     def _ends(self, now: _Now) -> Iterator[Outgoing]:
         by_channel: dict[str, list[Alert]] = {}
+        sending = retraction.being_sent(self._state) if self._has_quorum else set()
         for alert in self._alerts.values():
-            if alert.taken_by and alert.subjects and self._is_my_turn(now.boot, alert):
+            # The ledger retracts a crossed alert when it has arrived, and then sends no recovery of its own.
+            is_early = alert.may_cross and any((one, alert.taken_by) in sending for one in alert.subjects)
+            if alert.taken_by and alert.subjects and not is_early and self._is_my_turn(now.boot, alert):
                 by_channel.setdefault(unconfirmed.fallback_chain(now.context, alert.taken_by)[0], []).append(
                     alert
                 )
@@ -677,7 +689,7 @@ class QuorumLoss:
                 continue
             is_again = is_announced or key in sent.perhaps
             if not (is_again or key in sent.forwarded):
-                self._waiting_wall.setdefault(key, due.incident.since_wall)
+                self._unsent.waiting.setdefault(key, (due.incident.since_wall, now.context.now.wall))
             kind = due.channel != now.first, key in sent.forwarded, due.step, is_again, due.channel
             lacking.setdefault(kind, []).append(service)
         for (_, is_forwarded, step, is_again, channel), services in sorted(lacking.items()):
@@ -694,12 +706,12 @@ class QuorumLoss:
 
     def _summaries(self, now: _Now) -> Iterator[Outgoing]:
         """One message a minute for each channel."""
-        for channel, periods in tuple(self._missed.items()):
+        for channel, periods in tuple(self._unsent.ended.items()):
             if channel not in now.settings.alert_channels:
-                del self._missed[channel]
+                del self._unsent.ended[channel]
             elif (
                 self._is_free(now, channel)
-                and now.boot - self._summary_boot.get(channel, -math.inf) >= NEWS_EVERY_S
+                and now.boot - self._unsent.summary_boot.get(channel, -math.inf) >= NEWS_EVERY_S
             ):
                 at_wall = now.context.now.wall
                 alert = Alert(id=self._new_id(), by=self._me, channel=channel, subjects=(), at_wall=at_wall)
@@ -710,7 +722,7 @@ class QuorumLoss:
                         channels=tuple(name for name in message.channels if name not in self._pagers),
                         periods=dict(periods),
                         seen=self._seen(now, tuple(periods)),
-                        is_again=channel in self._retries,
+                        is_again=channel in self._retries or channel in self._unsent.doubted,
                     )
                 )
 
@@ -723,15 +735,16 @@ class QuorumLoss:
         sending = {
             one for id_ in self._in_flight if id_ in self._alerts for one in self._alerts[id_].subjects
         }
-        for (service, channel), since_wall in tuple(self._waiting_wall.items()):
+        waiting = self._unsent.waiting
+        for (service, channel), (since_wall, _) in tuple(waiting.items()):
             target = summary_channel(now.settings, channel, is_mentioned=service in anywhere)
-            is_in_ledger = self._is_back(now.boot) and now.context.state.service(service).open
+            is_in_ledger = self._is_back(now.boot) and _has_incident(now.context.state, service, since_wall)
             if not target or (service, target) in alerted or (service, channel) in routed or is_in_ledger:
-                del self._waiting_wall[service, channel]
+                del waiting[service, channel]
             elif service not in sending and self._is_resolved(now, service):
-                del self._waiting_wall[service, channel]
-                periods = self._missed.setdefault(target, {})
-                periods[service] = min(since_wall, *periods.get(service, (math.inf,))), now.context.now.wall
+                self._unsent.end(service, channel, target)
+            elif service in now.own.down:
+                waiting[service, channel] = since_wall, now.context.now.wall
 
 
 class _Wanted(Struct, frozen=True):
@@ -743,6 +756,12 @@ class _Wanted(Struct, frozen=True):
     step: int = 0
     is_again: bool = False
     is_forwarded: bool = False
+
+
+def _has_incident(state: State, service: str, since_wall: float) -> bool:
+    """True if one is open, or has come and gone since then, as while this peer did not run."""
+    last = state.incidents.get(state.service(service).incident)
+    return last is not None and (last.is_open or last.opened_wall >= since_wall)
 
 
 def _is_agreed_up(now: _Now, subject: str) -> bool:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
-from watchtower.core.model import Attempt, Instant, Notification, Outcome, State
+from watchtower.core.model import Attempt, Instant, Notification, Outcome, Stage, State
 from watchtower.core.status import Alert
 
 RETRACTED_MAX: Final = 500
@@ -69,6 +69,15 @@ def ended_again(state: State, alert: Alert) -> Alert | None:
     subjects = tuple(dict.fromkeys(item.service for item in items))
     again = replace(alert, id=f"{alert.id}-again", key=alert.thread, maybe_delivered=(alert.taken_by,))
     return replace(again, subjects=subjects, ending=subjects, replaces=())
+
+
+def being_sent(state: State) -> set[tuple[str, str]]:
+    """The service and channel of the ledger's alerts that are claimed."""
+    return {
+        (item.service, item.channel)
+        for item in state.notifications.values()
+        if item.kind.is_alert and outbox.message_of(state, item).stage is Stage.CLAIMED
+    }
 
 
 def done(state: State, ids: Iterable[str]) -> set[tuple[str, str]]:

@@ -143,7 +143,8 @@ class WithoutQuorum(Struct, frozen=True, kw_only=True):
         str,
         Key(
             CHANNEL,
-            "channel for the notice that there is no majority, and for every outage while there is none",
+            "channel for the notice that there is no majority, and for every outage that has a route"
+            " while there is none",
             unset="the first channel",
         ),
     ] = ""
@@ -260,7 +261,7 @@ class Rate(Struct, frozen=True, kw_only=True):
             count(1, 10_000),
             "messages per hour. Set in the file, it is a hard limit: nothing more is sent in that hour,"
             " not even critical alerts, so give such a channel a `fallback`. The default only slows the"
-            " channel down, see [storms](#storms)",
+            " channel down, see [storms](#storms). Neither holds [without a majority](#without-a-majority)",
         ),
     ] = 120
     is_hard: bool = False
@@ -513,7 +514,14 @@ class Flap(Struct, frozen=True, kw_only=True):
 class Alerting(Struct, frozen=True, kw_only=True):
     """Notification settings that apply to all routes."""
 
-    resolved: Annotated[bool, Key(FLAG, "whether to send a notification when an incident is resolved")] = True
+    resolved: Annotated[
+        bool,
+        Key(
+            FLAG,
+            "whether to send a notification when an incident is resolved. With `false`, alerts on an on-call"
+            " service stay open until somebody closes them there",
+        ),
+    ] = True
     hold_s: Annotated[
         float,
         Key(

@@ -312,6 +312,16 @@ class Recovery(Struct, frozen=True, array_like=True):
     at_wall: float
 
 
+class Unsent(Struct, frozen=True, array_like=True):
+    """An outage without a quorum that `channel` has not been told of. It was last seen at `until_wall`."""
+
+    service: str
+    channel: str
+    since_wall: float
+    until_wall: float
+    has_ended: bool
+
+
 class Content(StrEnum):
     """What a message without a quorum is about."""
 

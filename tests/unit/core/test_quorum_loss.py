@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from msgspec import convert
+from msgspec import convert, json
 from msgspec.structs import replace
 from support.core.builders import WALL, Book, down, instant, service, settings, view
 from support.walks.quorum_loss import Partitions
@@ -13,7 +13,7 @@ from support.walks.quorum_loss import Partitions
 from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Enqueue, Retract
 from watchtower.core.ledger.outbox import DURATIONS_SINCE, RETRACTS_SINCE, incident_key
-from watchtower.core.model import Level, Matcher, NoticeKind, Outcome, Severity, State, Verdict
+from watchtower.core.model import Level, Matcher, NoticeKind, Notification, Outcome, Severity, State, Verdict
 from watchtower.core.parts import Need
 from watchtower.core.quorum_loss import BACK_S, QuorumLoss
 from watchtower.core.settings import CLUSTER_SUBJECT, EscalationStep, Settings, Window, WithoutQuorum
@@ -21,6 +21,7 @@ from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnV
 from watchtower.core.status_pages import StatusPage
 from watchtower.core.unconfirmed import merged
 from watchtower.core.view import HeldVerdict
+from watchtower.quorum_loss import SavedAlerts, kept
 
 WEB, DB = service("web"), service("db")
 ALONE = ClusterStatus(links={"b": False, "c": False}, had_quorum=True)
@@ -473,8 +474,8 @@ def test_a_page_that_the_majority_has_gone_on_with_is_not_closed_again() -> None
     assert peer.loss.is_idle
 
 
-def test_a_second_end_also_covers_an_alert_that_is_still_being_sent() -> None:
-    """One recovery has crossed two alerts, and the ledger learns of their deliveries one after the other."""
+def crossing_two_alerts() -> tuple[Peer, Book, tuple[Notification, ...]]:
+    """One recovery has crossed the alerts for web and db, which are still being sent."""
     book = Book()
     book.state = replace(book.state, gate=DURATIONS_SINCE)
     items = (*book.opened("web"), *book.opened("db"))
@@ -484,6 +485,28 @@ def test_a_second_end_also_covers_an_alert_that_is_still_being_sent() -> None:
     peer.loss = QuorumLoss(
         "a", peer._new_id, recoveries=[Recovery(one, "chat", WALL) for one in ("web", "db")]
     )
+    return peer, book, items
+
+
+def test_a_second_end_waits_for_a_slow_alert() -> None:
+    """Or that alert would be the last word: its retraction cancels the ledger's own recovery."""
+    peer, book, (web, db) = crossing_two_alerts()
+    book.settle(web, Outcome.ACCEPTED, at_wall=WALL + 1, took_s=2.0)
+    peer.state = book.state
+    peer.live(1, WELL, "web", "db")
+    book.must("a", peer.loss.retraction(instant(peer.now)))
+    for item in (web, db):
+        book.must("a", book.closing(item.service, policy_rev=book.state.policy_rev))
+    peer.state = book.state
+    assert peer.live(20, WELL, up=("web", "db")) == []
+    book.settle(db, Outcome.ACCEPTED, at_wall=WALL + 22, took_s=23.0)
+    peer.state = book.state
+    assert peer.live(1, WELL, up=("web", "db")) == [("chat", Content.RESOLVED, "web", "db")]
+
+
+def test_a_second_end_also_covers_an_alert_that_is_still_being_sent() -> None:
+    """The ledger learns of the deliveries one after the other."""
+    peer, book, items = crossing_two_alerts()
     for item in items:
         book.settle(item, Outcome.ACCEPTED, at_wall=WALL + 1, took_s=2.0)
         peer.state = book.state
@@ -695,6 +718,65 @@ def test_outages_that_end_behind_the_rate_limit_are_summarized() -> None:
     said = [one for _, one in peer.sent if one.content in (Content.DOWN, Content.MISSED)]
     assert sorted(name for one in said for name in one.subjects) == list(names)
     assert len(said) <= 9
+
+
+def restart(peer: Peer, away_s: float = 1.0) -> None:
+    """A new process, with what the file holds."""
+    loss = peer.loss
+    saved = SavedAlerts(
+        format=1, cluster="c", alerts=loss.alerts, recoveries=loss.recoveries, unsent=loss.unsent
+    )
+    found = kept(json.encode(saved), "c")
+    peer.now += away_s
+    peer.loss = QuorumLoss("a", peer._new_id, found.alerts, away_s, found.recoveries, unsent=found.unsent)
+
+
+def behind_the_rate_limit() -> tuple[Peer, tuple[str, ...]]:
+    """Of six outages, three were alerted and one summarized; one has ended unsent, and the last one waits."""
+    names = tuple(f"s{number}" for number in range(6))
+    peer = Peer(config(*map(service, names)))
+    peer.live(20)
+    for name in names:
+        peer.live(8, ALONE, name, up=tuple(one for one in names if one != name))
+    assert [(one.service, one.has_ended) for one in peer.loss.unsent] == [("s5", False), ("s4", True)]
+    return peer, names
+
+
+@pytest.mark.parametrize("status", [ALONE, WELL], ids=["alone", "with a majority"])
+def test_outages_that_wait_for_a_message_outlast_a_restart(status: ClusterStatus) -> None:
+    """One that ended while the peer did not run is listed until the time when it was last seen."""
+    peer, names = behind_the_rate_limit()
+    stopped_wall = instant(peer.now).wall
+    restart(peer, 3_600)
+    peer.live(90, status, up=names)
+    said = [one for _, one in peer.sent if one.content in (Content.DOWN, Content.MISSED)]
+    assert sorted(name for one in said for name in one.subjects) == list(names)
+    assert said[-1].periods["s5"][1] == stopped_wall
+    assert [one.is_again for one in said if "s4" in one.subjects] == [True]
+    assert peer.loss.unsent == ()
+
+
+def test_what_the_majority_has_reported_meanwhile_is_not_called_missed() -> None:
+    """The outage that waited came and went as an incident while the peer did not run."""
+    peer, names = behind_the_rate_limit()
+    book = Book()
+    book.opened("s5")
+    book.must("a", book.closing("s5"))
+    peer.state = book.state
+    restart(peer, 3_600)
+    said = peer.live(90, WELL, up=names)
+    assert [one[2:] for one in said if one[1] is Content.MISSED] == [("s4",)]
+
+
+def test_without_recoveries_an_unconfirmed_page_stays_open_like_any_other() -> None:
+    """With `alerting.resolved: false` people close their pages themselves."""
+    wanted = config(channels={"pager": ""})
+    pager = replace(wanted.channels["pager"], schema="pagerduty")
+    peer = Peer(replace(wanted, channels={"pager": pager}, alerting=replace(wanted.alerting, resolved=False)))
+    assert ("pager", Content.DOWN, "web") in peer.live(40, ALONE, "web")
+    assert peer.live(40, ALONE, up=("web",)) == []
+    assert peer.live(90, WELL) == [("pager", Content.RESOLVED, CLUSTER_SUBJECT)]
+    assert peer.loss.is_idle
 
 
 def test_the_notice_names_no_majority_that_has_stopped_answering() -> None:
