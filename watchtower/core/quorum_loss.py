@@ -483,7 +483,8 @@ class QuorumLoss:
             # A page is closed from here, unless the ledger has gone on under its key.
             is_kept = any(now.ledger.has_page(one, alert) for one in taken_over)
             taken_over = set(services if is_kept else ())
-        is_quiet = not now.settings.alerting.resolved
+        # Only by the peer that would send the end: the others may see up what their sender sees down.
+        is_quiet = not now.settings.alerting.resolved and self._is_my_turn(now.boot, alert)
         return [one for one in services if one in taken_over or (is_quiet and self._is_resolved(now, one))]
 
     def _is_taken_over(self, now: _Now, subject: str, alert: Alert) -> bool:
@@ -706,13 +707,16 @@ class QuorumLoss:
 
     def _summaries(self, now: _Now) -> Iterator[Outgoing]:
         """One message a minute for each channel."""
-        for channel, periods in tuple(self._unsent.ended.items()):
-            if channel not in now.settings.alert_channels:
-                del self._unsent.ended[channel]
-            elif (
-                self._is_free(now, channel)
-                and now.boot - self._unsent.summary_boot.get(channel, -math.inf) >= NEWS_EVERY_S
-            ):
+        unsent = self._unsent
+        for channel in tuple(unsent.ended):
+            if channel not in now.settings.alert_channels or channel in self._pagers:
+                unsent.redirect(channel, summary_channel(now.settings, channel, is_mentioned=False))
+        for channel, periods in unsent.ended.items():
+            is_doubted = not unsent.doubted.isdisjoint(periods)
+            if is_doubted:  # a new process must probe before it can say what fails again
+                unsent.summary_boot.setdefault(channel, now.boot)
+            is_due = now.boot - unsent.summary_boot.get(channel, -math.inf) >= NEWS_EVERY_S
+            if is_due and self._is_free(now, channel):
                 at_wall = now.context.now.wall
                 alert = Alert(id=self._new_id(), by=self._me, channel=channel, subjects=(), at_wall=at_wall)
                 message = unconfirmed.message_about(now.context, Content.MISSED, (alert,), tuple(periods))
@@ -722,7 +726,7 @@ class QuorumLoss:
                         channels=tuple(name for name in message.channels if name not in self._pagers),
                         periods=dict(periods),
                         seen=self._seen(now, tuple(periods)),
-                        is_again=channel in self._retries or channel in self._unsent.doubted,
+                        is_again=channel in self._retries or is_doubted,
                     )
                 )
 
@@ -738,7 +742,7 @@ class QuorumLoss:
         waiting = self._unsent.waiting
         for (service, channel), (since_wall, _) in tuple(waiting.items()):
             target = summary_channel(now.settings, channel, is_mentioned=service in anywhere)
-            is_in_ledger = self._is_back(now.boot) and _has_incident(now.context.state, service, since_wall)
+            is_in_ledger = self._is_back(now.boot) and now.context.state.service(service).open
             if not target or (service, target) in alerted or (service, channel) in routed or is_in_ledger:
                 del waiting[service, channel]
             elif service not in sending and self._is_resolved(now, service):
@@ -756,12 +760,6 @@ class _Wanted(Struct, frozen=True):
     step: int = 0
     is_again: bool = False
     is_forwarded: bool = False
-
-
-def _has_incident(state: State, service: str, since_wall: float) -> bool:
-    """True if one is open, or has come and gone since then, as while this peer did not run."""
-    last = state.incidents.get(state.service(service).incident)
-    return last is not None and (last.is_open or last.opened_wall >= since_wall)
 
 
 def _is_agreed_up(now: _Now, subject: str) -> bool:

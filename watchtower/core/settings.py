@@ -518,8 +518,8 @@ class Alerting(Struct, frozen=True, kw_only=True):
         bool,
         Key(
             FLAG,
-            "whether to send a notification when an incident is resolved. With `false`, alerts on an on-call"
-            " service stay open until somebody closes them there",
+            "whether to send a notification when an incident is resolved. With `false`, people close the"
+            " alerts on [on-call services](messages.md#on-call-services) themselves",
         ),
     ] = True
     hold_s: Annotated[

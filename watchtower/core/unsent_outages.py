@@ -5,7 +5,6 @@ The ended ones go into a summary. Both are saved, as nobody else knows of them.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Mapping
 
 from watchtower.core.status import Unsent
@@ -26,8 +25,8 @@ class UnsentOutages:
                 self.ended.setdefault(one.channel, {})[one.service] = one.since_wall, one.until_wall
             else:
                 self.waiting[one.service, one.channel] = one.since_wall, one.until_wall
-        self.doubted = set(self.ended)
-        """The channels that may have got their summary just before a restart."""
+        self.doubted = {one.service for one in self.saved}
+        """Those from before a restart: the last process, or another peer since, may have reported them."""
 
     def __bool__(self) -> bool:
         return bool(self.waiting or self.ended)
@@ -45,14 +44,22 @@ class UnsentOutages:
 
     def end(self, service: str, channel: str, target: str) -> None:
         """Move the outage that waited for `channel` into the summary for `target`."""
-        since_wall, until_wall = self.waiting.pop((service, channel))
-        periods = self.ended.setdefault(target, {})
-        earlier = periods.get(service, (math.inf, -math.inf))
-        periods[service] = min(since_wall, earlier[0]), max(until_wall, earlier[1])
+        self._add(target, service, self.waiting.pop((service, channel)))
+
+    def redirect(self, channel: str, target: str) -> None:
+        """Move the summary for `channel` to `target`; with "" it is dropped."""
+        for service, period in self.ended.pop(channel).items():
+            if target:
+                self._add(target, service, period)
+
+    def _add(self, channel: str, service: str, period: Period) -> None:
+        periods = self.ended.setdefault(channel, {})
+        since_wall, until_wall = periods.get(service, period)
+        periods[service] = min(since_wall, period[0]), max(until_wall, period[1])
 
     def summarized(self, channel: str, periods: Mapping[str, Period], boot: float) -> None:
         """Forget what the accepted summary has listed, but not what has ended while it was sent."""
         self.summary_boot[channel] = boot
-        self.doubted.discard(channel)
         left = {one: span for one, span in self.ended.pop(channel, {}).items() if periods.get(one) != span}
         self.ended |= {channel: left} if left else {}
+        self.doubted &= {one.service for one in self.saved}

@@ -756,16 +756,39 @@ def test_outages_that_wait_for_a_message_outlast_a_restart(status: ClusterStatus
     assert peer.loss.unsent == ()
 
 
-def test_what_the_majority_has_reported_meanwhile_is_not_called_missed() -> None:
-    """The outage that waited came and went as an incident while the peer did not run."""
+def test_a_summary_from_before_a_restart_knows_what_fails_again() -> None:
+    """It waits for the first probes, or "has ended" would be the last word on what is down."""
+    peer, _ = behind_the_rate_limit()
+    restart(peer)
+    peer.live(20, WELL)
+    peer.live(60, WELL, "s4")
+    assert [set(one.seen) for _, one in peer.sent if "s4" in one.subjects] == [{"s4"}]
+
+
+@pytest.mark.parametrize("others", [(), ("mail",)])
+def test_a_summary_does_not_go_to_a_channel_that_has_become_a_pager(others: tuple[str, ...]) -> None:
+    """Another channel gets it, once, if there is one."""
     peer, names = behind_the_rate_limit()
-    book = Book()
-    book.opened("s5")
-    book.must("a", book.closing("s5"))
-    peer.state = book.state
-    restart(peer, 3_600)
-    said = peer.live(90, WELL, up=names)
-    assert [one[2:] for one in said if one[1] is Content.MISSED] == [("s4",)]
+    wanted = config(*map(service, names), channels=dict.fromkeys(("chat", *others), ""))
+    pager = replace(wanted.channels["chat"], schema="pagerduty")
+    peer.settings = replace(wanted, channels=wanted.channels | {"chat": pager})
+    restart(peer)
+    said = [one for one in peer.live(200, WELL, up=names) if one[1] is Content.MISSED]
+    assert said == [(name, Content.MISSED, "s4", "s5") for name in others]
+    assert peer.loss.unsent == ()
+
+
+def test_without_recoveries_a_peer_that_sees_it_up_causes_no_repeats() -> None:
+    """Two peers without a majority reach each other, and only the sender sees the outage."""
+    wanted = config()
+    a = Peer(replace(wanted, alerting=replace(wanted.alerting, resolved=False)))
+    b = Peer(replace(a.settings, me="b"))
+    b.loss = QuorumLoss("b", lambda: "of-b")
+    for _ in range(200):
+        a.answers, b.answers = {"b": b.loss.answer()}, {"a": a.loss.answer()}
+        a.live(1, ALONE, "web")
+        b.live(1, ALONE, up=("web",))
+    assert [one.subjects for _, one in (*a.sent, *b.sent) if one.content is Content.DOWN] == [("web",)]
 
 
 def test_without_recoveries_an_unconfirmed_page_stays_open_like_any_other() -> None:
