@@ -286,9 +286,9 @@ class QuorumLoss:
             if self._has_quorum
             else self._others.with_quorum(context.now.boot, self._lost_boot + LOST_S),
         )
+        self._follow_ledger(now)
         self._tidy(now)
         self._note_missed(now)
-        self._follow_ledger(now)
         # A pager takes one request for each page that is closed: new alerts do not wait for those.
         wanted = tuple(self._wanted(now))
         return (
@@ -331,8 +331,7 @@ class QuorumLoss:
             alert = self._alerts.get(original.id, original)
             perhaps = tuple(dict.fromkeys((*original.maybe_delivered, *maybe_delivered)))
             if not taken_by:
-                ending = alert.ending if first in maybe_delivered else original.ending
-                alert = replace(alert, maybe_delivered=perhaps, ending=ending)
+                alert = replace(alert, maybe_delivered=perhaps)
             elif message.content is Content.RESOLVED:
                 alert = replace(unconfirmed.without(alert, message.subjects), maybe_delivered=())
                 alert = alert if alert.subjects else replace(alert, at_wall=now.wall)
@@ -464,12 +463,16 @@ class QuorumLoss:
         self._forwarded = {pair for pair in self._forwarded if pair[0] in unended}
 
     def _in_doubt(self, now: _Now, alert: Alert) -> Alert:
-        """Another peer may be sending the recovery of what is up, and this one would learn of it too late.
+        """Another peer may report the recovery of what is up, and this one learn of it too late, or never.
 
         Just after the quorum is back, the verdict on an outage that lasts may be from before the loss.
         """
-        up = (one for one in alert.subjects if self._has_quorum and _is_agreed_up(now, one))
-        return unconfirmed.with_ending(alert, (one for one in up if not self._lasts(now, one)))
+        if self._has_quorum:
+            up = [one for one in alert.subjects if _is_agreed_up(now, one) and not self._lasts(now, one)]
+        else:
+            mine = alert.subjects if self._is_my_turn(now.boot, alert) else ()
+            up = [one for one in mine if self._is_resolved(now, one)]
+        return unconfirmed.with_ending(alert, up)
 
     def _lasts(self, now: _Now, subject: str) -> bool:
         """True while an alert about it may still be sent from here."""

@@ -778,6 +778,23 @@ def test_a_summary_does_not_go_to_a_channel_that_has_become_a_pager(others: tupl
     assert peer.loss.unsent == ()
 
 
+@pytest.mark.parametrize("was_confirmed", [False, True])
+def test_an_alert_whose_end_could_not_be_sent_does_not_stand_for_the_next_outage(
+    *, was_confirmed: bool
+) -> None:
+    """A peer that this one does not reach may have reported the recovery."""
+    peer = announced(config(), "web")[0] if was_confirmed else Peer(config())
+    peer.live(40, ALONE, "web")
+    peer.broken = {"chat"}
+    peer.live(3, ALONE, up=("web",))
+    assert [(one.subjects, one.ending) for one in peer.loss.alerts if "web" in one.subjects] == [
+        (("web",), ("web",))
+    ]
+    peer.broken = set()
+    assert peer.live(30, ALONE, "web") == [("chat", Content.DOWN, "web")]
+    assert peer.sent[-1][1].is_again
+
+
 def test_without_recoveries_a_peer_that_sees_it_up_causes_no_repeats() -> None:
     """Two peers without a majority reach each other, and only the sender sees the outage."""
     wanted = config()
