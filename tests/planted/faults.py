@@ -1087,7 +1087,7 @@ def _(patch):
 @fault("begins-anew", PlanFile("without-taking-over"))
 def _(patch):
     """Alerts sent without a quorum are sent again when it is back."""
-    patch(QuorumLoss, "notified", property(lambda _self: frozenset()))
+    patch(QuorumLoss, "notified", property(lambda _self: {}))
 
 
 @fault("follows-no-ledger", PlanFile("open-before-the-loss"))
@@ -1131,6 +1131,47 @@ def _(patch):
 def _(patch):
     """An alert without a majority stands for a new outage, though another peer has just ended it."""
     patch(QuorumLoss, "_in_doubt", lambda _self, _now, alert: alert)
+
+
+@fault("trusts-an-alert-that-it-could-not-end", PlanFile("ended-only-by-the-others"))
+def _(patch):
+    """An alert whose recovery a cut-off peer could not send stands for the next outage."""
+    in_doubt, sent = QuorumLoss._in_doubt, QuorumLoss.sent
+
+    def faulty_sent(self, message, taken_by, *rest):
+        sent(self, message, taken_by, *rest)
+        for alert in () if taken_by else message.alerts:
+            if alert.id in self._alerts:
+                self._alerts[alert.id] = replace(self._alerts[alert.id], ending=alert.ending)
+
+    def faulty_in_doubt(self, now, alert):
+        return in_doubt(self, now, alert) if self._has_quorum else alert
+
+    patch(QuorumLoss, "_in_doubt", faulty_in_doubt)
+    patch(QuorumLoss, "sent", faulty_sent)
+
+
+@fault("believes-an-old-vote-of-another-file", PlanFile("old-vote-of-another-file"))
+def _(patch):
+    """A vote from before the outage ends an incident, if its peer runs another configuration."""
+    opened_by = evaluate._opened_by
+
+    def faulty_opened_by(incident, voters, voting, view):
+        return opened_by(incident, voters, replace(voting, others=()), view)
+
+    patch(evaluate, "_opened_by", faulty_opened_by)
+
+
+@fault("dates-a-takeover-now", PlanFile("recovery-before-the-takeover"))
+def _(patch):
+    """An alert that was sent without a majority counts as sent when the ledger takes it over."""
+    notified = QuorumLoss.notified.fget
+
+    def faulty_notified(self):
+        known = notified(self)
+        return known and dict.fromkeys(known, math.inf)
+
+    patch(QuorumLoss, "notified", property(faulty_notified))
 
 
 @fault("doubts-by-an-old-verdict", PlanFile("up-before-the-loss"))

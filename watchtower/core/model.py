@@ -465,7 +465,10 @@ class Outcome(StrEnum):
 
 
 class Attempt(Struct, frozen=True, kw_only=True):
-    """One attempt to send, as its sender settled it. It began `took_s` before `at_wall`."""
+    """One attempt to send, as its sender settled it.
+
+    It began `took_s` before `at_wall`: with its claim, or when a part of it was sent without a majority.
+    """
 
     number: int
     peer: str

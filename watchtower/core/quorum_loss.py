@@ -35,6 +35,7 @@ from watchtower.core.status import (
     Alert,
     ClusterStatus,
     Content,
+    Notified,
     Outgoing,
     OwnVotes,
     PeerAnswer,
@@ -164,20 +165,20 @@ class QuorumLoss:
         return self._has_quorum and not (is_asking or is_left or self._unsent)
 
     @property
-    def notified(self) -> frozenset[tuple[str, str]] | None:
-        """The (service, channel) pairs whose last word is an alert from here.
+    def notified(self) -> Notified | None:
+        """The alerts that the ledger need not send again.
 
         None until the other peers have been asked, and the ledger knows which of its alerts have ended.
         """
         if self._must_ask or retraction.pending(self._state, self._alerts.values()):
             return None
-        return frozenset(
-            (service, alert.taken_by)
-            for alert in self._alerts.values()
+        return {
+            (service, alert.taken_by): alert.at_wall
+            for alert in sorted(self._alerts.values(), key=lambda one: one.at_wall)
             if alert.taken_by and alert.taken_by not in self._pagers and not alert.copy_of
             for service in unconfirmed.unended(alert)
             if service != CLUSTER_SUBJECT and not self._ledger.contradicts(service, alert)
-        )
+        }
 
     def retraction(self, now: Instant) -> Retract | None:
         """The command that tells the ledger which of its alerts were ended from here, while it must."""
@@ -469,6 +470,8 @@ class QuorumLoss:
         """
         if self._has_quorum:
             up = [one for one in alert.subjects if _is_agreed_up(now, one) and not self._lasts(now, one)]
+            ended = self._recovered_wall  # from here, perhaps unknown to the peer that has sent the alert
+            up += [one for one in alert.subjects if ended.get((one, alert.taken_by), 0.0) > alert.at_wall]
         else:
             mine = alert.subjects if self._is_my_turn(now.boot, alert) else ()
             up = [one for one in mine if self._is_resolved(now, one)]

@@ -276,7 +276,7 @@ class Alert(Struct, frozen=True, kw_only=True):
     `channel`: where it is routed; `taken_by`: the channel that accepted it, or "".
     `maybe_delivered`: the channels that may have got the latest message about it.
     `copy_of`: the id of an alert that another channel accepted after this one may have got it too.
-    `step`: of the escalation. `ending`: the subjects whose recovery may have been delivered.
+    `step`: of the escalation. `ending`: the subjects whose recovery any peer may have delivered.
     `replaces`: the ids of alerts in the ledger whose end is reported from here, until the ledger knows that;
     `key`: their page or mail thread. `at_wall`: when it was delivered, or at last its recovery.
     `attempts`: how often each peer has begun to send it.
@@ -302,6 +302,10 @@ class Alert(Struct, frozen=True, kw_only=True):
     def thread(self) -> str:
         """The page and mail thread of all messages about it."""
         return self.key or f"unconfirmed-{self.copy_of or self.id}"
+
+
+Notified = Mapping[tuple[str, str], float]
+"""By service and channel, when an alert without a quorum was sent that is still the last word there."""
 
 
 class Recovery(Struct, frozen=True, array_like=True):

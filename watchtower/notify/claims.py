@@ -13,6 +13,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterator
 from enum import StrEnum
+from types import MappingProxyType
 from typing import Final
 
 from msgspec import Struct
@@ -44,6 +45,7 @@ from watchtower.core.model import (
     State,
 )
 from watchtower.core.settings import Channel, Settings
+from watchtower.core.status import Notified
 from watchtower.notify.recorder import Ending, Found, Trace
 
 CONNECT_TIMEOUT_S: Final = 4.0
@@ -67,6 +69,7 @@ MARGIN_S: Final = 1.0
 CLOCK_RATE_ERROR: Final = 0.001
 REPROPOSE_S: Final = 0.5
 
+_NOTHING: Final[Notified] = MappingProxyType({})
 FORGOTTEN_MAX: Final = 1_000
 IDLE_S: Final = 3_600.0
 
@@ -115,6 +118,8 @@ class Held(Struct):
     found: Found | None = None
     settle: Settle | None = None
     not_before_boot: float = 0.0
+    first_wall: float = math.inf
+    """When a part of it was sent without a quorum. A cut-off peer may have sent a recovery since."""
 
     @property
     def send_until_boot(self) -> float:
@@ -189,13 +194,12 @@ class Claims:
         now: Instant,
         full: Collection[str] = (),
         *,
-        notified: Collection[tuple[str, str]] | None = (),
+        notified: Notified | None = _NOTHING,
     ) -> Orders:
         """Compare the held claims with the applied `state` and return what to do.
 
-        `full`: channels that cannot take another send now. `notified`: (service, channel) pairs that were
-        notified without a quorum, and so are not in the ledger (core/quorum_loss.py). While that is None,
-        they are not known, and nothing is claimed or begun.
+        `full`: channels that cannot take another send now. `notified`: what was sent without a quorum, and
+        so is not in the ledger. While that is None, it is not known, and nothing is claimed or begun.
         """
         self._timers.observe(state, now)
         if session == 0:
@@ -269,7 +273,7 @@ class Claims:
         session: int,
         settings: Settings,
         now: Instant,
-        notified: Collection[tuple[str, str]] | None,
+        notified: Notified | None,
     ) -> Iterator[Search | Sending]:
         """Claims that the applied state shows to be ours: search, send, or settle without sending."""
         for held in [one for one in self._held.values() if one.phase in _NOT_YET_SENDING]:
@@ -288,23 +292,38 @@ class Claims:
                 self._settling(held, instead, now)
             elif channel is not None and item.arrival is Arrival.MAYBE and held.found is None:
                 yield from self._search(held, item, channel, now)
-            elif notified is None:
-                continue
-            elif (news := _news(item, state, notified, held.found)) is None:
-                known = Ending(outcome=Outcome.ACCEPTED, detail="already sent while there was no quorum")
-                self._settling(held, known, now)
-            elif channel is not None:
-                held.phase = Phase.SENDING
-                yield Sending(
-                    item=news,
-                    channel=channel,
-                    claim_id=held.claim_id,
-                    send_until_boot=held.send_until_boot,
-                    ends_boot=held.t0_boot + held.hold_s,
-                    is_takeover=held.is_takeover,
-                    may_repeat=held.found is not None and held.found.trace is Trace.UNKNOWN,
-                    is_last=is_hopeless(item, state.channels.get(item.channel, ChannelRow())),
-                )
+            elif channel is not None and notified is not None:
+                yield from self._send(held, item, channel, state, notified=notified, now=now)
+
+    def _send(
+        self,
+        held: Held,
+        item: Notification,
+        channel: Channel,
+        state: State,
+        *,
+        notified: Notified,
+        now: Instant,
+    ) -> Iterator[Sending]:
+        """Send it, without what was sent while there was no quorum."""
+        known = _known_parts(item, state, notified, held.found)
+        held.first_wall = min(known.values(), default=math.inf)
+        left = tuple(name for name in item.members if name in state.notifications and name not in known)
+        if known and not left:
+            ending = Ending(outcome=Outcome.ACCEPTED, detail="already sent while there was no quorum")
+            self._settling(held, ending, now)
+            return
+        held.phase = Phase.SENDING
+        yield Sending(
+            item=replace(item, members=left) if known else item,
+            channel=channel,
+            claim_id=held.claim_id,
+            send_until_boot=held.send_until_boot,
+            ends_boot=held.t0_boot + held.hold_s,
+            is_takeover=held.is_takeover,
+            may_repeat=held.found is not None and held.found.trace is Trace.UNKNOWN,
+            is_last=is_hopeless(item, state.channels.get(item.channel, ChannelRow())),
+        )
 
     @staticmethod
     def _search(held: Held, item: Notification, channel: Channel, now: Instant) -> Iterator[Search]:
@@ -327,7 +346,7 @@ class Claims:
             detail=ending.detail,
             retry_after_s=ending.retry_after_s,
             is_permanent=ending.is_permanent,
-            took_s=round(now.boot - held.t0_boot, 3),
+            took_s=round(max(now.boot - held.t0_boot, now.wall - held.first_wall), 3),
         )
 
     def _settles(self, state: State, session: int, now: Instant) -> Iterator[Settle]:
@@ -555,24 +574,21 @@ def outcome_of(item: Notification, ending: Ending, *, is_last: bool) -> Outcome:
     return Outcome.DEAD if is_last or item.kind is NoticeKind.CEILING else Outcome.REJECTED
 
 
-def _news(
-    item: Notification, state: State, notified: Collection[tuple[str, str]], found: Found | None
-) -> Notification | None:
-    """The item without the members that were notified without a quorum; None if none is left.
+def _known_parts(
+    item: Notification, state: State, notified: Notified, found: Found | None
+) -> dict[str, float]:
+    """By id, when the item or its members were sent without a quorum.
 
     An item that may have been delivered is repeated whole, unless a search showed that it was not.
     """
     is_absent = found is not None and found.trace is Trace.ABSENT
     if not notified or (item.arrival is not Arrival.NO and not is_absent):
-        return item
+        return {}
     parts = [state.notifications[name] for name in item.members if name in state.notifications] or [item]
-    left = tuple(part.id for part in parts if not _is_known(part, notified))
-    if not left:
-        return None
-    return item if len(left) == len(parts) else replace(item, members=left)
+    return {part.id: notified[part.service, part.channel] for part in parts if _is_known(part, notified)}
 
 
-def _is_known(item: Notification, notified: Collection[tuple[str, str]]) -> bool:
+def _is_known(item: Notification, notified: Notified) -> bool:
     is_same = item.kind is NoticeKind.FIRING and item.notice.level is Level.DOWN
     return is_same and (item.service, item.channel) in notified
 

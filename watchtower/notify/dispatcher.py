@@ -22,7 +22,7 @@ from watchtower.breaker import Breaker, Breakers, Call, Event, Purpose
 from watchtower.core.commands import Answer, Claim, Settle
 from watchtower.core.model import Instant, NoticeKind, Notification, Outcome, State
 from watchtower.core.settings import Channel, Settings
-from watchtower.core.status import BreakerView, Clock, DeliveryStats, Outgoing, Submit
+from watchtower.core.status import BreakerView, Clock, DeliveryStats, Notified, Outgoing, Submit
 from watchtower.notify import plain_form, quorum_loss
 from watchtower.notify.channels import Redactor, restrict_library_logs
 from watchtower.notify.claims import HOLD_S, SEARCH_S, Claims, Search, Sending, hold_s
@@ -73,7 +73,7 @@ class Dispatcher:
         self._has_lost_lease = has_lost_lease
         self._state = State()
         self._session = 0
-        self._notified: frozenset[tuple[str, str]] | None = frozenset()
+        self._notified: Notified | None = {}
         self._notifying: Counter[str] = Counter()
         self._changed = asyncio.Event()
         self._idle = asyncio.Event()
@@ -98,7 +98,7 @@ class Dispatcher:
         self._state, self._session = state, session
         self._changed.set()
 
-    def on_notified(self, notified: frozenset[tuple[str, str]] | None) -> None:
+    def on_notified(self, notified: Notified | None) -> None:
         """Set what was notified without a quorum (core/quorum_loss.py). None pauses claims until known."""
         if notified != self._notified:
             self._notified = notified

@@ -217,7 +217,7 @@ def test_a_possible_delivery_gets_the_recovery_too() -> None:
     peer.broken = peer.lossy = {"chat"}
     assert peer.live(5, ALONE, "web") == [("mail", Content.DOWN, "web")]
     peer.live(3, WELL, "web")
-    assert peer.loss.notified == {("web", "mail")}
+    assert peer.loss.notified.keys() == {("web", "mail")}
     peer.broken = set()
     assert sorted(peer.live(5, ALONE, up=("web",))) == [
         ("chat", Content.RESOLVED, "web"),
@@ -302,7 +302,7 @@ def test_an_outage_from_before_the_loss_is_followed() -> None:
     book.must("a", peer.loss.retraction(instant(peer.now)))
     peer.state = book.state
     peer.live(1, WELL, "web")
-    assert (peer.loss.notified, peer.loss.retraction(instant(peer.now))) == ({("web", "chat")}, None)
+    assert (peer.loss.notified.keys(), peer.loss.retraction(instant(peer.now))) == ({("web", "chat")}, None)
 
 
 def test_an_alert_that_another_peer_may_have_ended_stands_for_no_new_outage() -> None:
@@ -310,9 +310,9 @@ def test_an_alert_that_another_peer_may_have_ended_stands_for_no_new_outage() ->
     peer = Peer(config())
     peer.live(30, ALONE, "web")
     peer.live(3, WELL, "web")
-    assert peer.loss.notified == {("web", "chat")}
+    assert peer.loss.notified.keys() == {("web", "chat")}
     assert [*peer.live(1, WELL), *peer.live(1, WELL, "web")] == []
-    assert peer.loss.notified == set()
+    assert peer.loss.notified == {}
 
 
 def test_an_alert_that_the_majority_sends_after_its_end_is_not_retracted() -> None:
@@ -326,7 +326,7 @@ def test_an_alert_that_the_majority_sends_after_its_end_is_not_retracted() -> No
     peer.live(30, ALONE, "web")
     assert peer.live(5, ALONE, up=("web",)) == [("chat", Content.RESOLVED, "web")]
     peer.live(3, WELL)
-    assert (peer.loss.retraction(instant(peer.now)), peer.loss.notified) == (None, set())
+    assert (peer.loss.retraction(instant(peer.now)), peer.loss.notified) == (None, {})
     assert not book.do("a", Retract(ids=(item.id,), at_wall=WALL)).ok
     book.settle(item, Outcome.ACCEPTED, at_wall=instant(peer.now).wall)
     peer.state = book.state
@@ -663,10 +663,10 @@ def test_a_peer_that_answers_late_is_still_heard() -> None:
     other, peer = Peer(config()), Peer(config())
     other.live(30, ALONE, "web")
     peer.live(10, WELL, "web")
-    assert peer.loss.notified == set()
+    assert peer.loss.notified == {}
     peer.answers = {"b": other.loss.answer()}
     peer.live(6, WELL, "web")
-    assert peer.loss.notified == {("web", "chat")}
+    assert peer.loss.notified.keys() == {("web", "chat")}
     lonely = Peer(config())
     lonely.live(70, WELL)
     assert lonely.loss.is_idle
@@ -795,6 +795,20 @@ def test_an_alert_whose_end_could_not_be_sent_does_not_stand_for_the_next_outage
     assert peer.sent[-1][1].is_again
 
 
+@pytest.mark.parametrize(("after_s", "expected"), [(5, set()), (-5, {("web", "chat")})])
+def test_an_alert_of_another_peer_is_in_doubt_if_a_recovery_from_here_has_followed(
+    after_s: int, expected: set
+) -> None:
+    """The two did not reach each other then. The service still fails."""
+    peer = Peer(config())
+    peer.loss = QuorumLoss("a", peer._new_id, recoveries=[Recovery("web", "chat", WALL + after_s)])
+    alert = Alert(id="b1", by="b", channel="chat", taken_by="chat", subjects=("web",), at_wall=WALL)
+    peer.state = State(gate=DURATIONS_SINCE)
+    peer.answers = {"b": PeerAnswer(has_quorum=True, alerts=(alert,))}
+    peer.live(3, WELL, "web")
+    assert peer.loss.notified.keys() == expected
+
+
 def test_without_recoveries_a_peer_that_sees_it_up_causes_no_repeats() -> None:
     """Two peers without a majority reach each other, and only the sender sees the outage."""
     wanted = config()
@@ -842,14 +856,14 @@ def test_the_ledger_takes_over_what_was_notified() -> None:
     peer.live(60, ALONE, "web", "db")
     assert peer.loss.notified is None
     peer.live(3, WELL, "web", "db")
-    assert peer.loss.notified == {("web", "chat"), ("db", "chat")}
+    assert peer.loss.notified.keys() == {("web", "chat"), ("db", "chat")}
     book = Book()
     (item,) = book.opened("web")
     book.claim(item)
     book.settle(item, Outcome.ACCEPTED)
     peer.state = book.state
     peer.live(1, WELL, "web", "db")
-    assert peer.loss.notified == {("db", "chat")}
+    assert peer.loss.notified.keys() == {("db", "chat")}
     assert peer.live(60, WELL, "web") == [("chat", Content.RESOLVED, CLUSTER_SUBJECT, "db")]
 
 
@@ -860,7 +874,7 @@ def test_an_incident_that_a_pager_keeps_is_closed_once_the_confirmed_one_is_open
     peer = Peer(replace(wanted, channels={"chat": pager}))
     peer.live(60, ALONE, "web")
     peer.live(5, WELL, "web")
-    assert peer.loss.notified == frozenset(), "the confirmed alert is sent"
+    assert peer.loss.notified == {}, "the confirmed alert is sent"
     book = Book()
     (item,) = book.opened("web")
     peer.state = book.state

@@ -604,10 +604,10 @@ def test_a_claim_waits_while_it_is_unknown_what_was_notified_without_quorum() ->
         return bench.sender.step(bench.book.state, bench.session, bench.settings, now, notified=notified)
 
     assert step(None).claims == ()
-    (claim,) = step(()).claims
+    (claim,) = step({}).claims
     bench.apply(claim)
     assert step(None).sends == ()
-    assert [one.item.id for one in step(()).sends] == [claim.id]
+    assert [one.item.id for one in step({}).sends] == [claim.id]
 
 
 def test_what_was_notified_without_quorum_is_not_sent_again() -> None:
@@ -616,13 +616,13 @@ def test_what_was_notified_without_quorum_is_not_sent_again() -> None:
     (item,) = bench.book.opened()
     (claim,) = bench.step().claims
     bench.apply(claim)
-    known = {("web", "chat")}
+    known = {("web", "chat"): instant(bench.boot).wall - 40}
     orders = bench.sender.step(
         bench.book.state, bench.session, bench.settings, instant(bench.boot), notified=known
     )
     assert orders.sends == ()
     (settle,) = orders.settles
-    assert settle.outcome is Outcome.ACCEPTED
+    assert (settle.outcome, settle.took_s) == (Outcome.ACCEPTED, 40)
     bench.apply(settle)
     assert bench.book.item(item).stage is Stage.DELIVERED
     assert [one.kind for one in bench.book.closed() if one.id != item.id] == [NoticeKind.RESOLVED]
@@ -642,7 +642,12 @@ def test_a_digest_leaves_out_what_was_notified_without_quorum(
     bench = Bench(book, wanted=settings(service("web"), service("db")))
     (claim,) = bench.step().claims
     bench.apply(claim)
-    notified = {(name, "chat") for name in known}
+    notified = {(name, "chat"): instant(60.0).wall for name in known}
     orders = bench.sender.step(book.state, bench.session, bench.settings, instant(100.0), notified=notified)
     sent = [book.state.notifications[id_].service for order in orders.sends for id_ in order.item.members]
     assert sent == expected
+    for order in orders.sends:
+        bench.sender.ended(order, Ending(outcome=Outcome.ACCEPTED, detail=""), instant(100.0))
+    # It is dated by its earliest part, so that a cut-off peer's recovery since then is corrected.
+    (settle,) = orders.settles or bench.step().settles
+    assert settle.took_s == (40 if known else 0)
