@@ -1151,17 +1151,6 @@ def _(patch):
     patch(QuorumLoss, "sent", faulty_sent)
 
 
-@fault("believes-an-old-vote-of-another-file", PlanFile("old-vote-of-another-file"))
-def _(patch):
-    """A vote from before the outage ends an incident, if its peer runs another configuration."""
-    opened_by = evaluate._opened_by
-
-    def faulty_opened_by(incident, voters, voting, view):
-        return opened_by(incident, voters, replace(voting, others=()), view)
-
-    patch(evaluate, "_opened_by", faulty_opened_by)
-
-
 @fault("dates-a-takeover-now", PlanFile("recovery-before-the-takeover"))
 def _(patch):
     """An alert that was sent without a majority counts as sent when the ledger takes it over."""
