@@ -88,9 +88,11 @@ def _could_know(history: History, earlier: Receipt, again: Receipt) -> bool:
         return False  # it was under way when the other peer asked
     since = back[-1].until + MEETING_S
     ways = (f"{earlier.peer} {again.peer}", f"{again.peer} {earlier.peer}")
-    if any(
-        cut.since <= since and cut.until > back[-1].until for way in ways for cut in history.of("cut", way)
-    ):
+    unanswered = (
+        *(cut for way in ways for cut in history.of("cut", way)),
+        *history.of("paused", earlier.peer),
+    )
+    if any(spell.since <= since and spell.until > back[-1].until for spell in unanswered):
         return False  # it asked in vain, and no alert waits for a peer that does not answer
     return not any(
         spell.since <= again.at and spell.until > since for spell in history.of("no quorum", earlier.peer)
