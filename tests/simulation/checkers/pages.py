@@ -142,6 +142,8 @@ class _Ends:
         majority_at = max((one.at for one in history.seconds if one.has_majority and one.at < at), default=0)
         losses = (one for one in history.spells if one.what in ("wiped", "damaged"))
         without_ledger = {one.who for one in losses if majority_at < one.since < at}
+        if by.at > majority_at - 1:  # a restart may not know that the last entries were committed
+            without_ledger |= {one.peer for one in history.processes.values() if by.at < one.born < at}
         present = running & (then - cut_off - without_ledger)
         witnesses = present.intersection(*(one.seen_by for one in latest.values()))
         return not by.is_confirmed or bool(witnesses)
