@@ -133,6 +133,12 @@ class _Ends:
         """Not guaranteed: the end of what only peers that are now away have seen, or heard of."""
         history = self._history
         running, then = history.running(at), history.running(by.at)
+        if not by.is_confirmed:
+            sender = history.processes[by.process].peer
+            return sender in running or not all(
+                any(cut.since <= by.at and at <= cut.until for cut in history.of("cut", f"{sender} {peer}"))
+                for peer in running
+            )
         cut_off = {
             peer for peer in then for one in history.of("no quorum", peer) if one.since <= by.at <= one.until
         }
@@ -146,7 +152,7 @@ class _Ends:
             without_ledger |= {one.peer for one in history.processes.values() if by.at < one.born < at}
         present = running & (then - cut_off - without_ledger)
         witnesses = present.intersection(*(one.seen_by for one in latest.values()))
-        return not by.is_confirmed or bool(witnesses)
+        return bool(witnesses)
 
     def _is_unreturned(self, by: Delivery, at: float) -> bool:
         """Not guaranteed: what a peer has sent without a majority, if it then lost its disk."""
