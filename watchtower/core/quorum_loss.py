@@ -287,9 +287,12 @@ class QuorumLoss:
             if self._has_quorum
             else self._others.with_quorum(context.now.boot, self._lost_boot + LOST_S),
         )
-        self._follow_ledger(now)
         self._tidy(now)
         self._note_missed(now)
+        self._follow_ledger(now)
+        # After _note_missed, for which an alert that has just been accepted must still count.
+        delivered = (one for one in self._alerts.values() if one.taken_by)
+        self._alerts |= {one.id: self._in_doubt(now, one) for one in delivered}
         # A pager takes one request for each page that is closed: new alerts do not wait for those.
         wanted = tuple(self._wanted(now))
         return (
@@ -450,8 +453,7 @@ class QuorumLoss:
             if alert.id in in_flight:
                 continue
             if alert.taken_by:
-                settled = self._settled(now, alert)
-                self._alerts[alert.id] = unconfirmed.without(self._in_doubt(now, alert), settled)
+                self._alerts[alert.id] = unconfirmed.without(alert, self._settled(now, alert))
             elif alert.by in present or any(self._lasts(now, subject) for subject in alert.subjects):
                 continue  # left to its sender
             else:
@@ -752,7 +754,8 @@ class QuorumLoss:
             if not target or (service, target) in alerted or (service, channel) in routed or is_in_ledger:
                 del waiting[service, channel]
             elif service not in sending and self._is_resolved(now, service):
-                self._unsent.end(service, channel, target)
+                is_reported = max(now.context.state.service(service).turns, default=0.0) >= since_wall
+                self._unsent.end(service, channel, target, is_doubted=is_reported)
             elif service in now.own.down:
                 waiting[service, channel] = since_wall, now.context.now.wall
 

@@ -26,7 +26,7 @@ class UnsentOutages:
             else:
                 self.waiting[one.service, one.channel] = one.since_wall, one.until_wall
         self.doubted = {one.service for one in self.saved}
-        """Those from before a restart: the last process, or another peer since, may have reported them."""
+        """Those that the process before a restart, another peer or the majority may have reported."""
 
     def __bool__(self) -> bool:
         return bool(self.waiting or self.ended)
@@ -42,8 +42,9 @@ class UnsentOutages:
         )
         return (*waiting, *ended)
 
-    def end(self, service: str, channel: str, target: str) -> None:
+    def end(self, service: str, channel: str, target: str, *, is_doubted: bool) -> None:
         """Move the outage that waited for `channel` into the summary for `target`."""
+        self.doubted |= {service} if is_doubted else set()
         self._add(target, service, self.waiting.pop((service, channel)))
 
     def redirect(self, channel: str, target: str) -> None:

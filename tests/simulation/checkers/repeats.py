@@ -88,10 +88,8 @@ def _could_know(history: History, earlier: Receipt, again: Receipt) -> bool:
         return False  # it was under way when the other peer asked
     since = back[-1].until + MEETING_S
     ways = (f"{earlier.peer} {again.peer}", f"{again.peer} {earlier.peer}")
-    unanswered = (
-        *(cut for way in ways for cut in history.of("cut", way)),
-        *history.of("paused", earlier.peer),
-    )
+    hangs = (one for one in history.of("paused", earlier.peer) if one.until >= since)
+    unanswered = (*(cut for way in ways for cut in history.of("cut", way)), *hangs)
     if any(spell.since <= since and spell.until > back[-1].until for spell in unanswered):
         return False  # it asked in vain, and no alert waits for a peer that does not answer
     return not any(

@@ -756,6 +756,30 @@ def test_outages_that_wait_for_a_message_outlast_a_restart(status: ClusterStatus
     assert peer.loss.unsent == ()
 
 
+def test_what_the_majority_may_have_reported_is_marked_in_the_summary() -> None:
+    """The outage that waits comes and goes as an incident before the majority counts as stable."""
+    peer, names = behind_the_rate_limit()
+    book = Book()
+    book.opened("s5")
+    book.must("a", book.closing("s5"))
+    peer.state = book.state
+    peer.live(130, WELL, up=names)
+    assert [one.is_again for _, one in peer.sent if "s5" in one.subjects] == [True]
+
+
+def test_an_outage_that_ends_while_its_alert_is_sent_is_not_called_missed() -> None:
+    """The channel is slow."""
+    peer = Peer(config())
+    peer.live(20)
+    sent, held = peer.loss.sent, []
+    peer.loss.sent = lambda *arguments: held.append(arguments)
+    assert peer.live(3, ALONE, "web") == [("chat", Content.DOWN, "web")]
+    peer.live(3, ALONE, up=("web",))
+    peer.loss.sent = sent
+    sent(*held[0])
+    assert peer.live(90, ALONE, up=("web",)) == [("chat", Content.RESOLVED, "web")]
+
+
 def test_a_summary_from_before_a_restart_knows_what_fails_again() -> None:
     """It waits for the first probes, or "has ended" would be the last word on what is down."""
     peer, _ = behind_the_rate_limit()
