@@ -486,14 +486,16 @@ class QuorumLoss:
     def _settled(self, now: _Now, alert: Alert) -> list[str]:
         """Its services that the ledger has taken over, or that are resolved while recoveries are off."""
         services = [one for one in alert.subjects if one != CLUSTER_SUBJECT]
-        taken_over = {one for one in services if self._is_taken_over(now, one, alert)}
+        left_to_ledger = {one for one in services if self._is_taken_over(now, one, alert)}
         if alert.taken_by in self._pagers:
             # A page is closed from here, unless the ledger has gone on under its key.
-            is_kept = any(now.ledger.has_page(one, alert) for one in taken_over)
-            taken_over = set(services if is_kept else ())
+            is_kept = any(now.ledger.has_page(one, alert) for one in left_to_ledger)
+            left_to_ledger = set(services if is_kept else ())
         # Only by the peer that would send the end: the others may see up what their sender sees down.
         is_quiet = not now.settings.alerting.resolved and self._is_my_turn(now.boot, alert)
-        return [one for one in services if one in taken_over or (is_quiet and self._is_resolved(now, one))]
+        return [
+            one for one in services if one in left_to_ledger or (is_quiet and self._is_resolved(now, one))
+        ]
 
     def _is_taken_over(self, now: _Now, subject: str, alert: Alert) -> bool:
         """Not before the other peers have been asked: one of them may have ended the ledger's alert."""
@@ -554,7 +556,8 @@ class QuorumLoss:
 
     def _ends(self, now: _Now) -> Iterator[Outgoing]:
         by_channel: dict[str, list[Alert]] = {}
-        sending = retraction.being_sent(self._state) if self._has_quorum else set()
+        may_cross = self._has_quorum and any(alert.may_cross for alert in self._alerts.values())
+        sending = retraction.being_sent(self._state) if may_cross else set()
         for alert in self._alerts.values():
             # The ledger retracts a crossed alert when it has arrived, and then sends no recovery of its own.
             is_early = alert.may_cross and any((one, alert.taken_by) in sending for one in alert.subjects)
@@ -698,7 +701,7 @@ class QuorumLoss:
                 continue
             is_again = is_announced or key in sent.perhaps
             if not (is_again or key in sent.forwarded):
-                self._unsent.waiting.setdefault(key, (due.incident.since_wall, now.context.now.wall))
+                self._unsent.wait(*key, (due.incident.since_wall, now.context.now.wall))
             kind = due.channel != now.first, key in sent.forwarded, due.step, is_again, due.channel
             lacking.setdefault(kind, []).append(service)
         for (_, is_forwarded, step, is_again, channel), services in sorted(lacking.items()):
@@ -716,15 +719,11 @@ class QuorumLoss:
     def _summaries(self, now: _Now) -> Iterator[Outgoing]:
         """One message a minute for each channel."""
         unsent = self._unsent
-        for channel in tuple(unsent.ended):
+        for channel in unsent.channels:
             if channel not in now.settings.alert_channels or channel in self._pagers:
                 unsent.redirect(channel, summary_channel(now.settings, channel, is_mentioned=False))
-        for channel, periods in unsent.ended.items():
-            is_doubted = not unsent.doubted.isdisjoint(periods)
-            if is_doubted:  # a new process must probe before it can say what fails again
-                unsent.summary_boot.setdefault(channel, now.boot)
-            is_due = now.boot - unsent.summary_boot.get(channel, -math.inf) >= NEWS_EVERY_S
-            if is_due and self._is_free(now, channel):
+        for channel, periods, is_doubted in unsent.summaries(now.boot, NEWS_EVERY_S):
+            if self._is_free(now, channel):
                 at_wall = now.context.now.wall
                 alert = Alert(id=self._new_id(), by=self._me, channel=channel, subjects=(), at_wall=at_wall)
                 message = unconfirmed.message_about(now.context, Content.MISSED, (alert,), tuple(periods))
@@ -732,7 +731,7 @@ class QuorumLoss:
                     replace(
                         message,
                         channels=tuple(name for name in message.channels if name not in self._pagers),
-                        periods=dict(periods),
+                        periods=periods,
                         seen=self._seen(now, tuple(periods)),
                         is_again=channel in self._retries or is_doubted,
                     )
@@ -747,17 +746,16 @@ class QuorumLoss:
         sending = {
             one for id_ in self._in_flight if id_ in self._alerts for one in self._alerts[id_].subjects
         }
-        waiting = self._unsent.waiting
-        for (service, channel), (since_wall, _) in tuple(waiting.items()):
+        for service, channel, since_wall in self._unsent.waiting:
             target = summary_channel(now.settings, channel, is_mentioned=service in anywhere)
             is_in_ledger = self._is_back(now.boot) and now.context.state.service(service).open
             if not target or (service, target) in alerted or (service, channel) in routed or is_in_ledger:
-                del waiting[service, channel]
+                self._unsent.forget(service, channel)
             elif service not in sending and self._is_resolved(now, service):
                 is_reported = max(now.context.state.service(service).turns, default=0.0) >= since_wall
                 self._unsent.end(service, channel, target, is_doubted=is_reported)
             elif service in now.own.down:
-                waiting[service, channel] = since_wall, now.context.now.wall
+                self._unsent.prolong(service, channel, now.context.now.wall)
 
 
 class _Wanted(Struct, frozen=True):

@@ -126,20 +126,24 @@ def _cut(name: str, state: State, now: Instant) -> tuple[str, float] | None:
         return next(iter(living.values())), now.wall
     since_wall = max(last_accepted_wall(state.channels, name, now.wall), now.wall - CUT_REMEMBERED_S)
     failed = [
-        attempt
+        (item, attempt)
         for item in state.notifications.values()
         if item.channel == name and item.failures and item.kind is not NoticeKind.TEST
         for attempt in item.attempts
         if attempt.outcome in _UNREACHED and since_wall < attempt.at_wall <= now.wall
     ]
-    first_wall = min((attempt.at_wall for attempt in failed), default=now.wall)
+    attempts = sorted((attempt for _, attempt in failed), key=lambda attempt: attempt.at_wall)
+    if not (attempts and {attempt.peer for attempt in attempts}.issuperset(living)):
+        return None
+    first, latest = attempts[0], attempts[-1]
+    # Once nothing is retried, the time that passes says nothing about the channel.
+    until_wall = latest.at_wall if all(item.stage.finished for item, _ in failed) else now.wall
     # The ledger keeps only the latest attempts, so their span can shrink while the channel still fails.
     incident = state.open_incident(f"{CHANNEL_PREFIX}{name}")
-    has_lasted = now.wall - first_wall >= CUT_S or (incident is not None and incident.level is Level.DOWN)
-    if not (failed and has_lasted and {attempt.peer for attempt in failed}.issuperset(living)):
-        return None
-    latest = max(failed, key=lambda attempt: attempt.at_wall)
-    return latest.detail or latest.outcome.value, first_wall
+    has_lasted = until_wall - first.at_wall >= CUT_S or (
+        incident is not None and incident.level is Level.DOWN
+    )
+    return (latest.detail or latest.outcome.value, first.at_wall) if has_lasted else None
 
 
 def _stuck(state: State, now: Instant) -> dict[str, Notification]:

@@ -5,7 +5,8 @@ The ended ones go into a summary. Both are saved, as nobody else knows of them.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import math
+from collections.abc import Iterable, Iterator, Mapping
 
 from watchtower.core.status import Unsent
 
@@ -14,53 +15,84 @@ Period = tuple[float, float]
 
 
 class UnsentOutages:
-    """`waiting` is by service and channel; `ended` by the channel of the summary, then by service."""
+    """Outages wait by service and channel. Ended ones are kept by the channel of their summary."""
 
     def __init__(self, saved: Iterable[Unsent] = ()) -> None:
-        self.waiting: dict[tuple[str, str], Period] = {}
-        self.ended: dict[str, dict[str, Period]] = {}
-        self.summary_boot: dict[str, float] = {}
+        self._waiting: dict[tuple[str, str], Period] = {}
+        self._ended: dict[str, dict[str, Period]] = {}
+        self._summary_boot: dict[str, float] = {}
         for one in saved:
             if one.has_ended:
-                self.ended.setdefault(one.channel, {})[one.service] = one.since_wall, one.until_wall
+                self._ended.setdefault(one.channel, {})[one.service] = one.since_wall, one.until_wall
             else:
-                self.waiting[one.service, one.channel] = one.since_wall, one.until_wall
-        self.doubted = {one.service for one in self.saved}
+                self._waiting[one.service, one.channel] = one.since_wall, one.until_wall
+        self._doubted = {one.service for one in self.saved}
         """Those that the process before a restart, another peer or the majority may have reported."""
 
     def __bool__(self) -> bool:
-        return bool(self.waiting or self.ended)
+        return bool(self._waiting or self._ended)
 
     @property
     def saved(self) -> tuple[Unsent, ...]:
         """What a restart needs."""
-        waiting = (Unsent(*pair, *period, has_ended=False) for pair, period in self.waiting.items())
+        waiting = (Unsent(*pair, *period, has_ended=False) for pair, period in self._waiting.items())
         ended = (
             Unsent(service, channel, *period, has_ended=True)
-            for channel, periods in self.ended.items()
+            for channel, periods in self._ended.items()
             for service, period in periods.items()
         )
         return (*waiting, *ended)
 
+    @property
+    def waiting(self) -> tuple[tuple[str, str, float], ...]:
+        """The service, the channel and the beginning of each outage that waits."""
+        return tuple((*pair, since_wall) for pair, (since_wall, _) in self._waiting.items())
+
+    @property
+    def channels(self) -> tuple[str, ...]:
+        """The channels for which there is a summary."""
+        return tuple(self._ended)
+
+    def wait(self, service: str, channel: str, period: Period) -> None:
+        """Record an outage whose alert is due on `channel`, unless one waits already."""
+        self._waiting.setdefault((service, channel), period)
+
+    def prolong(self, service: str, channel: str, until_wall: float) -> None:
+        """Record that an outage that waits has been seen again."""
+        self._waiting[service, channel] = self._waiting[service, channel][0], until_wall
+
+    def forget(self, service: str, channel: str) -> None:
+        """Drop an outage that waited and needs no summary."""
+        del self._waiting[service, channel]
+
     def end(self, service: str, channel: str, target: str, *, is_doubted: bool) -> None:
         """Move the outage that waited for `channel` into the summary for `target`."""
-        self.doubted |= {service} if is_doubted else set()
-        self._add(target, service, self.waiting.pop((service, channel)))
+        self._doubted |= {service} if is_doubted else set()
+        self._add(target, service, self._waiting.pop((service, channel)))
 
     def redirect(self, channel: str, target: str) -> None:
         """Move the summary for `channel` to `target`; with "" it is dropped."""
-        for service, period in self.ended.pop(channel).items():
+        for service, period in self._ended.pop(channel).items():
             if target:
                 self._add(target, service, period)
 
     def _add(self, channel: str, service: str, period: Period) -> None:
-        periods = self.ended.setdefault(channel, {})
+        periods = self._ended.setdefault(channel, {})
         since_wall, until_wall = periods.get(service, period)
         periods[service] = min(since_wall, period[0]), max(until_wall, period[1])
 
+    def summaries(self, boot: float, every_s: float) -> Iterator[tuple[str, dict[str, Period], bool]]:
+        """The summaries that are due: the channel, its outages, and whether one may have been reported."""
+        for channel, periods in self._ended.items():
+            is_doubted = not self._doubted.isdisjoint(periods)
+            if is_doubted:  # a new process must probe before it can say what fails again
+                self._summary_boot.setdefault(channel, boot)
+            if boot - self._summary_boot.get(channel, -math.inf) >= every_s:
+                yield channel, dict(periods), is_doubted
+
     def summarized(self, channel: str, periods: Mapping[str, Period], boot: float) -> None:
         """Forget what the accepted summary has listed, but not what has ended while it was sent."""
-        self.summary_boot[channel] = boot
-        left = {one: span for one, span in self.ended.pop(channel, {}).items() if periods.get(one) != span}
-        self.ended |= {channel: left} if left else {}
-        self.doubted &= {one.service for one in self.saved}
+        self._summary_boot[channel] = boot
+        left = {one: span for one, span in self._ended.pop(channel, {}).items() if periods.get(one) != span}
+        self._ended |= {channel: left} if left else {}
+        self._doubted &= {one.service for one in self.saved}

@@ -90,7 +90,7 @@ def _could_know(history: History, earlier: Receipt, again: Receipt) -> bool:
     ways = (f"{earlier.peer} {again.peer}", f"{again.peer} {earlier.peer}")
     hangs = (one for one in history.of("paused", earlier.peer) if one.until >= since)
     unanswered = (*(cut for way in ways for cut in history.of("cut", way)), *hangs)
-    if any(spell.since <= since and spell.until > back[-1].until for spell in unanswered):
+    if any(spell.since <= since + history.slower_s and spell.until > back[-1].until for spell in unanswered):
         return False  # it asked in vain, and no alert waits for a peer that does not answer
     return not any(
         spell.since <= again.at and spell.until > since for spell in history.of("no quorum", earlier.peer)

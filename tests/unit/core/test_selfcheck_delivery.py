@@ -10,7 +10,7 @@ from support.core.builders import WALL, Book, instant, service, settings
 from support.web.world import world
 
 from watchtower.core import commands as c
-from watchtower.core.model import Attempt, ChannelRow, Level, Outcome
+from watchtower.core.model import Attempt, ChannelRow, Level, Outcome, Stage
 from watchtower.core.selfcheck import CUT_S, FAILING_S, channel_verdicts, nobody_reached
 from watchtower.core.settings import WAN, Settings
 from watchtower.core.status import Snapshot
@@ -137,3 +137,27 @@ def test_an_unreachable_channel_stays_down_when_its_first_attempts_are_forgotten
     assert level(2, CUT_S + 1) is Level.DOWN
     book.state = replace(book.state, channels={"chat": ChannelRow(accepted_wall=WALL + CUT_S)})
     assert level(2, CUT_S + 1) is Level.UP
+
+
+@pytest.mark.parametrize(
+    ("stage", "span_s", "level"),
+    [
+        (Stage.PENDING, 4.0, Level.DOWN),
+        (Stage.CANCELLED, 4.0, None),
+        (Stage.CANCELLED, CUT_S - 1, None),
+        (Stage.CANCELLED, CUT_S, Level.DOWN),
+    ],
+)
+def test_time_counts_against_a_channel_only_while_something_is_retried(stage, span_s, level) -> None:
+    """Every peer has failed once. The channel may work again, and nobody would know."""
+    book = Book()
+    book.must("a", book.opening("web", ("chat",), at_wall=WALL))
+    (item,) = book.items(book.state.last_incident)
+    attempts = tuple(
+        Attempt(number=n, peer=peer, outcome=Outcome.NOT_SENT, detail="", at_wall=WALL + span_s * n / 2)
+        for n, peer in enumerate("abc")
+    )
+    failed = replace(item, stage=stage, attempts=attempts, failures=len(attempts))
+    state = replace(book.state, notifications={item.id: failed})
+    verdict = dict(channel_verdicts(state, CONFIG, instant(2 * CUT_S))).get("channel/chat")
+    assert (verdict and verdict.level) is level
