@@ -10,7 +10,9 @@ outage is still notified as a change for the worse.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+import math
+from collections.abc import Collection, Iterator, Sequence
+from itertools import dropwhile
 from typing import Final
 
 from watchtower.core import oncall, schedules
@@ -20,6 +22,7 @@ from watchtower.core.ledger import outbox
 from watchtower.core.ledger.peers import outsider
 from watchtower.core.model import (
     DRILL_PREFIX,
+    Attempt,
     Drill,
     Instant,
     Level,
@@ -132,18 +135,34 @@ def _cut(name: str, state: State, now: Instant) -> tuple[str, float] | None:
         for attempt in item.attempts
         if attempt.outcome in _UNREACHED and since_wall < attempt.at_wall <= now.wall
     ]
-    attempts = sorted((attempt for _, attempt in failed), key=lambda attempt: attempt.at_wall)
-    if not (attempts and {attempt.peer for attempt in attempts}.issuperset(living)):
+    if not (failed and {attempt.peer for _, attempt in failed}.issuperset(living)):
         return None
-    first, latest = attempts[0], attempts[-1]
-    # Once nothing is retried, the time that passes says nothing about the channel.
-    until_wall = latest.at_wall if all(item.stage.finished for item, _ in failed) else now.wall
+    failed.sort(key=lambda pair: pair[1].at_wall)
+    (_, first), (_, latest) = failed[0], failed[-1]
+    # An attempt is dated by its end. Its duration counts in part, as its sender may have been suspended.
+    first_wall = first.at_wall - min(first.took_s or 0.0, CUT_S / 2)
     # The ledger keeps only the latest attempts, so their span can shrink while the channel still fails.
     incident = state.open_incident(f"{CHANNEL_PREFIX}{name}")
-    has_lasted = until_wall - first.at_wall >= CUT_S or (
-        incident is not None and incident.level is Level.DOWN
-    )
-    return (latest.detail or latest.outcome.value, first.at_wall) if has_lasted else None
+    is_down = incident is not None and incident.level is Level.DOWN
+    if not (is_down or _last_shown_cut_wall(failed, living, now) - first_wall >= CUT_S):
+        return None
+    return latest.detail or latest.outcome.value, first_wall
+
+
+def _last_shown_cut_wall(
+    failed: Sequence[tuple[Notification, Attempt]], peers: Collection[str], now: Instant
+) -> float:
+    """Until when the failed attempts, oldest first, show that none of `peers` reaches their channel.
+
+    Once nothing is retried, the time that passes says nothing about the channel, nor does a later failure of
+    one peer. So all must have failed since the first attempt at what is being retried, or was tried last.
+    """
+    retried = {item.id for item, _ in failed if not item.stage.finished}
+    last_item, last = failed[-1]
+    current = dropwhile(lambda pair: pair[0].id not in (retried or {last_item.id}), failed)
+    if not {attempt.peer for _, attempt in current}.issuperset(peers):
+        return -math.inf
+    return now.wall if retried else last.at_wall
 
 
 def _stuck(state: State, now: Instant) -> dict[str, Notification]:

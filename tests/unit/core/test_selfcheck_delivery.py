@@ -139,25 +139,40 @@ def test_an_unreachable_channel_stays_down_when_its_first_attempts_are_forgotten
     assert level(2, CUT_S + 1) is Level.UP
 
 
-@pytest.mark.parametrize(
-    ("stage", "span_s", "level"),
-    [
-        (Stage.PENDING, 4.0, Level.DOWN),
-        (Stage.CANCELLED, 4.0, None),
-        (Stage.CANCELLED, CUT_S - 1, None),
-        (Stage.CANCELLED, CUT_S, Level.DOWN),
-    ],
-)
-def test_time_counts_against_a_channel_only_while_something_is_retried(stage, span_s, level) -> None:
-    """Every peer has failed once. The channel may work again, and nobody would know."""
+RETRIED, CANCELLED = Stage.PENDING, Stage.CANCELLED
+UNREACHED = {
+    "it is still retried": ([(RETRIED, "abc", 0, 2, 0)], Level.DOWN),
+    "nothing was tried after four seconds": ([(CANCELLED, "abc", 0, 2, 0)], None),
+    "it was tried for 29 s": ([(CANCELLED, "abc", 0, 14.5, 0)], None),
+    "it was tried for 30 s": ([(CANCELLED, "abc", 0, 15, 0)], Level.DOWN),
+    "each peer ran into the timeout": ([(CANCELLED, "abc", 10, 10, 10)], Level.DOWN),
+    "the senders were suspended": ([(CANCELLED, "abc", 40, 1, 40)], None),
+    "one peer fails later": ([(CANCELLED, "abc", 0, 1, 0), (RETRIED, "a", 499, 1, 0)], None),
+    "one peer failed later": ([(CANCELLED, "abc", 0, 1, 0), (CANCELLED, "a", 400, 1, 0)], None),
+    "all peers failed twice": ([(CANCELLED, "abc", 0, 1, 0), (CANCELLED, "abc", 400, 1, 0)], Level.DOWN),
+    "a new alert joins one that is retried": (
+        [(RETRIED, "abc", 0, 1, 0), (RETRIED, "a", 499, 1, 0)],
+        Level.DOWN,
+    ),
+}
+"""For each notification: its stage, who failed, when first, how far apart, and how long each attempt took."""
+
+
+@pytest.mark.parametrize(("notifications", "level"), UNREACHED.values(), ids=UNREACHED)
+def test_a_channel_is_unreachable_after_half_a_minute_of_trying(notifications, level) -> None:
+    """While nothing is tried on it, the channel may work again and nobody would know."""
     book = Book()
-    book.must("a", book.opening("web", ("chat",), at_wall=WALL))
+    book.must("a", book.opening("web", ("chat",), at_wall=WALL + 300))
     (item,) = book.items(book.state.last_incident)
-    attempts = tuple(
-        Attempt(number=n, peer=peer, outcome=Outcome.NOT_SENT, detail="", at_wall=WALL + span_s * n / 2)
-        for n, peer in enumerate("abc")
-    )
-    failed = replace(item, stage=stage, attempts=attempts, failures=len(attempts))
-    state = replace(book.state, notifications={item.id: failed})
-    verdict = dict(channel_verdicts(state, CONFIG, instant(2 * CUT_S))).get("channel/chat")
+    items = {}
+    for stage, peers, first_s, every_s, took_s in notifications:
+        walls = {peer: WALL + first_s + n * every_s for n, peer in enumerate(peers)}
+        attempts = tuple(
+            Attempt(number=n, peer=peer, outcome=Outcome.NOT_SENT, detail="", at_wall=wall, took_s=took_s)
+            for n, (peer, wall) in enumerate(walls.items())
+        )
+        id_ = f"{item.id}{len(items)}"
+        items[id_] = replace(item, id=id_, stage=stage, attempts=attempts, failures=len(attempts))
+    state = replace(book.state, notifications=items)
+    verdict = dict(channel_verdicts(state, CONFIG, instant(500.0))).get("channel/chat")
     assert (verdict and verdict.level) is level
