@@ -268,8 +268,8 @@ class QuorumLoss:
         if self.is_idle:
             return ()
         for alert in [one for one in self._alerts.values() if one.replaces and self._has_quorum]:
-            self._alerts[alert.id] = left = retraction.remaining(context.state, alert)
-            if again := retraction.ended_again(context.state, left):
+            self._alerts[alert.id] = retraction.remaining(context.state, alert)
+            if again := retraction.ended_again(context.state, alert):
                 self._alerts.setdefault(again.id, again)
         self._ledger = Announced(context.state, retraction.replaced(self._alerts.values()))
         first = unconfirmed.primary_channel(context)

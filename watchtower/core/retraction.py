@@ -57,13 +57,16 @@ def remaining(state: State, alert: Alert) -> Alert:
 
 
 def ended_again(state: State, alert: Alert) -> Alert | None:
-    """A second end for its `remaining` alerts, if the ledger has sent any unknown to this peer.
+    """A second end for the alerts that are or will be retracted, if the ledger has sent any unknown to it.
 
     Two clocks cannot prove that the first end arrived last, and after the retraction the ledger sends none.
+    A first end that seems to be still due may have arrived already, from another peer or without an answer.
     The id is the same on all peers, and not the one that a receiver has seen.
     """
-    items = list(filter(None, map(state.notifications.get, alert.replaces)))
-    if alert.subjects or not (alert.may_cross and any(_deliveries(state, item) for item in items)):
+    left = set(remaining(state, alert).replaces)
+    known = filter(None, map(state.notifications.get, alert.replaces))
+    items = [item for item in known if item.is_retracted or item.id in left]
+    if not (alert.may_cross and any(_deliveries(state, item) for item in items)):
         return None
     # All of them, because it is made once and the others may be delivered later.
     subjects = tuple(dict.fromkeys(item.service for item in items))
