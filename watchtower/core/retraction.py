@@ -5,6 +5,7 @@ The peer's own `Alert` names them in `replaces`, from its recovery until the led
 
 from __future__ import annotations
 
+import hashlib
 import math
 from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
@@ -14,7 +15,7 @@ from msgspec.structs import replace
 
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
-from watchtower.core.model import Attempt, Instant, Notification, Outcome, Stage, State
+from watchtower.core.model import Arrival, Attempt, Instant, Notification, Outcome, Stage, State
 from watchtower.core.status import Alert
 
 RETRACTED_MAX: Final = 500
@@ -57,20 +58,25 @@ def remaining(state: State, alert: Alert) -> Alert:
 
 
 def ended_again(state: State, alert: Alert) -> Alert | None:
-    """A second end for the alerts that are or will be retracted, if the ledger has sent any unknown to it.
+    """A second end for the alerts that are or will be retracted, if the ledger may have sent any of them.
 
     Two clocks cannot prove that the first end arrived last, and after the retraction the ledger sends none.
     A first end that seems to be still due may have arrived already, from another peer or without an answer.
-    The id is the same on all peers, and not the one that a receiver has seen.
+    The id is not the one that a receiver has seen. It is the same on peers that name the same services, as
+    merging two records keeps only those in both.
     """
     left = set(remaining(state, alert).replaces)
     known = filter(None, map(state.notifications.get, alert.replaces))
     items = [item for item in known if item.is_retracted or item.id in left]
-    if not (alert.may_cross and any(_deliveries(state, item) for item in items)):
+    arrivals = (outbox.message_of(state, item).arrival for item in items)
+    if not alert.may_cross or all(arrival is Arrival.NO for arrival in arrivals):
         return None
-    # All of them, because it is made once and the others may be delivered later.
+    # All of them, so that one message is enough when the others are delivered later.
     subjects = tuple(dict.fromkeys(item.service for item in items))
-    again = replace(alert, id=f"{alert.id}-again", key=alert.thread, maybe_delivered=(alert.taken_by,))
+    named = hashlib.sha256("\x1f".join(sorted(subjects)).encode()).hexdigest()[:8]
+    again = replace(
+        alert, id=f"{alert.id}-again-{named}", key=alert.thread, maybe_delivered=(alert.taken_by,)
+    )
     return replace(again, subjects=subjects, ending=subjects, replaces=())
 
 

@@ -13,9 +13,21 @@ from support.walks.quorum_loss import Partitions
 from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Enqueue, Retract
 from watchtower.core.ledger.outbox import DURATIONS_SINCE, RETRACTS_SINCE, incident_key
-from watchtower.core.model import Level, Matcher, NoticeKind, Notification, Outcome, Severity, State, Verdict
+from watchtower.core.model import (
+    Arrival,
+    Level,
+    Matcher,
+    NoticeKind,
+    Notification,
+    Outcome,
+    Severity,
+    Stage,
+    State,
+    Verdict,
+)
 from watchtower.core.parts import Need
 from watchtower.core.quorum_loss import BACK_S, QuorumLoss
+from watchtower.core.retraction import ended_again
 from watchtower.core.settings import CLUSTER_SUBJECT, EscalationStep, Settings, Window, WithoutQuorum
 from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes, PeerAnswer, Recovery
 from watchtower.core.status_pages import StatusPage
@@ -486,6 +498,67 @@ def crossing_two_alerts() -> tuple[Peer, Book, tuple[Notification, ...]]:
         "a", peer._new_id, recoveries=[Recovery(one, "chat", WALL) for one in ("web", "db")]
     )
     return peer, book, items
+
+
+def crossed_record(items: tuple[Notification, ...], subjects: tuple[str, ...] = ()) -> Alert:
+    """Peer b's record of a recovery that may have crossed these alerts, with the subjects that are unsent."""
+    return Alert(
+        id="b1",
+        by="b",
+        channel="chat",
+        taken_by="chat",
+        subjects=subjects,
+        ending=subjects,
+        at_wall=WALL,
+        replaces=tuple(item.id for item in items),
+    )
+
+
+def ends_after_closing(peer: Peer, book: Book) -> set[str]:
+    """The services whose end the peer sends when the ledger has closed their incidents."""
+    for name in ("web", "db"):
+        book.must("a", book.closing(name, policy_rev=book.state.policy_rev))
+    peer.state = book.state
+    return {name for _, _, *names in peer.live(60, WELL, up=("web", "db")) for name in names}
+
+
+@pytest.mark.parametrize("has_second_end", [False, True])
+def test_who_retracts_an_alert_that_followed_an_end_in_flight_ends_it_again(has_second_end: bool) -> None:
+    """Only peer b knows that the alert for db came last, and it counts on the ledger's recovery."""
+    peer, book, (web, db) = crossing_two_alerts()
+    book.settle(web, Outcome.ACCEPTED, at_wall=WALL + 1, took_s=2.0)
+    book.settle(db, Outcome.ACCEPTED, at_wall=WALL + 3, took_s=1.0)
+    theirs = crossed_record((web, db))
+    second = (ended_again(book.state, theirs),) if has_second_end else ()
+    assert [one.subjects for one in second] == [("web",)] * has_second_end
+    peer.loss = QuorumLoss("a", peer._new_id, [crossed_record((web, db), ("web", "db"))])
+    returns(peer, book)
+    peer.answers = {"b": PeerAnswer(has_quorum=True, alerts=(theirs, *second))}
+    assert ends_after_closing(peer, book) == {"web", "db"}
+
+
+def test_an_alert_that_is_delivered_while_its_retraction_is_under_way_is_ended_again() -> None:
+    """It was still waiting when the peer looked."""
+    book = Book()
+    book.state = replace(book.state, gate=DURATIONS_SINCE)
+    book.opened("db")
+    (web,) = book.opened("web")
+    peer = Peer(config(), book.state)
+    peer.loss = QuorumLoss("a", peer._new_id, [crossed_record((web,))])
+    peer.live(1, WELL, "web")
+    command = peer.loss.retraction(instant(peer.now))
+    book.claim(web)
+    book.settle(web, Outcome.ACCEPTED, at_wall=WALL + 3, took_s=1.0)
+    book.must("a", command)
+    assert ends_after_closing(peer, book) == {"web"}
+
+
+def test_an_alert_whose_sender_has_died_is_ended_again() -> None:
+    """No attempt is on record, but it may have arrived after the recovery."""
+    _, book, (web, _) = crossing_two_alerts()
+    unsettled = replace(web, stage=Stage.SUPERSEDED, arrival=Arrival.MAYBE)
+    state = replace(book.state, notifications={web.id: unsettled})
+    assert ended_again(state, crossed_record((web,))).subjects == ("web",)
 
 
 def test_a_second_end_waits_for_a_slow_alert() -> None:
