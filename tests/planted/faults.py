@@ -1193,6 +1193,17 @@ def _(patch):
     patch(retraction, "ended_again", lambda *_: None)
 
 
+@fault("trusts-an-end-in-flight", PlanFile("retracted-while-its-end-was-in-flight"))
+def _(patch):
+    """A peer takes a recovery in flight for the last word after the alerts that it retracts."""
+    again = retraction.ended_again
+
+    def faulty_again(state, alert):
+        return None if alert.subjects else again(state, retraction.remaining(state, alert))
+
+    patch(retraction, "ended_again", faulty_again)
+
+
 @fault("votes-outlast-a-drain", PlanFile("drained-just-after-an-absence"))
 def _(patch):
     """Down votes from a peer's absence stand while it is drained, and count when the drain ends."""
