@@ -27,6 +27,7 @@ from watchtower.core.model import (
     MuteReason,
     NoticeKind,
     Notification,
+    Opinion,
     Severity,
     finding_of,
 )
@@ -312,12 +313,23 @@ def follow_ups(
     first = first_alert(context, incident, items)
     if first is None or (first.is_retracted and just_notified):
         return  # they are timed from the new alert
+    if _is_only_seen_up(context, incident):
+        return
     audience = routing.of(context, incident)
     steps = tuple(_steps(context, incident, audience, first=first, items=items))
     yield from steps
     skipped = just_notified | {step.draft.channel for step in steps}
     others = tuple(call for call in audience.calls if call.channel not in skipped)
     yield from _reminders(context, incident, others, first=first, items=items)
+
+
+def _is_only_seen_up(context: Context, incident: Incident) -> bool:
+    """True if too few peers see it up to end the incident, but none sees it fail."""
+    held = context.view.held_verdicts.get(incident.service)
+    if held is None or held.verdict.level is not None:
+        return False
+    counts = held.verdict.counts
+    return bool(counts.get(Opinion.UP)) and not (counts.get(Opinion.DOWN) or counts.get(Opinion.DEGRADED))
 
 
 def first_alert(context: Context, incident: Incident, items: list[Notification]) -> Notification | None:
