@@ -324,12 +324,19 @@ def follow_ups(
 
 
 def _is_only_seen_up(context: Context, incident: Incident) -> bool:
-    """True if too few peers see it up to end the incident, but none sees it fail."""
-    held = context.view.held_verdicts.get(incident.service)
-    if held is None or held.verdict.level is not None:
+    """True if too few peers see it up to end the incident, but none sees it fail.
+
+    A peer that is drained or has a wrong clock keeps the incident open, so what it sees counts here too.
+    """
+    view = context.view
+    held = view.held_verdicts.get(incident.service)
+    if held is None or held.verdict.level is not None or not held.verdict.counts.get(Opinion.UP):
         return False
-    counts = held.verdict.counts
-    return bool(counts.get(Opinion.UP)) and not (counts.get(Opinion.DOWN) or counts.get(Opinion.DEGRADED))
+    reporting = (
+        peer for peer, boot in view.reported_boot.items() if context.now.boot - boot <= quorum.FRESH_S
+    )
+    opinions = {context.state.row(peer).vote(incident.service).opinion for peer in reporting}
+    return opinions.isdisjoint((Opinion.DOWN, Opinion.DEGRADED))
 
 
 def first_alert(context: Context, incident: Incident, items: list[Notification]) -> Notification | None:
