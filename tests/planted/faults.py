@@ -1204,6 +1204,12 @@ def _(patch):
     patch(retraction, "ended_again", faulty_again)
 
 
+@fault("reminds-of-what-is-seen-up", Scenario("escalation/reminders_need_a_failure"))
+def _(patch):
+    """Reminders go on while the only peer that is left sees the service up."""
+    patch(announce, "_is_only_seen_up", lambda *_: False)
+
+
 @fault("votes-outlast-a-drain", PlanFile("drained-just-after-an-absence"))
 def _(patch):
     """Down votes from a peer's absence stand while it is drained, and count when the drain ends."""
