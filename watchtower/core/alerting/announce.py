@@ -30,6 +30,7 @@ from watchtower.core.model import (
     Opinion,
     Severity,
     finding_of,
+    has_failed,
 )
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Settings
 from watchtower.core.verdicts import evaluate, quorum
@@ -324,9 +325,10 @@ def follow_ups(
 
 
 def _is_only_seen_up(context: Context, incident: Incident) -> bool:
-    """True if too few peers see it up to end the incident, but none sees it fail.
+    """True if too few peers have seen the recovery to end the incident, but none sees it fail.
 
     A peer that is drained or has a wrong clock keeps the incident open, so what it sees counts here too.
+    One that never saw the failure has seen no recovery: it may be on the other side of a broken link.
     """
     view = context.view
     held = view.held_verdicts.get(incident.service)
@@ -335,8 +337,9 @@ def _is_only_seen_up(context: Context, incident: Incident) -> bool:
     reporting = (
         peer for peer, boot in view.reported_boot.items() if context.now.boot - boot <= quorum.FRESH_S
     )
-    opinions = {context.state.row(peer).vote(incident.service).opinion for peer in reporting}
-    return opinions.isdisjoint((Opinion.DOWN, Opinion.DEGRADED))
+    opinions = {peer: context.state.row(peer).vote(incident.service).opinion for peer in reporting}
+    has_recovered = any(has_failed(one) and opinions.get(one.peer) is Opinion.UP for one in incident.evidence)
+    return has_recovered and {Opinion.DOWN, Opinion.DEGRADED}.isdisjoint(opinions.values())
 
 
 def first_alert(context: Context, incident: Incident, items: list[Notification]) -> Notification | None:
