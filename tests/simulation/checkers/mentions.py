@@ -23,6 +23,8 @@ WATCHED_S: Final = 8.0
 """A peer without a majority notices an outage that lasts this much longer than it takes to find."""
 EARLY_S: Final = 25.0
 """Votes may be this old when an incident opens."""
+UNMUTED_S: Final = 10.0
+"""A confirmed outage that outlasts its silence by this much, with a majority, must be mentioned."""
 JOB: Final = "nightly"
 LOSS_S: Final = 10
 
@@ -55,23 +57,35 @@ def _confirmed(replay: Replay, promises: dict[str, Promise]) -> Iterator[tuple[P
 
 
 def _watched(history: History, promises: dict[str, Promise]) -> Iterator[tuple[Promise, float, float]]:
-    """Outages that began and ended without a majority, before a peer that said so and lives on."""
+    """Outages that began and ended without a majority, before a peer that said so and is not lost later."""
     for notice in history.deliveries:
         process = history.processes[notice.process]
-        if "MONITORING IS BLIND" not in notice.subject or process.died < history.ended_at:
+        if "MONITORING IS BLIND" not in notice.subject or _is_lost(history, process.peer, notice.at):
             continue
         for promise in (one for one in promises.values() if one.is_probed):
             for since, until in history.failures(promise.service):
                 seconds = [one for one in history.seconds if notice.at < one.at < until + WATCHED_S]
                 is_alone = all(one.senders == (process.peer,) and not one.has_majority for one in seconds)
                 down_s = sum(since < one.at < until and promise.service in one.down for one in seconds)
-                if is_alone and down_s > promise.found_s + WATCHED_S:
+                if is_alone and down_s > promise.found_s + WATCHED_S and process.died > until:
                     yield promise, since, until
 
 
+def _is_lost(history: History, peer: str, since: float) -> bool:
+    """Not guaranteed: a summary of what only a lost peer has seen."""
+    is_wiped = any(one.since > since for one in history.of("wiped", peer))
+    return is_wiped or peer not in history.running(history.ended_at - SUMMARY_S)
+
+
 def _may_be_muted(history: History, promise: Promise, since: float, until: float) -> bool:
-    """Whether it was silenced or had a cause at any time, or ended while it waited for one."""
-    spans = [(spell.since, spell.until) for spell in history.mutes(promise.service)]
+    """Whether it ended silenced, had a cause at any time, or ended while it waited for one."""
+    name = promise.service
+    judged = [one.at for one in history.seconds if one.at < until and one.has_majority and name in one.down]
+    spans = [
+        (spell.since, spell.until)
+        for spell in history.mutes(name)
+        if sum(at > max(since, spell.until) + history.slower_s for at in judged) < UNMUTED_S
+    ]
     if promise.cause:
         spans += [(began, ended + EARLY_S) for began, ended in history.failures(promise.cause)]
         spans += [

@@ -59,6 +59,7 @@ class _Ends:
         is_unknown = (
             isinstance(receiver, Pager) and delivery.closes and delivery.key not in receiver.ever_opened
         )
+        # Not guaranteed: after a fault, a sender may not know whether the alert has arrived.
         if is_unknown and not self._history.is_hindered(delivery.at):
             yield f"{delivery.at:.2f} {delivery.channel} is asked to close {delivery.key}, which it never had"
         receiver.take(delivery)

@@ -20,6 +20,8 @@ KNOWN_S: Final = 3.0
 """So long it may take until a silence or an acknowledgement stops what is under way."""
 CAUSE_KNOWN_S: Final = 20.0
 """So long a cause may have failed before the peers know."""
+CLOCKS_KNOWN_S: Final = 20.0
+"""After so long with all peers, a process knows that its clock is wrong."""
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
@@ -65,9 +67,16 @@ def _is_correction(history: History, name: str, delivery: Delivery) -> bool:
 
 
 def _began_with_wrong_time(history: History, delivery: Delivery) -> bool:
-    """A process that starts under a wrong clock believes it, until other peers contradict it."""
+    """Not guaranteed: a process that starts under a wrong clock believes it, until it is outvoted."""
     sender = history.processes[delivery.process]
-    return any(one.since <= sender.born <= one.until for one in history.of("clock", sender.peer))
+    if not any(one.since <= sender.born <= one.until for one in history.of("clock", sender.peer)):
+        return False
+    since, until = delivery.posted_at - CLOCKS_KNOWN_S, delivery.posted_at
+    peers = {one.peer for one in history.processes.values()}
+    running = {one.peer for one in history.processes.values() if one.born < since and until < one.died}
+    troubles = [one for peer in peers for what in ("no quorum", "paused") for one in history.of(what, peer)]
+    troubles += [one for peer in peers - {sender.peer} for one in history.of("clock", peer)]
+    return running != peers or any(one.since < until and since < one.until for one in troubles)
 
 
 def _is_last_resort(history: History, delivery: Delivery) -> bool:
