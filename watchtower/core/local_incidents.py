@@ -25,10 +25,10 @@ from watchtower.core.model import (
     Level,
     NoticeKind,
     Notification,
+    Opinion,
     State,
     Verdict,
     Vote,
-    has_failed,
 )
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import Alert, OwnVotes
@@ -67,7 +67,8 @@ class LocalIncidents:
         """False if only other peers have seen the incident: that it looks up from here is no news."""
         votes: list[Vote | Evidence] = [state.row(me).vote(incident.service)]
         votes += (one for one in incident.evidence if one.peer == me)
-        return any(map(has_failed, votes)) or incident.service in self._seen_down
+        is_voted = any(one.suspect or one.opinion in (Opinion.DOWN, Opinion.DEGRADED) for one in votes)
+        return is_voted or incident.service in self._seen_down
 
     def advance(self, context: Context, own: OwnVotes) -> None:
         """Open, change, close and mute incidents. A ledger that has moved on replaces them."""

@@ -307,11 +307,6 @@ class Evidence(Struct, frozen=True, kw_only=True):
     finding: str | UnsetType = UNSET
 
 
-def has_failed(one: Evidence | Vote) -> bool:
-    """True if the peer's vote, or its latest probe, is a failure."""
-    return one.suspect or one.opinion in (Opinion.DOWN, Opinion.DEGRADED)
-
-
 def finding_of(evidence: tuple[Evidence | Vote, ...]) -> str:
     """The finding of most failing peers, on a tie the first; "" if most have none."""
     findings = [one.finding or "" for one in evidence if one.opinion in (Opinion.DOWN, Opinion.DEGRADED)]

@@ -30,7 +30,6 @@ from watchtower.core.model import (
     Opinion,
     Severity,
     finding_of,
-    has_failed,
 )
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Settings
 from watchtower.core.verdicts import evaluate, quorum
@@ -338,8 +337,9 @@ def _is_only_seen_up(context: Context, incident: Incident) -> bool:
         peer for peer, boot in view.reported_boot.items() if context.now.boot - boot <= quorum.FRESH_S
     )
     opinions = {peer: context.state.row(peer).vote(incident.service).opinion for peer in reporting}
-    has_recovered = any(has_failed(one) and opinions.get(one.peer) is Opinion.UP for one in incident.evidence)
-    return has_recovered and {Opinion.DOWN, Opinion.DEGRADED}.isdisjoint(opinions.values())
+    failing = {Opinion.DOWN, Opinion.DEGRADED}
+    now_seen = {opinions.get(one.peer) for one in incident.evidence if one.opinion in failing}
+    return Opinion.UP in now_seen and failing.isdisjoint(opinions.values())
 
 
 def first_alert(context: Context, incident: Incident, items: list[Notification]) -> Notification | None:
