@@ -12,7 +12,7 @@ from itertools import chain
 from typing import Final
 
 from msgspec.structs import replace
-from planted.planting import Fault, Finder, PlanFile, Scenario, Seed, Walk
+from planted.planting import Fault, Finder, PlanFile, Scenario, Seed, UnitTest, Walk
 
 from watchtower import clock
 from watchtower import quorum_loss as notices
@@ -1174,7 +1174,12 @@ def _(patch):
     patch(QuorumLoss, "_in_doubt", faulty_in_doubt)
 
 
-@fault("retracts-what-came-later", PlanFile("sent-after-its-retraction"))
+@fault(
+    "retracts-what-came-later",
+    UnitTest(
+        "unit.core.test_quorum_loss", "test_an_alert_that_the_majority_sends_after_its_end_is_not_retracted"
+    ),
+)
 def _(patch):
     """An alert is retracted although it is sent after its recovery."""
     patch(outbox, "can_retract", lambda _state, item: not item.is_retracted)
@@ -1187,7 +1192,9 @@ def _(patch):
     patch(QuorumLoss, "_note_crossed", lambda *_: None)
 
 
-@fault("orders-by-two-clocks", PlanFile("alert-and-recovery-in-flight"))
+@fault(
+    "orders-by-two-clocks", PlanFile("alert-and-recovery-in-flight"), PlanFile("sent-after-its-retraction")
+)
 def _(patch):
     """An alert is taken for ended by a recovery that arrived before it, but is dated after it."""
     patch(retraction, "ended_again", lambda *_: None)
@@ -1271,7 +1278,7 @@ def _(patch):
     patch(notices.QuorumLossNotices, "_is_wanted", lambda self, one, _: is_wanted(self, one, math.inf))
 
 
-@fault("reuses-an-id", PlanFile("one-id-two-texts"))
+@fault("reuses-an-id", UnitTest("unit.core.test_quorum_loss", "test_an_id_stands_for_one_text"))
 def _(patch):
     """An undelivered alert keeps its id when its subjects change."""
     draft = QuorumLoss._draft

@@ -44,7 +44,14 @@ class Scenario(Struct, frozen=True):
     name: str
 
 
-Finder = Walk | Seed | PlanFile | Scenario
+class UnitTest(Struct, frozen=True):
+    """A test without arguments, for a rule that runs rarely reach or that another rule backs up."""
+
+    module: str
+    name: str
+
+
+Finder = Walk | Seed | PlanFile | Scenario | UnitTest
 
 
 class Fault(Struct, frozen=True):

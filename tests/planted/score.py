@@ -6,12 +6,13 @@ does, so other seeds are tried when the known one misses.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from importlib import import_module
 from typing import Final
 
 from msgspec.structs import replace
 from planted.faults import FAULTS
-from planted.planting import CRASHES, Fault, Finder, PlanFile, Scenario, Seed, StalePatchError, Walk
+from planted.planting import CRASHES, Fault, Finder, PlanFile, Scenario, Seed, StalePatchError, UnitTest, Walk
 from scenarios.index import FOLDER
 from scenarios.script import Event, Script, read
 from scenarios.world import World
@@ -53,6 +54,18 @@ def find(fault: Fault, finder: Finder) -> str:
             with fault.planted():
                 world.run()
             return f"{name}: other messages arrive" if world.differs else ""
+        case UnitTest(module, name):
+            return _in_test(fault, getattr(import_module(module), name))
+
+
+def _in_test(fault: Fault, test: Callable[[], None]) -> str:
+    test()
+    with fault.planted():
+        try:
+            test()
+        except AssertionError:
+            return f"{test.__name__} fails"
+    return ""
 
 
 def _in_walks(fault: Fault, name: str, seeds: Iterable[int]) -> str:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 from planted.faults import FAULTS
-from planted.planting import Fault, PlanFile, Scenario, Seed, Walk
+from planted.planting import Fault, PlanFile, Scenario, Seed, UnitTest, Walk
 from planted.score import find
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", [Walk, Seed, PlanFile, Scenario])
+@pytest.mark.parametrize("kind", [Walk, Seed, PlanFile, Scenario, UnitTest])
 def test_each_kind_of_finder_finds_a_fault(kind: type) -> None:
     """It fails with the fault and passes without."""
     fault, finder = next(
