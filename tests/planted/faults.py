@@ -1211,6 +1211,28 @@ def _(patch):
     patch(retraction, "ended_again", faulty_again)
 
 
+@fault(
+    "new-key-for-each-follow-up",
+    UnitTest(
+        "unit.core.ledger.test_pages",
+        "test_a_page_keeps_its_key_if_only_a_follow_up_outlasts_a_second_retraction",
+    ),
+)
+def _(patch):
+    """After a retraction every follow-up names a new page, and the recovery may close the wrong one."""
+    patch(pages, "standing_key", lambda *_: None)
+
+
+@fault(
+    "prunes-what-opened-a-page",
+    UnitTest("unit.core.ledger.test_pages", "test_a_page_keeps_its_key_through_a_reminder_that_names_none"),
+)
+def _(patch):
+    """The key of a page is lost with the reminder that has opened it."""
+    outdated = outbox._outdated
+    patch(outbox, "_outdated", lambda state: outdated(replace(state, gate=outbox.OPENERS_SINCE - 1)))
+
+
 @fault("reminds-of-what-is-seen-up", Scenario("escalation/reminders_need_a_failure"))
 def _(patch):
     """Reminders go on while the only peer that is left sees the service up."""

@@ -46,7 +46,7 @@ DRILL_PREFIX: Final = "drill/"
 ANSWER_PREFIX: Final = "DNS answer: "
 """Begins the text of an up vote that is reported so that the answers at the peers can be compared."""
 EVIDENCE_TEXT_MAX: Final = 160
-COMMAND_VERSION: Final = 6
+COMMAND_VERSION: Final = 7
 
 
 class Instant(Struct, frozen=True, kw_only=True):

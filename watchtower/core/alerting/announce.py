@@ -284,9 +284,12 @@ def enqueued(
 
 
 def _page(context: Context, incident: Incident, channel: str, items: list[Notification]) -> str:
-    """The key for a first alert on a pager, if that is not the incident's."""
+    """The key for an alert on a pager, if that is not the incident's."""
     state = context.state
-    if any(item.is_retracted and item.channel == channel for item in items):
+    mine = [item for item in items if item.channel == channel]
+    if any(item.is_retracted for item in mine):
+        if (key := pages.standing_key(state, mine)) is not None:
+            return key  # it must lead to the same page if the first is retracted too
         # The peer that has reported the end may close the old page at any time.
         return f"{outbox.incident_key(state, incident.number)}-{state.last_order}"
     # A renamed pager still has the page that was opened under its old name.

@@ -8,7 +8,7 @@ members, which are unfinished until it is finished. See docs/internals/alerting.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from msgspec import UNSET
@@ -58,6 +58,8 @@ RETRACTS_SINCE: Final = 5
 """The first command version in which alerts can be retracted."""
 DURATIONS_SINCE: Final = 6
 """The first command version in which an attempt records how long it took."""
+OPENERS_SINCE: Final = 7
+"""The first command version that keeps every alert which has opened a page."""
 STORMS_SINCE: Final = 5
 """The first command version in which digests overtake each other, missed alerts are kept for their summary,
 and a delivery does not end a Retry-After."""
@@ -323,6 +325,23 @@ def has_left(state: State, item: Notification) -> bool:
     return message.stage is not Stage.PENDING or message.arrival is not Arrival.NO
 
 
+def may_have_opened(state: State, item: Notification) -> bool:
+    """True for an alert that an on-call service may have got, even if it was retracted since."""
+    message = message_of(state, item)
+    is_unsent = message.stage in (Stage.PENDING, Stage.DEAD) and message.arrival is Arrival.NO
+    return item.kind.is_alert and not is_unsent and message.stage is not Stage.CANCELLED
+
+
+def openers(state: State) -> Iterator[Notification]:
+    """The alerts that decide the key of a page, in order: for each, all up to the first that stands."""
+    opened: set[tuple[int, str]] = set()
+    for item in sorted(state.notifications.values(), key=lambda item: item.order):
+        place = item.incident, item.channel
+        if item.incident and place not in opened and may_have_opened(state, item):
+            opened |= set() if item.is_retracted else {place}
+            yield item
+
+
 def can_retract(state: State, item: Notification) -> bool:
     """True unless it is retracted already, or being sent."""
     return not item.is_retracted and message_of(state, item).stage is not Stage.CLAIMED
@@ -510,8 +529,8 @@ def _outdated(state: State) -> set[str]:
     """Reminders and worsenings that later ones on the same channel have replaced.
 
     Kept are the latest (it determines what is due next), the latest that was sent (who was notified), and the
-    first of each severity (escalation and reminders are timed from it). So is one that has opened the page
-    of a digest.
+    first of each severity (escalation and reminders are timed from it). So is one that has opened a page:
+    the key is read from it.
     """
     latest: dict[tuple[int, str, NoticeKind, bool], Notification] = {}
     begun: set[tuple[int, str, Severity]] = set()
@@ -528,6 +547,8 @@ def _outdated(state: State) -> set[str]:
         if key in latest:
             outdated.add(latest[key].id)
         latest[key] = item
+    if outdated and state.gate >= OPENERS_SINCE:
+        outdated -= {item.id for item in openers(state)}
     return outdated
 
 

@@ -7,11 +7,11 @@ several incidents share is closed by the recovery of the last one.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from watchtower.core.ledger import outbox
-from watchtower.core.model import Arrival, Notification, Stage, State
+from watchtower.core.model import Notification, State
 
 PAGES_SINCE: Final = 5
 """The first command version in which a digest has a page of its own."""
@@ -26,16 +26,13 @@ class Pages:
         self._keys: dict[tuple[int, str], str] = {}
         self._open: set[tuple[int, str]] = set()
         for item in sorted(state.notifications.values(), key=lambda item: item.order):
-            if not item.incident:
-                continue
-            own, place = (
-                self._own.setdefault(item.incident, outbox.key_by_first(item)),
-                (item.incident, item.channel),
-            )
-            if place not in self._open and _may_have_opened(state, item):
-                # After a retraction, a follow-up that was sent before it still has the old key.
-                self._keys[place] = _written_key(state, item) or self._keys.get(place, own)
-                self._open |= set() if item.is_retracted else {place}
+            if item.incident:
+                self._own.setdefault(item.incident, outbox.key_by_first(item))
+        for item in outbox.openers(state):
+            place = item.incident, item.channel
+            # After a retraction, a follow-up that was sent before it still has the old key.
+            self._keys[place] = _written_key(state, item) or self._keys.get(place, self._own[item.incident])
+            self._open |= set() if item.is_retracted else {place}
 
     def opened(self, incident: int, channel: str) -> str:
         """The key of the page that the incident has or may have on the channel, or ""."""
@@ -59,7 +56,16 @@ def stays_open(state: State, incident: int, channel: str) -> bool:
 def shared_key(state: State, item: Notification) -> str:
     """The key of the digest's page that `item` has or may have opened, or ""."""
     key = _written_key(state, item)
-    return key if is_shared(key) and not item.is_retracted and _may_have_opened(state, item) else ""
+    return key if is_shared(key) and not item.is_retracted and outbox.may_have_opened(state, item) else ""
+
+
+def standing_key(state: State, items: Iterable[Notification]) -> str | None:
+    """The key written in the first of these alerts that has opened a page or is going to; None if none is."""
+    alerts = (item for item in items if item.kind.is_alert and not item.is_retracted)
+    standing = [
+        one for one in alerts if outbox.may_have_opened(state, one) or outbox.is_unfinished(state, one)
+    ]
+    return _written_key(state, min(standing, key=lambda item: item.order)) if standing else None
 
 
 def is_shared(key: str) -> bool:
@@ -75,9 +81,3 @@ def _sharing(state: State, channel: str) -> Iterator[tuple[str, Notification]]:
 
 def _written_key(state: State, item: Notification) -> str:
     return outbox.message_of(state, item).notice.page or ""
-
-
-def _may_have_opened(state: State, item: Notification) -> bool:
-    message = outbox.message_of(state, item)
-    is_unsent = message.stage in (Stage.PENDING, Stage.DEAD) and message.arrival is Arrival.NO
-    return item.kind.is_alert and not is_unsent and message.stage is not Stage.CANCELLED

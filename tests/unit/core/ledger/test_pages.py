@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from support.core.builders import WALL, Book, instant, notice, service, settings, view
 
 from watchtower.core import commands as c
-from watchtower.core.alerting import assignment, grouping, queue
+from watchtower.core.alerting import announce, assignment, grouping, queue
 from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.pages import PAGES_SINCE
@@ -54,7 +54,8 @@ def paged(gate: int = PAGES_SINCE) -> tuple[Book, str]:
 def remind(book: Book, name: str, number: str = "again") -> Notification:
     """Queue a reminder."""
     draft = book.draft("chat", name, number, NoticeKind.REMINDER, notice=notice(Level.DOWN))
-    book.must("a", c.Enqueue(epoch=1, incident=book.state.service(name).incident, draft=draft, at_wall=WALL))
+    incident, policy_rev = book.state.service(name).incident, book.state.policy_rev
+    book.must("a", c.Enqueue(epoch=1, incident=incident, draft=draft, at_wall=WALL, policy_rev=policy_rev))
     return book.state.notifications[draft.id]
 
 
@@ -153,6 +154,78 @@ def test_a_follow_up_that_outlives_a_retraction_keeps_its_key() -> None:
     book.must("b", c.Retract(ids=tuple(alerts), at_wall=WALL))
     book.must("a", replace(book.closing("s1"), policy_rev=book.state.policy_rev))
     assert deliver(book, book.items(1)[-1]) == key
+
+
+def follow_up(book: Book, kind: NoticeKind, number: str) -> Notification:
+    """Let the alerter queue one for the first incident."""
+    context, incident = Context(book.state, PAGER, view(), instant(100.0)), book.state.incidents[1]
+    (command,) = announce.enqueued(context, incident, kind, number, "chat", items=book.items(1))
+    book.must("a", command)
+    return book.state.notifications[command.draft.id]
+
+
+@pytest.mark.parametrize("second", [NoticeKind.REMINDER, NoticeKind.ESCALATION])
+@pytest.mark.parametrize("first", ["sent before", "waits during", "queued after"])
+def test_a_page_that_a_reminder_has_opened_again_is_closed_after_that_reminder_is_pruned(
+    first, second
+) -> None:
+    """Older ledgers prune it. It is sent before the retraction, waits during it, or is queued after it."""
+    book = Book()
+    book.state = replace(book.state, gate=outbox.RETRACTS_SINCE)
+    (alert,) = book.opened("s1")
+    deliver(book, alert)
+    waiting = [] if first == "queued after" else [follow_up(book, NoticeKind.REMINDER, "1")]
+    keys = [deliver(book, waiting.pop())] if first == "sent before" else []
+    book.must("b", c.Retract(ids=(alert.id,), at_wall=WALL))
+    waiting += [follow_up(book, NoticeKind.REMINDER, "1")] if first == "queued after" else []
+    opener = book.items(1)[1]
+    keys += [deliver(book, one) for one in (*waiting, follow_up(book, second, "2"))]
+    keys.append(deliver(book, follow_up(book, NoticeKind.REMINDER, "3")))
+    assert set(keys) == {closing_key(book)}
+    assert opener.id not in book.state.notifications
+
+
+def reopened() -> tuple[Book, Notification]:
+    """An incident whose alert was retracted, and the reminder that is going to open its page again."""
+    book = Book()
+    book.state = replace(book.state, gate=outbox.OPENERS_SINCE)
+    (alert,) = book.opened("s1")
+    deliver(book, alert)
+    book.must("b", c.Retract(ids=(alert.id,), at_wall=WALL))
+    return book, follow_up(book, NoticeKind.REMINDER, "1")
+
+
+def closing_key(book: Book) -> str:
+    """Close the incident, and send its recovery."""
+    book.must("a", replace(book.closing("s1"), policy_rev=book.state.policy_rev))
+    return deliver(book, book.items(1)[-1])
+
+
+def test_a_page_keeps_its_key_through_a_reminder_that_names_none() -> None:
+    """Such is the copy for a fallback. A worsening names none either."""
+    book, first = reopened()
+    key = deliver(book, first)
+    deliver(book, remind(book, "s1"))
+    assert closing_key(book) == key
+
+
+def test_a_page_keeps_its_key_through_a_reminder_that_is_given_up() -> None:
+    """That one has opened nothing."""
+    book, first = reopened()
+    key = deliver(book, first)
+    refused = follow_up(book, NoticeKind.REMINDER, "2")
+    assert book.claim(refused, policy_rev=book.state.policy_rev).ok
+    assert book.settle(refused, Outcome.DEAD).ok
+    assert closing_key(book) == key
+
+
+def test_a_page_keeps_its_key_if_only_a_follow_up_outlasts_a_second_retraction() -> None:
+    """It was sent under the key of the alert that is retracted now."""
+    book, first = reopened()
+    key = deliver(book, first)
+    deliver(book, follow_up(book, NoticeKind.ESCALATION, "2"))
+    book.must("b", c.Retract(ids=(first.id,), at_wall=WALL))
+    assert closing_key(book) == key
 
 
 @pytest.mark.parametrize("has_fallback", [True, False], ids=["falls back", "is removed"])
