@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from msgspec.structs import replace
 from simulation.checkers.convergence import outlasts_the_faults
 from simulation.configuration import WITHOUT_QUORUM_AFTER_S
 from simulation.history import History
@@ -17,6 +18,7 @@ from simulation.plans import PODS
 from simulation.replay import Closed, Opened, Replay
 
 from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
+from watchtower.core.commands import decode
 from watchtower.core.model import Level, NoticeKind, Opinion
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.probes.health import STEP_REMEMBERED_S
@@ -35,7 +37,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     for opened in replay.opened.values():
         if opened.service in services:
             yield from _unjustified(opened)
-            if not _was_in_trouble(history, opened):
+            if not (_was_in_trouble(history, opened) or _is_only_committed_late(history, opened)):
                 yield f"#{opened.number} {opened.service} opens at {opened.at:.2f}, though it was well"
         is_own = opened.service == PEER_PREFIX + opened.by
         if is_own and not _was_away(history, opened) and not _distrusts_itself(history, opened):
@@ -124,6 +126,16 @@ def _too_soon(closed: Closed) -> Iterator[str]:
 
 def _shown(votes: dict[Opinion, int]) -> str:
     return ", ".join(f"{count} {opinion.value}" for opinion, count in votes.items() if count)
+
+
+def _is_only_committed_late(history: History, opened: Opened) -> bool:
+    """Whether it was true when it was proposed, before a loss of the majority, and alerts nobody now."""
+    if any(one.incident == opened.number for one in history.receipts):
+        return False
+    entries = [one.entry for one in history.log.values() if one.at == opened.at]
+    mine = [one for one in entries if getattr(one.command, "service", "") == opened.service]
+    proposed = (one.at for one in history.proposals if decode(one.text) in mine)
+    return _was_in_trouble(history, replace(opened, at=min(proposed, default=opened.at)))
 
 
 def _was_in_trouble(history: History, opened: Opened) -> bool:

@@ -178,7 +178,10 @@ def _due_for_fallback(context: Context) -> list[tuple[Notification, NextAttempt]
     due: list[tuple[Notification, NextAttempt]] = []
     lanes: dict[str, NextAttempt] = {}
     retracted = {item.incident for item in state.notifications.values() if item.is_retracted}
-    for item in sorted(state.notifications.values(), key=lambda item: -item.order):
+    # Some are kept for the key of their page, but their copies are not.
+    replaced = outbox.replaced(state, state.notifications.values())
+    current = (item for item in state.notifications.values() if item.id not in replaced)
+    for item in sorted(current, key=lambda item: -item.order):
         channel = by_name[item.channel]
         if not channel.fallback or not _may_fall_back(state, item) or not can_fall_back(item, channel):
             continue

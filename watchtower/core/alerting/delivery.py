@@ -410,11 +410,12 @@ class Waiting(Struct, frozen=True, kw_only=True):
 def undelivered(state: State) -> list[Notification]:
     """Notifications of open incidents that neither their channel nor a fallback has delivered, in order."""
     covered = outbox.fallback_deliveries(state)
+    replaced = outbox.replaced(state, state.notifications.values())
     found = [
         item
         for item in state.notifications.values()
         if item.kind.is_of_incident
-        and not item.is_retracted
+        and not (item.is_retracted or item.id in replaced)
         and outbox.message_of(state, item).stage
         in (Stage.PENDING, Stage.CLAIMED, Stage.UNCERTAIN, Stage.DEAD)
         and (incident := state.incidents.get(item.incident)) is not None

@@ -526,18 +526,28 @@ def _pruned(state: State) -> State:
 
 
 def _outdated(state: State) -> set[str]:
-    """Reminders and worsenings that later ones on the same channel have replaced.
+    """What is `replaced`, except for what has opened a page: the key is read from it."""
+    items = (one for one in state.notifications.values() if one.kind in _REPEATED)
+    outdated = replaced(
+        state, (one for one in items if message_of(state, one).notice.page != digest_page(one.digest))
+    )
+    if outdated and state.gate >= OPENERS_SINCE:
+        outdated -= {item.id for item in openers(state)}
+    return outdated
 
-    Kept are the latest (it determines what is due next), the latest that was sent (who was notified), and the
-    first of each severity (escalation and reminders are timed from it). So is one that has opened a page:
-    the key is read from it.
+
+def replaced(state: State, items: Iterable[Notification]) -> set[str]:
+    """The ids of those reminders and worsenings that later ones on the same channel have replaced.
+
+    Not among them are the latest (it determines what is due next), the latest that was sent (who was
+    notified), and the first of each severity (escalation and reminders are timed from it).
     """
     latest: dict[tuple[int, str, NoticeKind, bool], Notification] = {}
     begun: set[tuple[int, str, Severity]] = set()
     outdated: set[str] = set()
-    repeated = (item for item in state.notifications.values() if item.kind in _REPEATED)
+    repeated = (item for item in items if item.kind in _REPEATED)
     for item in sorted(repeated, key=lambda item: item.order):
-        if is_unfinished(state, item) or message_of(state, item).notice.page == digest_page(item.digest):
+        if is_unfinished(state, item):
             continue
         first = (item.incident, item.channel, item.notice.severity)
         if item.kind is NoticeKind.WORSENED and first not in begun and announces(state, item):
@@ -547,8 +557,6 @@ def _outdated(state: State) -> set[str]:
         if key in latest:
             outdated.add(latest[key].id)
         latest[key] = item
-    if outdated and state.gate >= OPENERS_SINCE:
-        outdated -= {item.id for item in openers(state)}
     return outdated
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from support.core.builders import WALL, Book, instant, notice, service, settings, view
 
 from watchtower.core import commands as c
-from watchtower.core.alerting import announce, assignment, grouping, queue
+from watchtower.core.alerting import announce, assignment, delivery, grouping, queue
 from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.pages import PAGES_SINCE
@@ -217,6 +217,25 @@ def test_a_page_keeps_its_key_through_a_reminder_that_is_given_up() -> None:
     assert book.claim(refused, policy_rev=book.state.policy_rev).ok
     assert book.settle(refused, Outcome.DEAD).ok
     assert closing_key(book) == key
+
+
+def test_a_reminder_that_is_kept_for_its_key_is_no_longer_due() -> None:
+    """Its copy on the fallback is pruned as usual, so it would be copied again and again."""
+    book, first = reopened()
+    for outcome in (Outcome.AMBIGUOUS, Outcome.DEAD):
+        assert book.claim(book.item(first), policy_rev=book.state.policy_rev).ok
+        assert book.settle(book.item(first), outcome).ok
+    chat = replace(PAGER.channels["chat"], fallback="mail")
+    config = replace(PAGER, channels={"chat": chat, "mail": replace(_PLAIN.channels["chat"], name="mail")})
+    book.fails("s1")
+
+    def due() -> tuple[int, int]:
+        context = Context(book.state, config, book.decided(config, 100.0)[1], instant(100.0))
+        return len(list(assignment.fallbacks(context))), len(delivery.undelivered(book.state))
+
+    assert due() == (1, 1)
+    deliver(book, follow_up(book, NoticeKind.REMINDER, "2"))
+    assert (book.item(first).stage, due()) == (Stage.DEAD, (0, 0))
 
 
 def test_a_page_keeps_its_key_if_only_a_follow_up_outlasts_a_second_retraction() -> None:
