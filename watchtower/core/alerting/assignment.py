@@ -178,7 +178,7 @@ def _due_for_fallback(context: Context) -> list[tuple[Notification, NextAttempt]
     due: list[tuple[Notification, NextAttempt]] = []
     lanes: dict[str, NextAttempt] = {}
     retracted = {item.incident for item in state.notifications.values() if item.is_retracted}
-    # Some are kept for the key of their page, but their copies are not.
+    # One that is kept only for the key of its page is no longer due.
     replaced = outbox.replaced(state, state.notifications.values())
     current = (item for item in state.notifications.values() if item.id not in replaced)
     for item in sorted(current, key=lambda item: -item.order):

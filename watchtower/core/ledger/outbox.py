@@ -59,7 +59,7 @@ RETRACTS_SINCE: Final = 5
 DURATIONS_SINCE: Final = 6
 """The first command version in which an attempt records how long it took."""
 OPENERS_SINCE: Final = 7
-"""The first command version that keeps every alert which has opened a page."""
+"""The first command version that keeps what has opened a page, and the copies of what it keeps."""
 STORMS_SINCE: Final = 5
 """The first command version in which digests overtake each other, missed alerts are kept for their summary,
 and a delivery does not end a Retry-After."""
@@ -526,14 +526,20 @@ def _pruned(state: State) -> State:
 
 
 def _outdated(state: State) -> set[str]:
-    """What is `replaced`, except for what has opened a page: the key is read from it."""
-    items = (one for one in state.notifications.values() if one.kind in _REPEATED)
+    """What is `replaced`, except for two kinds.
+
+    The key of a page is read from what has opened it. A fallback copy stays as long as its original, which
+    would otherwise be copied again.
+    """
+    items = [one for one in state.notifications.values() if one.kind in _REPEATED]
     outdated = replaced(
         state, (one for one in items if message_of(state, one).notice.page != digest_page(one.digest))
     )
-    if outdated and state.gate >= OPENERS_SINCE:
-        outdated -= {item.id for item in openers(state)}
-    return outdated
+    if not outdated or state.gate < OPENERS_SINCE:
+        return outdated
+    outdated -= {one.id for one in openers(state)}
+    kept = {transition_key(one, one.channel) for one in items if one.id not in outdated}
+    return outdated - {one.id for one in items if transition_key(one, one.notice.instead_of) in kept}
 
 
 def replaced(state: State, items: Iterable[Notification]) -> set[str]:

@@ -238,6 +238,31 @@ def test_a_reminder_that_is_kept_for_its_key_is_no_longer_due() -> None:
     assert (book.item(first).stage, due()) == (Stage.DEAD, (0, 0))
 
 
+def test_the_copy_of_a_reminder_is_kept_as_long_as_the_reminder() -> None:
+    """Otherwise two reminders that a channel does not take are copied in turns, without end."""
+    book = Book()
+    book.state = replace(book.state, gate=outbox.OPENERS_SINCE)
+    book.opened("s1", ("chat", "mail"))
+    deliver(book, book.items(1)[0])
+    deliver(book, book.items(1)[1])
+
+    def reminded(channel: str, number: int, instead_of: str = "") -> Notification:
+        content = replace(notice(Level.DOWN), at_wall=WALL + number, instead_of=instead_of)
+        draft = book.draft(channel, "s1", str(number), NoticeKind.REMINDER, notice=content)
+        book.must("a", c.Enqueue(epoch=1, incident=1, draft=draft, at_wall=WALL))
+        return book.state.notifications[draft.id]
+
+    first = reminded("chat", 1)
+    assert book.claim(first).ok
+    assert book.settle(first, Outcome.DEAD).ok
+    deliver(book, copy := reminded("mail", 1, "chat"))
+    second = reminded("chat", 2)
+    deliver(book, reminded("mail", 2, "chat"))
+    assert copy.id in book.state.notifications
+    deliver(book, second)
+    assert book.state.notifications.keys().isdisjoint((first.id, copy.id))
+
+
 def test_a_page_keeps_its_key_if_only_a_follow_up_outlasts_a_second_retraction() -> None:
     """It was sent under the key of the alert that is retracted now."""
     book, first = reopened()
