@@ -201,11 +201,13 @@ def _still_fails(context: Context, item: Notification) -> bool:
 
 
 def _may_fall_back(state: State, item: Notification) -> bool:
-    """True if it is unfinished or dead, and neither muted nor an alert of a closed incident."""
+    """True if it is unfinished or dead, and still wanted: not muted, acknowledged or ended."""
     incident = state.incidents.get(item.incident)
     if incident is None or (not incident.is_open and item.kind is not NoticeKind.RESOLVED):
         return False
     if incident.muted is not None and not muting.is_exempt(item.kind, incident.muted):
+        return False
+    if incident.ack is not None and item.kind in (NoticeKind.REMINDER, NoticeKind.ESCALATION):
         return False
     return outbox.message_of(state, item).stage is Stage.DEAD or outbox.is_unfinished(state, item)
 

@@ -538,8 +538,13 @@ def _outdated(state: State) -> set[str]:
     if not outdated or state.gate < OPENERS_SINCE:
         return outdated
     outdated -= {one.id for one in openers(state)}
-    kept = {transition_key(one, one.channel) for one in items if one.id not in outdated}
-    return outdated - {one.id for one in items if transition_key(one, one.notice.instead_of) in kept}
+    kept: set[TransitionKey] = set()
+    for one in sorted(items, key=lambda one: one.order):  # a copy comes after its original, and may have one
+        if transition_key(one, one.notice.instead_of) in kept and not is_withdrawn(state, one):
+            outdated.discard(one.id)
+        if one.id not in outdated:
+            kept.add(transition_key(one, one.channel))
+    return outdated
 
 
 def replaced(state: State, items: Iterable[Notification]) -> set[str]:

@@ -219,23 +219,38 @@ def test_a_page_keeps_its_key_through_a_reminder_that_is_given_up() -> None:
     assert closing_key(book) == key
 
 
-def test_a_reminder_that_is_kept_for_its_key_is_no_longer_due() -> None:
-    """Its copy on the fallback is pruned as usual, so it would be copied again and again."""
+def given_up() -> tuple[Book, Notification]:
+    """Like `reopened`, with a reminder that may have arrived and is not tried again."""
     book, first = reopened()
     for outcome in (Outcome.AMBIGUOUS, Outcome.DEAD):
         assert book.claim(book.item(first), policy_rev=book.state.policy_rev).ok
         assert book.settle(book.item(first), outcome).ok
+    book.fails("s1")
+    return book, first
+
+
+def copies_due(book: Book) -> int:
+    """How many notifications would go to a fallback now."""
     chat = replace(PAGER.channels["chat"], fallback="mail")
     config = replace(PAGER, channels={"chat": chat, "mail": replace(_PLAIN.channels["chat"], name="mail")})
-    book.fails("s1")
+    context = Context(book.state, config, book.decided(config, 100.0)[1], instant(100.0))
+    return len(list(assignment.fallbacks(context)))
 
-    def due() -> tuple[int, int]:
-        context = Context(book.state, config, book.decided(config, 100.0)[1], instant(100.0))
-        return len(list(assignment.fallbacks(context))), len(delivery.undelivered(book.state))
 
-    assert due() == (1, 1)
+def test_a_reminder_that_is_kept_for_its_key_is_no_longer_due() -> None:
+    """A later one has been delivered."""
+    book, first = given_up()
+    assert (copies_due(book), len(delivery.undelivered(book.state))) == (1, 1)
     deliver(book, follow_up(book, NoticeKind.REMINDER, "2"))
-    assert (book.item(first).stage, due()) == (Stage.DEAD, (0, 0))
+    assert (book.item(first).stage, copies_due(book), delivery.undelivered(book.state)) == (Stage.DEAD, 0, [])
+
+
+def test_a_reminder_of_an_acknowledged_incident_gets_no_copy() -> None:
+    """The copy would be withdrawn and made again in every pass."""
+    book, _ = given_up()
+    acknowledged = replace(book.state.incidents[1], ack=Acknowledgement(by="ops", note="", at_wall=WALL))
+    book.state = replace(book.state, incidents={1: acknowledged})
+    assert copies_due(book) == 0
 
 
 def test_the_copy_of_a_reminder_is_kept_as_long_as_the_reminder() -> None:
