@@ -7,6 +7,7 @@ the monitoring itself: diverged ledgers, mostly unhealthy peers, services that s
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain, combinations
 from typing import Final
@@ -170,13 +171,15 @@ def _verdict(service: Service, voting: _Voters, state: State, view: View, now: I
     # An ineligible peer, for example with a wrong clock, may still see the failure.
     fails = any(row.boot_id and row.vote(service.name).opinion in _FAILING for row in rows.values())
     opened_by = _opened_by(incident, voters, voting, view) if incident and not fails else 0
+    # A vote from a time without a majority says nothing new until its peer has probed again.
+    may_be_late = fails and incident is None and now.boot - view.resumed_boot < _probed_within_s(service)
 
     def judge(votes: list[Vote]) -> Verdict:
         return quorum.judge(
             votes,
             len(voters),
             now_wall=now.wall,
-            partial_after_s=service.confirm.partial_after_s,
+            partial_after_s=math.inf if may_be_late else service.confirm.partial_after_s,
             opened_by=opened_by,
             recovered_wall=_minority_wall(state, service.name, votes, len(voters), now) if fails else 0.0,
             probed_within_s=_probed_within_s(service),

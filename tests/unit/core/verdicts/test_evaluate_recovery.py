@@ -65,6 +65,15 @@ def test_a_vote_that_is_left_over_counts_from_the_recovery(*, is_flapping: bool)
     ]
 
 
+def test_a_vote_from_a_time_without_a_majority_counts_when_its_peer_must_have_probed_again() -> None:
+    """The service may have come back together with the other peers."""
+    book = Book()
+    book.fails("web", ("c",))
+    boots = (901.0, 900.0 + WAITS_S - 121, 900.0 + WAITS_S - 120)
+    levels = [level(book, boot, replace(view(boot=boot), resumed_boot=900.0)) for boot in boots]
+    assert levels == [Level.UP, Level.UP, Level.PARTIAL]
+
+
 def test_a_new_failure_after_the_recovery_waits_no_longer_than_any() -> None:
     """Its vote is of a probe since then."""
     book = recovered_but_for_c()
