@@ -72,7 +72,7 @@ def test_an_undelivered_alert_is_an_alarm_while_its_incident_is_open() -> None:
     assert [kind for kind, _ in _said(made)] == ["undelivered"]
     _state(made, notifications={item.id: item, "other": replace(other, stage=Stage.DELIVERED)})
     assert _said(made) == []
-    many = {str(number): replace(item, id=str(number), kind=NoticeKind.REMINDER) for number in range(9)}
+    many = {str(number): replace(item, id=str(number), kind=NoticeKind.ESCALATION) for number in range(9)}
     _state(made, notifications=many)
     said_of_many = _said(made)
     assert len(said_of_many) == SHOWN_MAX + 1
