@@ -6,6 +6,7 @@ import functools
 import json
 import os
 import re
+import signal
 import socket
 import subprocess
 import sys
@@ -107,6 +108,22 @@ def test_every_part_can_be_broken(demo: Callable[..., Done]) -> None:
     repaired = demo("repair")
     assert repaired.returncode == 0, repaired
     assert repaired.stdout.count("is repaired") == 6
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="addresses a thread by its id")
+def test_the_demo_stops_whichever_thread_gets_the_signal(tmp_path: Path) -> None:
+    """The kernel may choose any thread, and that does not wake the one that waits for commands."""
+    command = [sys.executable, "-m", "watchtower", "demo"]
+    with subprocess.Popen(command, env=os.environ | {"TMPDIR": str(tmp_path)}) as process:
+        try:
+            wait_for(lambda: list(tmp_path.glob("*/control")), 60, "the demo's socket")
+            assert watchtower("demo", "repair", timeout_s=120, TMPDIR=str(tmp_path)).returncode == 0
+            # The oldest thread after the main one serves the pages until the end.
+            thread = list(Path(f"/proc/{process.pid}/task").iterdir())[1]
+            os.kill(int(thread.name), signal.SIGTERM)
+            assert process.wait(60) == 0
+        finally:
+            process.kill()
 
 
 def test_a_killed_demo_is_no_demo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

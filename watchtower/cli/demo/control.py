@@ -45,9 +45,12 @@ class Control:
 
     def serve(self, show: Callable[[Event], None]) -> NoReturn:
         """Answer requests until interrupted. `show` gets their events too."""
+        # The kernel may give a signal to any thread. Python handles it in this one, once that is awake.
+        self._listener.settimeout(CHECK_EVERY_S)
         while True:
-            connection, _ = self._listener.accept()
-            threading.Thread(target=self._answer, args=(connection, show), daemon=True).start()
+            with suppress(TimeoutError):
+                connection, _ = self._listener.accept()
+                threading.Thread(target=self._answer, args=(connection, show), daemon=True).start()
 
     def _answer(self, connection: socket.socket, show: Callable[[Event], None]) -> None:
         def reply(event: Event | Access) -> None:
