@@ -7,7 +7,6 @@ the monitoring itself: diverged ledgers, mostly unhealthy peers, services that s
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain, combinations
 from typing import Final
@@ -171,18 +170,17 @@ def _verdict(service: Service, voting: _Voters, state: State, view: View, now: I
     # An ineligible peer, for example with a wrong clock, may still see the failure.
     fails = any(row.boot_id and row.vote(service.name).opinion in _FAILING for row in rows.values())
     opened_by = _opened_by(incident, voters, voting, view) if incident and not fails else 0
-    # A vote from a time without a majority says nothing new until its peer has probed again.
-    may_be_late = fails and incident is None and now.boot - view.resumed_boot < _probed_within_s(service)
 
     def judge(votes: list[Vote]) -> Verdict:
         return quorum.judge(
             votes,
             len(voters),
             now_wall=now.wall,
-            partial_after_s=math.inf if may_be_late else service.confirm.partial_after_s,
+            partial_after_s=service.confirm.partial_after_s,
             opened_by=opened_by,
             recovered_wall=_minority_wall(state, service.name, votes, len(voters), now) if fails else 0.0,
             probed_within_s=_probed_within_s(service),
+            outdated_walls=(0.0, 0.0) if incident else _outdated_walls(service, view, now),
         )
 
     verdict = judge(votes)
@@ -221,6 +219,18 @@ def _minority_wall(state: State, name: str, votes: list[Vote], n: int, now: Inst
         return 0.0
     up_walls = [unless_ahead(vote.since_wall, now.wall) for vote in votes if vote.opinion is Opinion.UP]
     return now.wall if len(up_walls) > n // 2 else max(up_walls, default=0.0)
+
+
+def _outdated_walls(service: Service, view: View, now: Instant) -> tuple[float, float]:
+    """Between which times a failing vote was cast, if its peer must probe again before it counts as old.
+
+    The service may have come back together with the majority of peers. A vote that was old already before
+    they were lost does not wait, so a majority that comes and goes cannot hide a partial outage.
+    """
+    if now.boot - view.resumed_boot >= _probed_within_s(service):
+        return 0.0, 0.0
+    booted_wall = now.wall - now.boot
+    return booted_wall + view.lost_boot - service.confirm.partial_after_s, booted_wall + view.resumed_boot
 
 
 def recovered_wall(state: State, name: str, now: Instant) -> float:

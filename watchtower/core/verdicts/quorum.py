@@ -43,12 +43,14 @@ def judge(
     opened_by: int = 0,
     recovered_wall: float = 0.0,
     probed_within_s: float = 0.0,
+    outdated_walls: tuple[float, float] = (0.0, 0.0),
 ) -> Verdict:
     """The verdict of the eligible `votes` out of `n` configured peers, with its reason.
 
     `opened_by`: how many votes the open incident rests on, 0 when there is none.
     `recovered_wall`: when the failing peers became a minority, 0 if they never were more. A vote from before
     then says nothing new until its peer has probed again, so it gets `probed_within_s` more.
+    `outdated_walls`: votes that were cast between these times make no partial outage.
     """
     counts = _NONE.copy()
     for vote in votes:
@@ -61,6 +63,7 @@ def judge(
         if recovered_wall and vote.since_wall <= recovered_wall
         else vote.since_wall
         for vote in failing
+        if not outdated_walls[0] < vote.since_wall <= outdated_walls[1]
     )
     is_old = any(now_wall - wall >= partial_after_s for wall in counted_from)
     level = _level(counts, q, is_old=is_old)

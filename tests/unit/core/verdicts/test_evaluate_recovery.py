@@ -74,6 +74,20 @@ def test_a_vote_from_a_time_without_a_majority_counts_when_its_peer_must_have_pr
     assert levels == [Level.UP, Level.UP, Level.PARTIAL]
 
 
+@pytest.mark.parametrize(
+    ("since_boot", "expected"),
+    [(679.0, Level.PARTIAL), (681.0, Level.UP), (899.0, Level.UP), (901.0, Level.PARTIAL)],
+    ids=["old before the loss", "old during it", "cast during it", "cast after it"],
+)
+def test_a_loss_of_the_majority_delays_only_votes_that_it_can_have_outdated(
+    since_boot: float, expected: Level
+) -> None:
+    """It was lost from 800 to 900 s. At 1,030 s every vote is old, and the next probe is not due yet."""
+    book = Book()
+    book.fails("web", ("c",), since_wall=WALL + since_boot)
+    assert level(book, 1030.0, replace(view(boot=1030.0), lost_boot=800.0, resumed_boot=900.0)) is expected
+
+
 def test_a_new_failure_after_the_recovery_waits_no_longer_than_any() -> None:
     """Its vote is of a probe since then."""
     book = recovered_but_for_c()
