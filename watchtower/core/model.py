@@ -404,6 +404,11 @@ class NoticeKind(StrEnum):
         return self.is_of_incident and self is not NoticeKind.RESOLVED
 
     @property
+    def is_follow_up(self) -> bool:
+        """True if it is sent only while nobody has acknowledged the incident."""
+        return self in (NoticeKind.REMINDER, NoticeKind.ESCALATION)
+
+    @property
     def may_wait(self) -> bool:
         """True if its delay does not mean that alerts are late."""
         return self in _NO_INCIDENT and self not in (NoticeKind.DIGEST, NoticeKind.CEILING)

@@ -61,7 +61,6 @@ _TRANSITIONS: Final = (
     NoticeKind.FLAPPING,
     NoticeKind.SETTLED,
 )
-_FOLLOW_UPS: Final = (NoticeKind.REMINDER, NoticeKind.ESCALATION)
 
 
 def announcements(context: Context) -> Iterator[Command]:
@@ -310,7 +309,7 @@ def follow_ups(
     """
     if incident.ack is not None:
         for item in items:
-            if item.kind in _FOLLOW_UPS and outbox.never_left(context.state, item):
+            if item.kind.is_follow_up and outbox.never_left(context.state, item):
                 yield context.drop(item, f"acknowledged by {incident.ack.by}")
         return
     first = first_alert(context, incident, items)
@@ -353,9 +352,9 @@ def first_alert(context: Context, incident: Incident, items: list[Notification])
     rank = _SEVERITIES.index(incident.severity)
     severe = [item for item in items if _SEVERITIES.index(item.notice.severity) <= rank]
     standing = [item for item in severe if outbox.announces(context.state, item)]
-    alerts = [item for item in standing if item.kind not in _FOLLOW_UPS]
+    alerts = [item for item in standing if not item.kind.is_follow_up]
     if standing and not alerts:
-        retracted = (item for item in severe if item.is_retracted and item.kind not in _FOLLOW_UPS)
+        retracted = (item for item in severe if item.is_retracted and not item.kind.is_follow_up)
         return max(retracted, key=lambda item: (item.kind is NoticeKind.FIRING, item.order), default=None)
     return min(alerts, key=lambda item: item.order, default=None)
 

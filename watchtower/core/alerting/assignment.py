@@ -207,7 +207,7 @@ def _may_fall_back(state: State, item: Notification) -> bool:
         return False
     if incident.muted is not None and not muting.is_exempt(item.kind, incident.muted):
         return False
-    if incident.ack is not None and item.kind in (NoticeKind.REMINDER, NoticeKind.ESCALATION):
+    if incident.ack is not None and item.kind.is_follow_up:
         return False
     return outbox.message_of(state, item).stage is Stage.DEAD or outbox.is_unfinished(state, item)
 

@@ -266,7 +266,7 @@ def _unwanted_alert(state: State, settings: Settings, item: Notification, now_wa
         return "the incident ended before it was sent"
     if item.is_retracted:
         return "its end was reported while there was no quorum"
-    if incident.ack is not None and item.kind in (NoticeKind.REMINDER, NoticeKind.ESCALATION):
+    if incident.ack is not None and item.kind.is_follow_up:
         return f"acknowledged by {incident.ack.by}"
     why = silence_or_maintenance(state, settings, incident, now_wall)
     return why.text if why else ""
