@@ -7,6 +7,7 @@ nothing opens at all but what the run itself breaks there.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from typing import Final
 
@@ -37,7 +38,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     for opened in replay.opened.values():
         if opened.service in services:
             yield from _unjustified(opened)
-            if not (_was_in_trouble(history, opened) or _is_only_committed_late(history, opened)):
+            if not (_was_in_trouble(history, opened) or _is_only_committed_late(history, replay, opened)):
                 yield f"#{opened.number} {opened.service} opens at {opened.at:.2f}, though it was well"
         is_own = opened.service == PEER_PREFIX + opened.by
         if is_own and not _was_away(history, opened) and not _distrusts_itself(history, opened):
@@ -128,9 +129,15 @@ def _shown(votes: dict[Opinion, int]) -> str:
     return ", ".join(f"{count} {opinion.value}" for opinion, count in votes.items() if count)
 
 
-def _is_only_committed_late(history: History, opened: Opened) -> bool:
+def _is_only_committed_late(history: History, replay: Replay, opened: Opened) -> bool:
     """Whether it was true when it was proposed, before a loss of the majority, and alerts nobody now."""
-    if any(one.incident == opened.number for one in history.receipts):
+    later = (one.at for one in replay.opened.values() if one.service == opened.service and one.at > opened.at)
+    until, alert = min(later, default=math.inf), (opened.service, NoticeKind.FIRING)
+    # The receipt of a digest has no incident.
+    if any(
+        one.incident == opened.number or (alert in one.about and opened.at <= one.at < until)
+        for one in history.receipts
+    ):
         return False
     entries = [one.entry for one in history.log.values() if one.at == opened.at]
     mine = [one for one in entries if getattr(one.command, "service", "") == opened.service]

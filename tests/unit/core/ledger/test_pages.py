@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import permutations
+from itertools import pairwise, permutations
 
 import pytest
 from msgspec import UNSET
@@ -253,13 +253,14 @@ def test_a_reminder_of_an_acknowledged_incident_gets_no_copy() -> None:
     assert copies_due(book) == 0
 
 
-def test_the_copy_of_a_reminder_is_kept_as_long_as_the_reminder() -> None:
+@pytest.mark.parametrize("fallbacks", [("mail",), ("mail", "sms")], ids=["a copy", "the copy of a copy"])
+def test_the_copy_of_a_reminder_is_kept_as_long_as_the_reminder(fallbacks: tuple[str, ...]) -> None:
     """Otherwise two reminders that a channel does not take are copied in turns, without end."""
     book = Book()
     book.state = replace(book.state, gate=outbox.OPENERS_SINCE)
-    book.opened("s1", ("chat", "mail"))
-    deliver(book, book.items(1)[0])
-    deliver(book, book.items(1)[1])
+    book.opened("s1", ("chat", *fallbacks))
+    for alert in book.items(1):
+        deliver(book, alert)
 
     def reminded(channel: str, number: int, instead_of: str = "") -> Notification:
         content = replace(notice(Level.DOWN), at_wall=WALL + number, instead_of=instead_of)
@@ -267,15 +268,21 @@ def test_the_copy_of_a_reminder_is_kept_as_long_as_the_reminder() -> None:
         book.must("a", c.Enqueue(epoch=1, incident=1, draft=draft, at_wall=WALL))
         return book.state.notifications[draft.id]
 
-    first = reminded("chat", 1)
-    assert book.claim(first).ok
-    assert book.settle(first, Outcome.DEAD).ok
-    deliver(book, copy := reminded("mail", 1, "chat"))
+    def given_up_for_a_copy(original: Notification, channel: str, number: int) -> Notification:
+        assert book.claim(original).ok
+        assert book.settle(original, Outcome.DEAD).ok
+        return reminded(channel, number, original.channel)
+
+    first = [reminded("chat", 1)]
+    for channel in fallbacks:
+        first.append(given_up_for_a_copy(first[-1], channel, 1))
+    deliver(book, first[-1])
     second = reminded("chat", 2)
-    deliver(book, reminded("mail", 2, "chat"))
-    assert copy.id in book.state.notifications
+    for instead_of, channel in pairwise(("chat", *fallbacks)):
+        deliver(book, reminded(channel, 2, instead_of))
+    assert book.state.notifications.keys() >= {one.id for one in first}
     deliver(book, second)
-    assert book.state.notifications.keys().isdisjoint((first.id, copy.id))
+    assert book.state.notifications.keys().isdisjoint(one.id for one in first)
 
 
 def test_a_page_keeps_its_key_if_only_a_follow_up_outlasts_a_second_retraction() -> None:
