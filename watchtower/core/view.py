@@ -41,7 +41,8 @@ class View(Struct, frozen=True, kw_only=True):
 
     `reported_boot`, `joined_boot`, `left_boot`: when its latest report, join or planned stop was applied.
     `resumed_boot`: when reports resumed after a loss of quorum or a restart.
-    `lost_boot`, `regained_boot`: the latest time without reports that this process has lived through.
+    `lost_boot`, `regained_boot`: the latest time without reports that this process has lived through. It
+    includes returns that were shorter than JUST_NOW_S.
     `report_marks`, `lease_mark`, `incidents`: as last seen; (session, sequence) and (epoch, renewals).
     `clock_samples_s`: its wall clock minus ours.
     `alerted_boot`: when a peer with the config in force last took or renewed the lease, or the first pass.
@@ -131,6 +132,7 @@ def listen(view: View, state: State, now: Instant) -> View:
     has_run = any(seq or session > 1 for session, seq in view.report_marks.values())
     is_resumed = has_run and reported != view.reported_boot and now.boot - last_boot > STILL_S
     is_regained = is_resumed and bool(view.reported_boot)
+    is_new_loss = is_regained and last_boot - view.resumed_boot >= JUST_NOW_S
     # A peer that was removed has no row any more; its clock must not weigh in the median.
     samples = {peer: some for peer, some in samples.items() if peer in marks}
     return replace(
@@ -141,7 +143,7 @@ def listen(view: View, state: State, now: Instant) -> View:
         joins_boot=joins,
         starts_boot=starts,
         resumed_boot=now.boot if is_resumed else view.resumed_boot,
-        lost_boot=last_boot if is_regained else view.lost_boot,
+        lost_boot=last_boot if is_new_loss else view.lost_boot,
         regained_boot=now.boot if is_regained else view.regained_boot,
         clock_samples_s=samples,
     )

@@ -35,6 +35,16 @@ def test_an_old_report_that_is_applied_after_a_stop_or_a_loss_does_not_count() -
     assert heard(book, peer_view, "a", -90.0, 100.0).reported_boot == peer_view.reported_boot
 
 
+def test_a_brief_return_does_not_end_a_time_without_reports() -> None:
+    """One of half a minute does."""
+    book = Book()
+    peer_view, losses = listen(View(me="a", started_boot=1.0), book.state, instant(1.0)), {}
+    for boot in (*range(5, 45, 5), 100, 105, *range(120, 155, 5), 200):
+        peer_view = heard(book, peer_view, "a", 0.0, boot)
+        losses[boot] = peer_view.lost_boot, peer_view.regained_boot
+    assert [losses[boot] for boot in (100, 120, 200)] == [(40, 100), (40, 120), (150, 200)]
+
+
 def test_reports_that_begin_again_are_noticed() -> None:
     """After a start, and after a time in which nobody's could be written; one silent peer is no such time."""
     book = Book()

@@ -225,7 +225,7 @@ def _outdated_walls(service: Service, view: View, now: Instant) -> tuple[float, 
     """Between which times a failing vote was cast, if its peer must probe again before it counts as old.
 
     The service may have come back together with the majority of peers. A vote that was old already before
-    they were lost does not wait, so a majority that comes and goes cannot hide a partial outage.
+    they were lost does not wait, if this process has seen that loss begin.
     """
     if now.boot - view.resumed_boot >= _probed_within_s(service):
         return 0.0, 0.0

@@ -50,7 +50,8 @@ def judge(
     `opened_by`: how many votes the open incident rests on, 0 when there is none.
     `recovered_wall`: when the failing peers became a minority, 0 if they never were more. A vote from before
     then says nothing new until its peer has probed again, so it gets `probed_within_s` more.
-    `outdated_walls`: votes that were cast between these times make no partial outage.
+    `outdated_walls`: a vote makes no partial outage if it counts from after the first of these times, and was
+    cast before the second.
     """
     counts = _NONE.copy()
     for vote in votes:
@@ -63,9 +64,12 @@ def judge(
         if recovered_wall and vote.since_wall <= recovered_wall
         else vote.since_wall
         for vote in failing
-        if not outdated_walls[0] < vote.since_wall <= outdated_walls[1]
     )
-    is_old = any(now_wall - wall >= partial_after_s for wall in counted_from)
+    is_old = any(
+        now_wall - wall >= partial_after_s
+        and (wall <= outdated_walls[0] or vote.since_wall > outdated_walls[1])
+        for vote, wall in zip(failing, counted_from, strict=True)
+    )
     level = _level(counts, q, is_old=is_old)
     if level is None and not failing and opened_by:
         # A peer whose latest probe has failed has seen no recovery.

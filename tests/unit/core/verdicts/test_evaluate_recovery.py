@@ -88,6 +88,16 @@ def test_a_loss_of_the_majority_delays_only_votes_that_it_can_have_outdated(
     assert level(book, 1030.0, replace(view(boot=1030.0), lost_boot=800.0, resumed_boot=900.0)) is expected
 
 
+def test_a_vote_that_is_left_over_waits_after_a_loss_of_the_majority_too() -> None:
+    """It was cast long before the loss, but counts only from the recovery."""
+    book = recovered_but_for_c()
+    book.must("a", book.closing(at_wall=WALL + 790))
+    views = {
+        boot: replace(view(boot=boot), lost_boot=800.0, resumed_boot=1300.0) for boot in (1301.0, 1610.0)
+    }
+    assert [level(book, boot, one) for boot, one in views.items()] == [Level.UP, Level.PARTIAL]
+
+
 def test_a_new_failure_after_the_recovery_waits_no_longer_than_any() -> None:
     """Its vote is of a probe since then."""
     book = recovered_but_for_c()
