@@ -41,8 +41,8 @@ class View(Struct, frozen=True, kw_only=True):
 
     `reported_boot`, `joined_boot`, `left_boot`: when its latest report, join or planned stop was applied.
     `resumed_boot`: when reports resumed after a loss of quorum or a restart.
-    `lost_boot`, `regained_boot`: the latest time without reports that this process has lived through. It
-    includes returns that were shorter than JUST_NOW_S.
+    `lost_boot`, `regained_boot`: the latest time without reports that this process has lived through.
+    `unsteady_boot`: as `lost_boot`, except that a return shorter than JUST_NOW_S does not end the loss.
     `report_marks`, `lease_mark`, `incidents`: as last seen; (session, sequence) and (epoch, renewals).
     `clock_samples_s`: its wall clock minus ours.
     `alerted_boot`: when a peer with the config in force last took or renewed the lease, or the first pass.
@@ -63,6 +63,7 @@ class View(Struct, frozen=True, kw_only=True):
     resumed_boot: float = float("-inf")
     lost_boot: float = float("-inf")
     regained_boot: float = float("-inf")
+    unsteady_boot: float = float("-inf")
     report_marks: dict[str, tuple[int, int]] | None = None
     clock_samples_s: dict[str, tuple[float, ...]] = {}
     held_verdicts: dict[str, HeldVerdict] = {}
@@ -143,8 +144,9 @@ def listen(view: View, state: State, now: Instant) -> View:
         joins_boot=joins,
         starts_boot=starts,
         resumed_boot=now.boot if is_resumed else view.resumed_boot,
-        lost_boot=last_boot if is_new_loss else view.lost_boot,
+        lost_boot=last_boot if is_regained else view.lost_boot,
         regained_boot=now.boot if is_regained else view.regained_boot,
+        unsteady_boot=last_boot if is_new_loss else view.unsteady_boot,
         clock_samples_s=samples,
     )
 

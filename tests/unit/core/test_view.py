@@ -41,8 +41,18 @@ def test_a_brief_return_does_not_end_a_time_without_reports() -> None:
     peer_view, losses = listen(View(me="a", started_boot=1.0), book.state, instant(1.0)), {}
     for boot in (*range(5, 45, 5), 100, 105, *range(120, 155, 5), 200):
         peer_view = heard(book, peer_view, "a", 0.0, boot)
-        losses[boot] = peer_view.lost_boot, peer_view.regained_boot
+        losses[boot] = peer_view.unsteady_boot, peer_view.regained_boot
     assert [losses[boot] for boot in (100, 120, 200)] == [(40, 100), (40, 120), (150, 200)]
+
+
+def test_a_short_loss_soon_after_a_restart_does_not_include_the_restart() -> None:
+    """Otherwise it would excuse a missing ping, although no peer has forgotten one."""
+    book = Book()
+    book.report("a")
+    peer_view = listen(View(me="a", started_boot=1.0), book.state, instant(1.0))
+    for boot in (5, 10, 15, 30):
+        peer_view = heard(book, peer_view, "a", 0.0, boot)
+    assert (peer_view.lost_boot, peer_view.regained_boot) == (15, 30)
 
 
 def test_reports_that_begin_again_are_noticed() -> None:

@@ -230,7 +230,8 @@ def _outdated_walls(service: Service, view: View, now: Instant) -> tuple[float, 
     if now.boot - view.resumed_boot >= _probed_within_s(service):
         return 0.0, 0.0
     booted_wall = now.wall - now.boot
-    return booted_wall + view.lost_boot - service.confirm.partial_after_s, booted_wall + view.resumed_boot
+    lost_wall = booted_wall + view.unsteady_boot
+    return lost_wall - service.confirm.partial_after_s, booted_wall + view.resumed_boot
 
 
 def recovered_wall(state: State, name: str, now: Instant) -> float:

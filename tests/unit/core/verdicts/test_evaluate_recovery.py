@@ -85,7 +85,9 @@ def test_a_loss_of_the_majority_delays_only_votes_that_it_can_have_outdated(
     """It was lost from 800 to 900 s. At 1,030 s every vote is old, and the next probe is not due yet."""
     book = Book()
     book.fails("web", ("c",), since_wall=WALL + since_boot)
-    assert level(book, 1030.0, replace(view(boot=1030.0), lost_boot=800.0, resumed_boot=900.0)) is expected
+    assert (
+        level(book, 1030.0, replace(view(boot=1030.0), unsteady_boot=800.0, resumed_boot=900.0)) is expected
+    )
 
 
 def test_a_vote_that_is_left_over_waits_after_a_loss_of_the_majority_too() -> None:
@@ -93,7 +95,7 @@ def test_a_vote_that_is_left_over_waits_after_a_loss_of_the_majority_too() -> No
     book = recovered_but_for_c()
     book.must("a", book.closing(at_wall=WALL + 790))
     views = {
-        boot: replace(view(boot=boot), lost_boot=800.0, resumed_boot=1300.0) for boot in (1301.0, 1610.0)
+        boot: replace(view(boot=boot), unsteady_boot=800.0, resumed_boot=1300.0) for boot in (1301.0, 1610.0)
     }
     assert [level(book, boot, one) for boot, one in views.items()] == [Level.UP, Level.PARTIAL]
 
