@@ -88,6 +88,30 @@ class Networks:
         """The namespace's name as `ip netns` knows it."""
         return f"{self._tag}-{name}"
 
+    def add_outside(self, address: str) -> None:
+        """Give the test process a further address on the bridge, IPv4 or IPv6."""
+        self._ip("addr", "add", *_with_net(address), "dev", self._tag)
+
+    def add_inside(self, name: str, address: str) -> None:
+        """Give a namespace a further address, IPv4 or IPv6."""
+        self._ip("-n", self.space(name), "addr", "add", *_with_net(address), "dev", "eth0")
+
+    def send_single_packets(self) -> None:
+        """Packets have the size that a wire carries. A veth otherwise passes on up to 64 KiB as one."""
+        self._ip("link", "set", self._tag, "gso_max_segs", "1")
+        for name in self._names:
+            self._ip("-n", self.space(name), "link", "set", "eth0", "gso_max_segs", "1")
+
+    def limit_packets(self, name: str, size_bytes: int) -> None:
+        """The named one knows from now on that no path carries larger packets."""
+        self._ip("-n", self.space(name), "link", "set", "eth0", "mtu", str(size_bytes))
+
+    def filter(self, name: str | None, rule: str) -> None:
+        """Apply a rule of nftables to what arrives in a namespace; with None, in that of the test process."""
+        table = f"table inet faults {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}\n"
+        inside = self.prefix()[name] if name else []
+        subprocess.run([*inside, "nft", "-f", "-"], input=table, text=True, check=True)
+
     def prefix(self) -> dict[str, list[str]]:
         """What stands before the command of each name to run it in its namespace."""
         return {name: ["ip", "netns", "exec", self.space(name)] for name in self._names}
@@ -135,12 +159,19 @@ class Networks:
             self._rule("del", *self._cuts.pop())
 
     def reroute(self, name: str, to: str, device: str) -> None:
-        """Move a device into the namespace of `name` and send what goes to `to` by way of it."""
+        """Move a device into the namespace of `name` and send by way of it what goes to a name or address."""
         space = self.space(name)
         self._ip("link", "set", device, "netns", space)
         self._ip("-n", space, "link", "set", device, "up")
-        route = (f"{self.address[to]}/32", "dev", device, "src", self.address[name])
+        route = (f"{self.address.get(to, to)}/32", "dev", device, "src", self.address[name])
         self._ip("-n", space, "route", "add", *route)
+
+    def reroute_outside(self, name: str, source: str, device: str) -> None:
+        """Send to `name` by way of a device what the test process sends from its address `source`."""
+        table = str(100 + self._names.index(name))
+        self._ip("link", "set", device, "up")
+        self._ip("route", "add", f"{self.address[name]}/32", "dev", device, "table", table)
+        self._ip("rule", "add", "from", source, "to", self.address[name], "lookup", table)
 
     def _rule(self, verb: str, sender: str, receiver: str) -> None:
         source = ("from", self.address[sender], "iif", "eth0", "blackhole")
@@ -154,6 +185,11 @@ class Networks:
         """Why `ip` refused; "" when it did not."""
         done = subprocess.run(["ip", *arguments], capture_output=True, text=True, check=False)
         return f"ip {' '.join(arguments)}: {done.stderr.strip()}" if done.returncode else ""
+
+
+def _with_net(address: str) -> tuple[str, ...]:
+    """An address as `ip addr add` takes it. Without `nodad` IPv6 could not be used for a second."""
+    return (f"{address}/64", "nodad") if ":" in address else (f"{address}/24",)
 
 
 def _skip_if_forbidden(refusal: str) -> None:
@@ -224,7 +260,10 @@ _POLL_EVERY_S = 0.002
 
 
 class SlowLink:
-    """Within `with`, every packet between two names takes `delay_s`, give or take `jitter_s`."""
+    """Within `with`, every packet between two names takes `delay_s`, give or take `jitter_s`.
+
+    `other` may be an address of the test process, if that has a network namespace to itself.
+    """
 
     def __init__(self, networks: Networks, one: str, other: str, delay_s: float, jitter_s: float) -> None:
         self._networks = networks
@@ -237,11 +276,15 @@ class SlowLink:
 
     def __enter__(self) -> Self:
         for near, far in (self._ends, self._ends[::-1]):
-            device = f"slow{far}"
+            is_inside = near in self._networks.address
+            device = f"slow{far if far in self._networks.address else 'out'}{'' if is_inside else '-out'}"
             descriptor = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
             self._descriptors.append(descriptor)
             fcntl.ioctl(descriptor, _TUNSETIFF, struct.pack("16sH", device.encode(), _IFF_TUN_NO_PI))
-            self._networks.reroute(near, far, device)
+            if is_inside:
+                self._networks.reroute(near, far, device)
+            else:
+                self._networks.reroute_outside(far, near, device)
         self._thread.start()
         return self
 

@@ -150,6 +150,8 @@ class Cluster:
         self.program: list[str] = ["-m", "watchtower"]
         self.options: list[str] = []
         self.environ: dict[str, dict[str, str]] = {}
+        self.output: dict[str, int] = {}
+        """The descriptor that a peer writes to, in place of its log file."""
         (folder / "secret").write_text(secrets.token_urlsafe(32))
         for peer in names:
             self.configure(peer, services=services, notify=notify, extra=extra)
@@ -202,7 +204,8 @@ class Cluster:
                 **self.environ.get(peer, {}),
             }
             with (self.folder / f"{peer}.log").open("ab") as log:
-                self.processes[peer] = subprocess.Popen(command, env=environ, stdout=log, stderr=log)
+                output = self.output.get(peer, log)
+                self.processes[peer] = subprocess.Popen(command, env=environ, stdout=output, stderr=output)
 
     def signal(self, peer: str, number: signal.Signals) -> None:
         """Send a signal to the peer's process."""

@@ -21,6 +21,8 @@ class Proxy(Listener):
         super().__init__(self._pass_on)
         self.is_cut = ""
         """`refused` hangs up at once, `silent` takes what comes and never answers; "" passes on."""
+        self.delay_s = 0.0
+        """How long it takes to answer a request."""
         self._status = status
         self._onward = onward or {}
         self.heads: list[str] = []
@@ -31,6 +33,8 @@ class Proxy(Listener):
         if self.is_cut:
             await (reader.read() if self.is_cut == "silent" else writer.drain())
             return
+        if self.delay_s:
+            await asyncio.sleep(self.delay_s)  # noqa: TID251 - the delay is the fault
         method, where, _ = head.decode().split(" ", 2)
         if self._status != 200:
             writer.write(f"HTTP/1.1 {self._status} No\r\nContent-Length: 0\r\n\r\n".encode())

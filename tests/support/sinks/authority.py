@@ -25,7 +25,7 @@ class TestCa:
     context: ssl.SSLContext
 
 
-def make_ca(folder: Path, *others: str) -> TestCa:
+def make_ca(folder: Path, *others: str, valid_days: int = 1) -> TestCa:
     """A new CA in `folder` and a server context for localhost, 127.0.0.1 and other hosts signed by it."""
     now = datetime.now(UTC)
     ca_key, key = ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP256R1())
@@ -39,7 +39,7 @@ def make_ca(folder: Path, *others: str) -> TestCa:
             .public_key(public)
             .serial_number(x509.random_serial_number())
             .not_valid_before(now - timedelta(days=1))
-            .not_valid_after(now + timedelta(days=1))
+            .not_valid_after(now + timedelta(days=valid_days))
         )
 
     usage = x509.KeyUsage(

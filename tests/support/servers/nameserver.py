@@ -1,0 +1,58 @@
+"""A nameserver on port 53 that can fail, be silent, be slow or give other addresses, for chosen clients."""
+
+from __future__ import annotations
+
+import socketserver
+import threading
+import time
+from dataclasses import dataclass, field
+
+import dns.message
+import dns.rcode
+import dns.rdatatype
+import dns.rrset
+
+TTL_S = 5
+
+
+@dataclass
+class View:
+    """What one client gets."""
+
+    addresses: dict[str, list[str]] = field(default_factory=dict)
+    rcode: dns.rcode.Rcode = dns.rcode.NOERROR
+    is_silent: bool = False
+    delay_s: float = 0.0
+
+
+class Nameserver(socketserver.ThreadingUDPServer):
+    """Answers for A and AAAA, by the view of the client's address, until the process ends."""
+
+    daemon_threads = True
+
+    def __init__(self, address: str, views: dict[str, View]) -> None:
+        super().__init__((address, 53), _Handler)
+        self.views = views
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+
+class _Handler(socketserver.BaseRequestHandler):
+    def handle(self) -> None:
+        wire, sock = self.request
+        view = self.server.views[self.client_address[0]]
+        if not view.is_silent:
+            time.sleep(view.delay_s)
+            sock.sendto(_answer(dns.message.from_wire(wire), view).to_wire(), self.client_address)
+
+
+def _answer(query: dns.message.Message, view: View) -> dns.message.Message:
+    answer, question = dns.message.make_response(query, recursion_available=True), query.question[0]
+    known = view.addresses.get(question.name.to_text(omit_final_dot=True).lower())
+    if view.rcode or known is None:
+        answer.set_rcode(view.rcode or dns.rcode.NXDOMAIN)
+        return answer
+    # A set for each address: dnspython shuffles the records within a set.
+    for address in known:
+        if question.rdtype == (dns.rdatatype.AAAA if ":" in address else dns.rdatatype.A):
+            answer.answer.append(dns.rrset.from_text(question.name, TTL_S, "IN", question.rdtype, address))
+    return answer
