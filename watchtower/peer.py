@@ -444,7 +444,9 @@ class Peer:
         return max(GROUP_COMMIT_S, min(PAUSE_FACTOR * worked_s, PAUSE_S_MAX))
 
     def _pass(self, now: Instant) -> None:
-        state = self._parts.cluster.state
+        cluster, timing = self._parts.cluster, self._settings.cluster.timing
+        state = cluster.state
+        cluster.progress.observe(state, self._view, timing, now.boot, can_write=cluster.status().can_write)
         if now.boot >= self._idle_until_boot or not is_as_before(self._evaluated, state):
             self._evaluate(state, now)
         self._tasks.once("proposing the lease", self._step_lease(state, now))
@@ -452,11 +454,11 @@ class Peer:
     def _evaluate(self, state: State, now: Instant) -> None:
         parts = self._parts
         self._evaluated, self._idle_until_boot = state, 0.0
-        has_quorum = parts.cluster.status().has_quorum
+        status = parts.cluster.status()
+        has_quorum = status.has_quorum
         if has_quorum is not self._view.has_quorum:
-            log.warning(
-                "quorum is back" if has_quorum else "no quorum: a majority of the peers is not reachable"
-            )
+            why = status.disk_warning or status.stall_reason or "a majority of the peers is not reachable"
+            log.warning("%s", "quorum is back" if has_quorum else f"no quorum: {why}")
         alone_boot = self._view.alone_boot if has_quorum and self._view.has_quorum else now.boot
         self._view = replace(
             self._view, namesakes=self._namesakes(), has_quorum=has_quorum, alone_boot=alone_boot
@@ -484,8 +486,10 @@ class Peer:
         return known
 
     async def _step_lease(self, state: State, now: Instant) -> None:
-        parts = self._parts
-        refusal = may_claim(
+        parts, stall = self._parts, self._parts.cluster.progress.stall
+        # Renewals can pass where decisions do not. The other peers must see that nobody alerts.
+        refusal = stall.reason if stall and stall.is_own else ""
+        refusal = refusal or may_claim(
             state, self._settings, self._view, now, unhealthy_reason=parts.vantage.unhealthy_reason(now)
         )
         proposal = parts.lease.step(
@@ -605,7 +609,7 @@ class Reporter:
 
     def _founding(self, settings: Settings, now: Instant) -> Found | None:
         """The first log entry. A new cluster elects a leader only with all peers present, unless forced."""
-        if not self._cluster.status().has_quorum:
+        if not self._cluster.status().can_write:
             return None
         names = settings.cluster.peer_names
         return Found(cluster=settings.cluster.name, members=names, at_wall=now.wall)

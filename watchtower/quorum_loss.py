@@ -11,7 +11,9 @@ import asyncio
 import base64
 import logging
 import math
+import socket
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -36,6 +38,7 @@ from watchtower.core.quorum_loss import QuorumLoss
 from watchtower.core.settings import ClusterSettings, PeerSettings, Settings
 from watchtower.core.status import (
     EXCHANGE_PATH,
+    PADDING_BYTES,
     Alert,
     Clock,
     Content,
@@ -63,6 +66,8 @@ _CONTENT: Final = {
 STEP_EVERY_S: Final = 1.0
 PROBE_AGAIN_S: Final = 5.0
 TIMEOUT_S: Final = 2.0
+SMALL_SEGMENT_BYTES: Final = 536
+"""What every host must accept (RFC 9293, 3.7.1)."""
 FORMAT: Final = 1
 _BAD_JSON: Final = (ValueError, RecursionError)
 
@@ -104,6 +109,7 @@ class QuorumLossNotices:
         self._answer = PeerAnswer(has_quorum=False)
         self._saved = SavedAlerts(format=FORMAT, cluster=settings().cluster.name, alerts=())
         self._is_asking = self._is_retracting = False
+        self._only_small: frozenset[str] = frozenset()
         self._probed_boot = 0.0
         self._quorum_boot = -math.inf
         self.sealed = ""
@@ -177,18 +183,31 @@ class QuorumLossNotices:
 
     async def _ask(self) -> None:
         answers: dict[str, QuorumDoc] = {}
+        unanswered: frozenset[str] = frozenset()
+        settings, has_quorum = self._settings(), self._cluster.status().has_quorum
         try:
-            answers = await self._others.ask(self._settings())
+            if has_quorum:  # new alerts wait for these answers
+                answers = await self._others.ask(settings)
+            else:
+                asking = self._others.ask(settings), self._others.unanswered_when_large(settings)
+                answers, unanswered = await asyncio.gather(*asking)
         except Exception:  # task root: continue as if no peer had answered
             log.exception("cannot ask the other peers whether they have a quorum")
         self._is_asking = False
-        self._loss.on_answers({peer: self._decode(doc) for peer, doc in answers.items()}, self._clock.now())
+        # Twice in a row: a slow peer may answer one request in time, and the other just too late.
+        before, self._only_small = self._only_small, unanswered.intersection(answers)
+        decoded = {
+            peer: PeerAnswer(
+                has_quorum=doc.status == "pass",
+                can_notify=doc.can_notify,
+                alerts=self._seal.decrypt(doc.alerts),
+                sync_s=doc.sync_s,
+                loses_large_packets=peer in before & self._only_small,
+            )
+            for peer, doc in answers.items()
+        }
+        self._loss.on_answers(decoded, self._clock.now())
         self._publish()
-
-    def _decode(self, doc: QuorumDoc) -> PeerAnswer:
-        return PeerAnswer(
-            has_quorum=doc.status == "pass", can_notify=doc.can_notify, alerts=self._seal.decrypt(doc.alerts)
-        )
 
     async def _send(self, outgoing: Outgoing) -> None:
         """Send one message through the first channel that accepts it."""
@@ -315,13 +334,23 @@ class OtherPeers:
         self._resolver = Resolver()
 
     async def ask(self, settings: Settings) -> dict[str, QuorumDoc]:
-        """The valid responses that arrive within TIMEOUT_S, by peer."""
+        """The valid responses that arrive within TIMEOUT_S, by peer.
+
+        They come in small packets, so that the peers agree on a sender even where large ones are lost.
+        """
         others = [peer for peer in settings.cluster.peers if peer.name != settings.me]
         if not others:
             return {}
-        async with self._session() as session:
+        async with self._session(_small_packet_socket) as session:
             answers = await asyncio.gather(*(_query(session, peer) for peer in others))
         return {peer.name: answer for peer, answer in zip(others, answers, strict=True) if answer is not None}
+
+    async def unanswered_when_large(self, settings: Settings) -> frozenset[str]:
+        """The peers that do not respond within TIMEOUT_S if request and response fill whole packets."""
+        others = [peer for peer in settings.cluster.peers if peer.name != settings.me]
+        async with self._session() as session:
+            timed_out = await asyncio.gather(*(_times_out_when_large(session, peer) for peer in others))
+        return frozenset(peer.name for peer, is_late in zip(others, timed_out, strict=True) if is_late)
 
     async def ask_history(self, peer: PeerSettings, token: bytes) -> bytes:
         """The sealed reply to a sealed question; empty if none arrives within TIMEOUT_S."""
@@ -336,8 +365,9 @@ class OtherPeers:
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError):
             return b""
 
-    def _session(self) -> aiohttp.ClientSession:
-        connector = aiohttp.TCPConnector(resolver=_AiohttpResolver(self._resolver), force_close=True)
+    def _session(self, sockets: aiohttp.SocketFactoryType | None = None) -> aiohttp.ClientSession:
+        resolver = _AiohttpResolver(self._resolver)
+        connector = aiohttp.TCPConnector(resolver=resolver, force_close=True, socket_factory=sockets)
         timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
         # Ignore proxy variables, as the probes of peers do.
         return aiohttp.ClientSession(
@@ -355,6 +385,27 @@ async def _query(session: aiohttp.ClientSession, peer: PeerSettings) -> QuorumDo
             return doc if doc.status == _STATUS.get(response.status) else None
     except (aiohttp.ClientError, TimeoutError, OSError, ValueError, RecursionError):
         return None
+
+
+async def _times_out_when_large(session: aiohttp.ClientSession, peer: PeerSettings) -> bool:
+    # Two headers, because servers limit the length of each.
+    padding = [("X-Padding", "x" * (PADDING_BYTES // 2))] * 2
+    url = f"{peer.http_url.rstrip('/')}/quorum?padding=1"
+    try:
+        async with session.get(url, headers=padding, allow_redirects=False) as response:
+            await _body(response)
+    except (aiohttp.ClientError, OSError, ValueError) as error:
+        return isinstance(error, TimeoutError)
+    return False
+
+
+def _small_packet_socket(address: aiohttp.AddrInfoType) -> socket.socket:
+    """A socket that announces a small segment size, to which both ends keep."""
+    family, kind, protocol, _, _ = address
+    made = socket.socket(family, kind, protocol)
+    with suppress(OSError):  # macOS allows it only after connecting
+        made.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SMALL_SEGMENT_BYTES)
+    return made
 
 
 async def _body(response: aiohttp.ClientResponse) -> bytes:

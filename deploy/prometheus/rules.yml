@@ -109,6 +109,14 @@ groups:
           summary: "Peer {{ $labels.instance }} cannot write to its disk."
           description: "Free some space, or replace the disk."
 
+      - alert: WatchtowerDiskSlow
+        expr: watchtower_disk_sync_seconds >= 0.25
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of peer {{ $labels.instance }} is slow."
+          description: "If a majority gets much slower, alerts are no longer confirmed. Check the storage."
+
       - alert: WatchtowerQuarantined
         expr: watchtower_quarantined == 1
         for: 5m

@@ -36,6 +36,7 @@ CASES = {
     "PeerUnhealthy": ("watchtower_self_doubt", "0x30", "1x30", False),
     "CrashLooping": ("process_start_time_seconds", "1x20 2x10", "0+60x30", False),
     "DiskTrouble": ("watchtower_disk_trouble", "0x30", "1x30", False),
+    "DiskSlow": ("watchtower_disk_sync_seconds", "0.01x30", "0.4x30", False),
     "Quarantined": ("watchtower_quarantined", "0x30", "1x30", False),
     "ProbesSkipped": ("watchtower_probes_skipped_total", "7x30", "0+1x30", False),
     "ReloadRefused": ("watchtower_config_last_reload_successful", "1x30", "0x30", False),

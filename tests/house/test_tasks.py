@@ -23,6 +23,7 @@ UNSUPERVISED = (
     ("aws/client.py", "thread: its result or exception goes to the caller"),
     ("chaos/guardian.py", "thread: only reaps a process"),
     ("cluster/disk.py", "thread: its result goes to the caller"),
+    ("cluster/link_thread.py", "thread: an essential task watches it"),
     ("cluster/raft.py", "thread: an essential task watches it"),
     ("history/store.py", "thread: a failed pass is logged, shown as trouble, and followed by the next"),
     ("notify/transport.py", "thread: its result or exception goes to the dispatcher"),

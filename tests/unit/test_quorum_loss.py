@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import threading
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
@@ -53,7 +54,9 @@ def test_the_alerts_of_other_peers_are_saved_once_for_each_change() -> None:
         dispatcher=Mock(),
         vantage=Mock(own_votes=lambda *_: OwnVotes()),
         probe_now=Mock(),
-        others=Mock(ask=AsyncMock(return_value={})),
+        others=Mock(
+            ask=AsyncMock(return_value={}), unanswered_when_large=AsyncMock(return_value=frozenset())
+        ),
         file=file,
     )
     resolved = replace(ALERT, subjects=())
@@ -93,15 +96,19 @@ def test_a_disk_that_hangs_is_not_waited_for(tmp_path: Path, monkeypatch: pytest
 
     class Slow(disk.FolderDisk):
         def sync(self, name: str) -> None:
-            (tmp_path / "slow").read_bytes()  # until somebody writes
+            if not (self.path / FILE).exists():
+                (tmp_path / "slow").read_bytes()  # until somebody writes
             super().sync(name)
 
     monkeypatch.setattr(disk, "FolderDisk", Slow)
 
     async def main() -> None:
         file = file_in(tmp_path)
+        threads = threading.active_count()
         async with asyncio.timeout(30):
-            await file.save(b"late")
+            for content in (b"late", b"later", b"late"):
+                await file.save(content)
+        assert threading.active_count() <= threads
         assert not (tmp_path / "a" / FILE).exists()
         (tmp_path / "slow").write_bytes(b"go")
         async with asyncio.timeout(30):

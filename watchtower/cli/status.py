@@ -125,7 +125,8 @@ def _print(reading: Reading, *, as_json: bool) -> None:
         click.echo(_headline(reading.health, reading.text))
     else:
         click.echo(_headline(reading.health, reading.text, measures(reading.doc)))
-        for warning in reading.doc.get("config", {}).get("revision_warnings", ()):
+        warnings = reading.doc.get("config", {}).get("revision_warnings", ())
+        for warning in filter(None, (reading.doc.get("disk_warning"), *warnings)):
             click.echo(clean(f"Warning from peer {reading.doc['peer']}: {warning}", _WARNING_MAX))
         _print_services(reading.doc)
 
@@ -171,7 +172,8 @@ def summarize(doc: dict[str, Any], details: dict[str, dict[str, Any]] | None = N
     if not doc["quorum"]:
         names = [peer["name"] for peer in doc["peers"] if peer["link"] is False]
         unreachable = f" ({doc['peer']} cannot reach {', '.join(names)})" if names else ""
-        return health, f"no quorum{unreachable}; last known: {watched}{_revision_text(doc)}"
+        why = f" ({doc['stall']})" if doc.get("stall") else unreachable
+        return health, f"no quorum{why}; last known: {watched}{_revision_text(doc)}"
     notes = "; ".join(absent + problems)
     parts = [watched, f"{len(active)} of {plural(len(peers), 'peer')} active"]
     parts[-1] += f" ({notes})" if notes else ""

@@ -28,7 +28,7 @@ class Calls:
 
     def __init__(
         self,
-        send: Callable[[str, Message], None],
+        send: Callable[[str, Message], object],
         is_linked: Callable[[str], bool],
         new_id: Callable[[], str],
     ) -> None:

@@ -9,11 +9,14 @@ import asyncio
 import errno
 import fcntl
 import logging
+import math
 import os
 import threading
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from queue import SimpleQueue
+from statistics import median
 from typing import Final, Protocol
 
 from watchtower.core.settings import Settings
@@ -26,6 +29,7 @@ READ_BYTES_MAX: Final = 2**30
 FILE: Final = "unconfirmed.json"
 _NEW: Final = "unconfirmed.new"
 WAIT_S: Final = 2.0
+SYNCS_KEPT: Final = 5
 
 
 class Disk(Protocol):
@@ -173,52 +177,154 @@ def reason(error: OSError) -> str:
     return (error.strerror or str(error)).lower()
 
 
+class DiskTimes:
+    """How long one thread waits for its disk, by the clock `now_s`. Any thread may read the times."""
+
+    def __init__(self, now_s: Callable[[], float]) -> None:
+        self._now_s = now_s
+        self._syncs_s: tuple[float, ...] = (0.0,) * SYNCS_KEPT
+        self._waits: tuple[float, float] = (0.0, math.inf)
+        """The sum of the waits that have ended, and the start of the current one; replaced together."""
+
+    @property
+    def wait_s(self) -> float:
+        """For how long the thread has been waiting now; 0.0 if it is not."""
+        return max(0.0, self._now_s() - self._waits[1])
+
+    @property
+    def waited_s(self) -> float:
+        """The sum of all waits, including the current one."""
+        ended_s, began_s = self._waits
+        return ended_s + max(0.0, self._now_s() - began_s)
+
+    @property
+    def sync_s(self) -> float:
+        """The median of the latest syncs, since every disk has slow ones; or a wait that is much longer."""
+        wait_s = self.wait_s
+        return max(median(self._syncs_s), wait_s if wait_s > WAIT_S else 0.0)
+
+    def without_waits_s(self) -> float:
+        """A clock that stands still while the thread waits."""
+        return self._now_s() - self.waited_s
+
+    @contextmanager
+    def waiting(self, *, is_sync: bool = False) -> Iterator[None]:
+        """Measure the block."""
+        ended_s, began_s = self._waits = (self._waits[0], self._now_s())
+        try:
+            yield
+        finally:
+            took_s = self._now_s() - began_s
+            self._syncs_s = (*self._syncs_s[1:], took_s) if is_sync else self._syncs_s
+            self._waits = (ended_s + took_s, math.inf)
+
+
+class TimedDisk:
+    """A Disk that records in `times` how long each operation takes. Any of them can hang."""
+
+    def __init__(self, disk: Disk, times: DiskTimes) -> None:
+        self.place = disk.place
+        self._disk = disk
+        self._times = times
+
+    def read(self, name: str) -> bytes | None:
+        """The content of a file; None if it does not exist."""
+        with self._times.waiting():
+            return self._disk.read(name)
+
+    def append(self, name: str, data: bytes) -> None:
+        """Append to a file."""
+        with self._times.waiting():
+            self._disk.append(name, data)
+
+    def create(self, name: str, data: bytes) -> None:
+        """Make `data` the whole content of a file."""
+        with self._times.waiting():
+            self._disk.create(name, data)
+
+    def sync(self, name: str) -> None:
+        """Make a file's content durable."""
+        with self._times.waiting(is_sync=True):
+            self._disk.sync(name)
+
+    def rename(self, old: str, new: str) -> None:
+        """Rename a file."""
+        with self._times.waiting():
+            self._disk.rename(old, new)
+
+    def remove(self, name: str) -> None:
+        """Remove a file if it exists."""
+        with self._times.waiting():
+            self._disk.remove(name)
+
+    def sync_folder(self) -> None:
+        """Make the file names durable."""
+        with self._times.waiting(is_sync=True):
+            self._disk.sync_folder()
+
+    def names(self) -> tuple[str, ...]:
+        """List the files."""
+        with self._times.waiting():
+            return self._disk.names()
+
+
 class AlertFile:
     """Keeps the notifications sent without a quorum across restarts, in the locked data folder.
 
-    A failing disk must not stop notifications: it costs at most WAIT_S and a line in the log.
+    A failing disk must not stop notifications: it costs at most WAIT_S and a line in the log. One thread does
+    all the work, and skips outdated content, so nothing piles up behind a disk that hangs.
     """
 
     def __init__(self, settings: Settings) -> None:
         self._path = Path(settings.storage_path) / settings.me
-        self._lock = threading.Lock()
+        self._jobs: SimpleQueue[Callable[[], None]] = SimpleQueue()
         self._latest = b""
+        self._next_write: asyncio.Future[bytes | OSError] | None = None
+        """The end of a write that has not begun."""
+        self._lock = threading.Lock()
         self._trouble = ""
+        # Now, because the host may have no thread left when it is needed.
+        threading.Thread(target=self._work, name="alert-file", daemon=True).start()
 
     async def load(self) -> bytes:
         """Its content; empty when there is none, or it cannot be read."""
-        return await self._within(lambda: FolderDisk(self._path).read(FILE) or b"")
+        return await self._within(self._queue(lambda: FolderDisk(self._path).read(FILE) or b""))
 
     async def save(self, content: bytes) -> None:
         """Replace the content atomically."""
-        self._latest = content
-        await self._within(self._write)
+        with self._lock:
+            self._latest = content
+            done = self._next_write = self._next_write or self._queue(self._write)
+        await self._within(done)
 
     def _write(self) -> bytes:
-        """Write the latest content, so that the order of threads that wait for a slow disk is irrelevant."""
         with self._lock:
-            FolderDisk(self._path).replace(FILE, self._latest, through=_NEW)
+            content, self._next_write = self._latest, None
+        FolderDisk(self._path).replace(FILE, content, through=_NEW)
         return b""
 
-    async def _within(self, work: Callable[[], bytes]) -> bytes:
-        """Run `work` in a daemon thread. Returns b"" if it fails or times out."""
+    def _work(self) -> None:
+        while True:
+            self._jobs.get()()
+
+    def _queue(self, work: Callable[[], bytes]) -> asyncio.Future[bytes | OSError]:
         loop = asyncio.get_running_loop()
         done: asyncio.Future[bytes | OSError] = loop.create_future()
 
-        def settle(result: bytes | OSError) -> None:
-            if not done.done():
-                done.set_result(result)
-
-        def body() -> None:
+        def job() -> None:
             result: bytes | OSError
             try:
                 result = work()
             except OSError as error:
                 result = error
             with suppress(RuntimeError):  # the loop is closed, so nothing is waiting
-                loop.call_soon_threadsafe(settle, result)
+                loop.call_soon_threadsafe(done.set_result, result)
 
-        threading.Thread(target=body, name="alert-file", daemon=True).start()
+        self._jobs.put(job)
+        return done
+
+    async def _within(self, done: asyncio.Future[bytes | OSError]) -> bytes:
+        """The result of a job; b"" if it fails or takes too long."""
         await asyncio.wait({done}, timeout=WAIT_S)
         result = done.result() if done.done() else TimeoutError("it takes too long")
         trouble = reason(result) if isinstance(result, OSError) else ""
@@ -229,5 +335,4 @@ class AlertFile:
                 trouble,
             )
         self._trouble = trouble
-        done.cancel()
         return b"" if isinstance(result, OSError) else result

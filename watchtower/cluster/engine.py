@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from typing import Final
 
 from watchtower.cluster.frames import Message
@@ -119,6 +119,10 @@ class Engine:
             return False
         self.status = self._current_status()
         return True
+
+    def batch(self) -> AbstractContextManager[None]:
+        """What is received within the block shares one sync, at its end. Do not tick there."""
+        return self._consensus.guard.one_flush()
 
     def propose(self, text: str, done: Done) -> None:
         """Propose one entry; `done` gets None at once when this peer cannot take part just now."""

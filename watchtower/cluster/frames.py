@@ -172,6 +172,12 @@ def decode(frame: bytes) -> Message:
     return message
 
 
+def data_bytes(message: Message) -> int:
+    """The size of the commands, or the part of a snapshot, in a message. The rest is small."""
+    entries = sum(len(command) for command, _, _ in message.get("entries", ()))
+    return entries + len(message.get("command", b"")) + len((message.get("serialized") or (b"",))[0])
+
+
 def _check_append(message: Message) -> None:
     entries = message.get("entries", [])
     if "prevLogIdx" in message and ("entries" not in message or "prevLogTerm" not in message):

@@ -68,6 +68,7 @@ class Journal:
 
     `trouble` is "" or why the disk is not writable; until `heal` succeeds, every flush raises OSError.
     `quarantine` is "" or why this peer must not vote until it has caught up.
+    `defers_flush`: a growing commit index does not flush. Whoever sets it flushes before an entry is applied.
     """
 
     def __init__(self, disk: Disk, reading: Reading, *, first_on_disk: int = 0) -> None:
@@ -78,6 +79,7 @@ class Journal:
         self._commit_index = self._written_commit = reading.commit_index
         self.quarantine = reading.quarantine
         self.trouble = ""
+        self.defers_flush = False
         self._pending: list[Note] = []
         self._needs_rewrite = True
         self._first_on_disk = first_on_disk
@@ -128,7 +130,7 @@ class Journal:
 
         The index itself is written with the next batch: it is only a hint for the next start.
         """
-        if raftCommitIndex > self._commit_index:
+        if raftCommitIndex > self._commit_index and not self.defers_flush:
             self.flush()
         self._commit_index = raftCommitIndex
 

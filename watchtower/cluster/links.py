@@ -89,7 +89,7 @@ class Receiver(Protocol):
 
 
 class Links:
-    """All links of peer `me`. Belongs to the loop that starts it."""
+    """All links of peer `me`. Belongs to the loop that starts it; any thread may read its state."""
 
     def __init__(
         self, me: str, peers: tuple[PeerSettings, ...], trust: Trust, silence_s: float = LAN.connection_s
@@ -112,7 +112,7 @@ class Links:
     @property
     def namesakes(self) -> dict[str, str]:
         """The address of the duplicate, for each peer that has one."""
-        return self._duplicates.known(asyncio.get_running_loop().time())
+        return self._duplicates.known(time.monotonic())
 
     @property
     def up(self) -> dict[str, bool]:
@@ -123,6 +123,10 @@ class Links:
     def rejected(self) -> int:
         """Connections refused so far."""
         return self._rejections.count
+
+    def is_linked(self, peer: str) -> bool:
+        """Whether a link to `peer` is up."""
+        return peer in self._links
 
     async def start(self, receiver: Receiver) -> None:
         """Listen, and begin to dial. Raises ClusterError when this peer's address cannot be bound."""
@@ -139,10 +143,14 @@ class Links:
         for name in [name for name, peer in before.items() if self._partners.get(name) != peer]:
             if name in self._dialling:
                 self._dialling.pop(name).cancel()
-            if name in self._links:
-                self._links[name].abandon()
+            self.drop(name)
         if self._session is not None:
             self._dial_all(self._session)
+
+    def drop(self, peer: str) -> None:
+        """End the link to `peer`, if there is one. It is dialled again."""
+        if peer in self._links:
+            self._links[peer].abandon()
 
     def cut(self, for_s: float) -> None:
         """Close every link and make no new one for this long, as an experiment."""
@@ -620,6 +628,5 @@ class Duplicates:
 
     def known(self, now_s: float) -> dict[str, str]:
         """The address of the duplicate, for each peer that has one."""
-        return {
-            peer: seen.address for peer, seen in self._seen.items() if now_s - seen.at_s < DUPLICATE_TTL_S
-        }
+        seen = self._seen.copy()
+        return {peer: one.address for peer, one in seen.items() if now_s - one.at_s < DUPLICATE_TTL_S}

@@ -1,6 +1,6 @@
 """The application's interface to Raft (`Cluster`), and the thread that runs it (`RaftThread`).
 
-Raft has its own event loop, so a blocked application never causes an election. Only immutable values cross
+Raft has its own thread, so a blocked application never causes an election. Only immutable values cross
 between the two. A submit that times out, finds no leader or loses it returns None: only the applied State
 shows whether it took effect.
 """
@@ -18,20 +18,23 @@ from functools import partial
 from itertools import count
 from typing import Final, Protocol
 
-import msgspec
+from msgspec.structs import replace
 
 from watchtower.clock import until_tick
 from watchtower.cluster import snapshot
+from watchtower.cluster.disk import DiskTimes, TimedDisk
 from watchtower.cluster.engine import Done, Engine
-from watchtower.cluster.frames import Message
+from watchtower.cluster.frames import Message, data_bytes
+from watchtower.cluster.link_thread import Inbox, LinkThread, Work
 from watchtower.cluster.links import Links
 from watchtower.cluster.replica import Replica
 from watchtower.cluster.storage import Storage, disk_name, open_folder
 from watchtower.cluster.trust import Trust
 from watchtower.core.commands import Answer, Command, Entry, encode
 from watchtower.core.model import Checkpoint, State
+from watchtower.core.progress import Progress
 from watchtower.core.settings import PeerSettings, Settings
-from watchtower.core.status import Clock, ClusterStatus
+from watchtower.core.status import SLOW_SYNC_S, WRITE_S, Clock, ClusterStatus
 from watchtower.errors import ClusterError
 from watchtower.supervision import TaskSupervisor
 
@@ -87,6 +90,8 @@ class Cluster:
         self._answered: list[tuple[PendingAnswer, Answer | None]] = []
         self._settled: deque[tuple[PendingAnswer, Answer | None]] = deque()
         self._fatal = ""
+        self._disk_warning = ""
+        self.progress = Progress()
         self._tasks = TaskSupervisor(self._end)
 
     @property
@@ -101,8 +106,18 @@ class Cluster:
         return row.session if row.boot_id == self._boot_id else 0
 
     def status(self) -> ClusterStatus:
-        """What this peer knows of Raft: for display, never for decisions."""
-        return msgspec.structs.replace(self._raft.status, tick_gap_s=self._raft.tick_gap_s)
+        """What this peer knows of Raft and its progress. The safety of the log does not depend on it."""
+        raft, times = self._raft, self._raft.disk_times
+        status = replace(
+            raft.status,
+            tick_gap_s=raft.tick_gap_s,
+            sync_s=times.sync_s,
+            stall=self.progress.stall,
+            alerter=self.progress.alerter,
+        )
+        # Raft will find that out when its disk lets it go on.
+        is_out = times.wait_s > self._settings.cluster.timing.raft_max_s
+        return replace(status, role="follower", leader="") if is_out else status
 
     async def start(self) -> None:
         """Replay what is on disk, then listen. Raises ClusterError when this peer cannot take part."""
@@ -117,7 +132,7 @@ class Cluster:
         await self._raft.stop()
         self._deliver()
 
-    async def submit(self, command: Command, *, timeout_s: float = 2.0) -> Answer | None:
+    async def submit(self, command: Command, *, timeout_s: float = WRITE_S) -> Answer | None:
         """The answer, once the entry is visible in `state`; None if the outcome is unknown.
 
         Raises only ValueError, for a command longer than commands.ENTRY_BYTES_MAX.
@@ -130,7 +145,16 @@ class Cluster:
             session=self.session,
             command=command,
         )
-        text = encode(entry)
+        had_leader, began_s = self.status().can_write, self._loop.time()
+        answer = await self._answer(encode(entry), timeout_s)
+        if had_leader and timeout_s >= WRITE_S:
+            is_in_time = answer is not None and self._loop.time() - began_s <= WRITE_S
+            self.progress.note_write(type(command).__name__, is_in_time=is_in_time)
+        return answer
+
+    async def _answer(self, text: str, timeout_s: float) -> Answer | None:
+        if self._raft.disk_times.wait_s > WRITE_S:
+            return None  # it would only be written long after it was given up
         pending: PendingAnswer = self._loop.create_future()
         if not self._raft.propose(text, partial(self._settle, pending)):
             return None
@@ -234,23 +258,40 @@ class Cluster:
             self._on_fatal(reason)
 
     async def _watch(self) -> None:
-        """Detect a dead Raft thread. Counts checks instead of time, so a suspended machine passes."""
-        progress, stuck = (-1, -1), 0
+        """Detect a dead Raft thread. Counts checks instead of time, so a suspended machine passes.
+
+        A wait for the disk is no reason to end: this process can alert without it, but could not start again.
+        """
+        progress, stuck = (-1, -1, 0.0), 0
         while not self._fatal:
             await asyncio.sleep(until_tick(self._loop.time(), _CHECK_S))  # noqa: TID251 - the watchdog paces itself
             # A peer that catches up applies all that it has missed in a single tick.
-            before, progress = progress, (self._raft.ticks, self._replica.state.entries)
+            waited_s = self._raft.disk_times.waited_s // _CHECK_S
+            before, progress = progress, (self._raft.ticks, self._replica.state.entries, waited_s)
+            self._log_disk_speed()
             stuck = stuck + 1 if progress == before else 0
             if not self._raft.is_alive:
                 self._end("the Raft thread has ended")
             elif stuck >= _STUCK_CHECKS:
                 self._end(f"Raft has made no progress for {_STUCK_CHECKS * _CHECK_S:.0f} s")
 
+    def _log_disk_speed(self) -> None:
+        status = self.status()
+        if status.disk_warning and not self._disk_warning:
+            _log.warning(
+                "%s. Alerts are not confirmed if it gets much slower.", status.disk_warning.capitalize()
+            )
+            self._disk_warning = status.disk_warning
+        elif self._disk_warning and status.sync_s < SLOW_SYNC_S / 2:
+            _log.info("The disk is fast again.")
+            self._disk_warning = ""
+
 
 class Raft(Protocol):
     """A running Raft: `RaftThread` or the simulation's. `ticks` counts successful ticks."""
 
     ticks: int
+    disk_times: DiskTimes
 
     @property
     def status(self) -> ClusterStatus:
@@ -262,7 +303,7 @@ class Raft(Protocol):
 
     @property
     def tick_gap_s(self) -> float:
-        """The longest recent interval between two ticks."""
+        """The longest recent interval between two ticks, without the waits for the disk."""
 
     def start(self, on_tick: Callable[[int], None], on_fault: OnReason) -> Future[None]:
         """Start. The future completes when this peer listens, or fails with ClusterError."""
@@ -281,7 +322,7 @@ class Raft(Protocol):
 
 
 class RaftThread:
-    """Ticks the engine on every message and at least every TICK_S, and serves the links.
+    """Ticks the engine after everything that arrives, and at least every TICK_S.
 
     `on_tick` and `on_fault` are called in this thread. `status` and `ticks` may be read from any thread.
     """
@@ -293,18 +334,21 @@ class RaftThread:
         self._new_id = new_id
         self._started: Future[None] = Future()
         self._thread = threading.Thread(target=self._run, name="raft", daemon=True)
-        self._gaps = _Gaps(clock)
-        self._kicked = self._closed = False
+        self._inbox = Inbox()
+        self.disk_times = DiskTimes(lambda: clock.now().boot)
+        self._gaps = _Gaps(self.disk_times.without_waits_s)
+        self._transfers: deque[tuple[str, OnReason]] = deque()
+        self._is_stopping = False
         self._folder_check_s = 0.0
-        self._links: Links | None = None
+        self._links: LinkThread | None = None
         self.status = ClusterStatus()
         self.ticks = 0
         self.on_call: OnCall = lambda _peer, _message: None
 
     @property
     def is_alive(self) -> bool:
-        """True while the thread runs."""
-        return self._thread.is_alive()
+        """True while the thread runs, and that of the links."""
+        return self._thread.is_alive() and not (self._links and self._links.has_ended)
 
     @property
     def tick_gap_s(self) -> float:
@@ -320,47 +364,45 @@ class RaftThread:
     def propose(self, text: str, done: Done) -> bool:
         """Propose one entry, from any thread. `done` is called in the Raft thread, or never.
 
-        False when the thread has ended.
+        False when the thread has ended or takes nothing.
         """
-        return self._in_loop(self._propose, text, done)
+        return self._put(partial(self._propose, text, done), len(text))
 
     def transfer(self, to: str, on_reason: OnReason) -> bool:
         """Hand leadership to `to` (or the most up-to-date peer); `on_reason` gets "" or why not."""
-        return self._in_loop(self._transfer, to, on_reason)
+        return self._put(lambda: self._transfers.append((to, on_reason)))
 
     def relink(self, peers: tuple[PeerSettings, ...]) -> None:
         """Use these peer addresses from now on."""
         if self._links is not None:
-            self._in_loop(self._links.relink, peers)
+            self._links.call(self._links.links.relink, peers)
 
-    def send(self, peer: str, message: Message) -> None:
-        """Send a call or a reply, from any thread. Those that arrive go to `on_call`, in the Raft thread."""
-        if self._links is not None:
-            self._in_loop(self._links.send, peer, message)
+    def send(self, peer: str, message: Message) -> bool:
+        """Send from any thread. Calls and replies that arrive go to `on_call`, in the thread of the links."""
+        return self._links is not None and self._links.send(peer, message)
 
     def cut(self, for_s: float) -> None:
         """Have no link to any peer for this long, as an experiment."""
         if self._links is not None:
-            self._in_loop(self._links.cut, for_s)
+            self._links.call(self._links.links.cut, for_s)
 
     async def stop(self) -> None:
         """Hand leadership over, close everything and wait for the thread."""
-        if self._started.done():
-            self._in_loop(self._stopping.set)
+        self._is_stopping = True
+        self._inbox.put(lambda: None)
         await asyncio.to_thread(self._thread.join, _STOP_S)
 
-    def _in_loop(self, call: Callable[..., object], *arguments: object) -> bool:
-        try:
-            self._loop.call_soon_threadsafe(call, *arguments)
-        except RuntimeError:  # the loop is closed
+    def _put(self, work: Work, size_bytes: int = 0) -> bool:
+        if not self._thread.is_alive() or self._inbox.is_full:
             return False
+        self._inbox.put(work, size_bytes)
         return True
 
     # In the Raft thread
 
     def _run(self) -> None:
         try:
-            asyncio.run(self._main())
+            self._main()
         except ClusterError as error:
             self._report(error)
         except Exception as error:  # noqa: BLE001 - the root of the thread: its end must be reported
@@ -373,113 +415,111 @@ class RaftThread:
         else:
             self._started.set_exception(error)
 
-    async def _main(self) -> None:
-        self._loop = asyncio.get_running_loop()
-        self._stopping = asyncio.Event()
+    def _main(self) -> None:
         settings = self._settings
         folder = self._folder = open_folder(settings.storage_path, settings.me)
         try:
             storage = Storage(
-                folder.disk,
+                TimedDisk(folder.disk, self.disk_times),
                 cluster=settings.cluster.name,
                 peer=settings.me,
                 alone=len(settings.cluster.peers) == 1,
                 new_id=lambda: disk_name(self._clock.now().wall, self._new_id()),
             )
-            await self._serve(storage)
+            self._serve(storage)
         finally:
             folder.close()
 
-    async def _serve(self, storage: Storage) -> None:
+    def _serve(self, storage: Storage) -> None:
         settings = self._settings
+        self._engine = Engine(settings, storage, self._replica, self._clock, self.send)
         if len(settings.cluster.peers) > 1:
             cluster, me = settings.cluster, settings.me
             trust = Trust(cluster=cluster.name, peer=me, secrets=cluster.secrets)
-            self._links = Links(me, cluster.peers, trust, cluster.timing.connection_s)
-        self._engine = Engine(settings, storage, self._replica, self._clock, self._send)
+            links = Links(me, cluster.peers, trust, cluster.timing.connection_s)
+            self._links = LinkThread(links, _Arrivals(self._inbox, self._engine, self._receive, self.on_call))
         try:
-            await self._tick_until_stopped()
+            self._tick_until_stopped()
         finally:
             if self._links is not None:
-                await self._links.stop()
-            self._closed = True
+                self._links.stop()
             self._engine.close()
 
-    async def _tick_until_stopped(self) -> None:
+    def _tick_until_stopped(self) -> None:
         """Tick until stopped or halted. The first tick replays the journal."""
         self._tick()
         if self._is_halted():
             raise ClusterError(self._replica.halted)
         if self._links is not None:
-            await self._links.start(_Kicking(self._engine, self._kick, self.on_call))
+            self._links.start()
         self._started.set_result(None)
-        tick_s = TICK_S if self._links is not None else TICK_ALONE_S
-        while not self._stopping.is_set() and not self._is_halted():
-            self._tick()
+        self._tick()
+        while not self._is_stopping and not self._is_halted():
             self._restore_deleted_folder()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(tick_s):
-                    await self._stopping.wait()
+            self._turn(TICK_S if self._links is not None else TICK_ALONE_S)
         if self._is_halted():
             self._on_fault(self._replica.halted)
             return
-        await self._hand_over()
+        self._hand_over()
+
+    def _turn(self, wait_s: float) -> None:
+        """Take everything that has arrived, with one sync for all of it, and tick."""
+        if arrived := self._inbox.take(wait_s):
+            with self._engine.batch():
+                for work in arrived:
+                    work()
+        while self._transfers:  # outside the batch, because a transfer ticks
+            to, on_reason = self._transfers.popleft()
+            on_reason(self._engine.transfer(to))
+        self._tick()
 
     def _restore_deleted_folder(self) -> None:
         """Recreate the data folder if it was deleted. Raises ClusterError if another process has taken it."""
-        now_s = self._loop.time()
+        now_s = self._clock.now().boot
         if now_s < self._folder_check_s:
             return
         self._folder_check_s = now_s + FOLDER_CHECK_EVERY_S
-        if self._folder.is_in_place:
-            return
+        with self.disk_times.waiting():
+            if self._folder.is_in_place:
+                return
         if not self.status.trouble:
             place = self._folder.disk.place
             _log.error("The data folder %s was deleted or moved away: it is written anew.", place)
-        with suppress(OSError):  # the engine hits the same error and logs it
+        with suppress(OSError), self.disk_times.waiting():  # the engine hits the same error and logs it
             self._folder.recreate()
         self._engine.rewrite()
 
     def _is_halted(self) -> bool:
         return bool(self._replica.halted)
 
-    async def _hand_over(self) -> None:
+    def _hand_over(self) -> None:
         """Transfer leadership before stopping, with a deadline in case no peer can take over."""
-        deadline = self._loop.time() + _HAND_OVER_S
+        deadline = self._clock.now().boot + _HAND_OVER_S
         while self.status.role == "leader" and any(self.status.links.values()):
-            if self._loop.time() > deadline:
+            if self._clock.now().boot > deadline:
                 return
             self._engine.transfer()
-            self._tick()
-            await asyncio.sleep(TICK_S / 5)  # noqa: TID251 - ticks on while the successor is elected
-
-    def _send(self, peer: str, message: Message) -> bool:
-        return self._links is not None and self._links.send(peer, message)
+            self._turn(TICK_S / 5)
 
     def _propose(self, text: str, done: Done) -> None:
         self._engine.propose(text, done)
-        self._kick()
         if self._links is None:
             # No acknowledgement will trigger the second tick, which commits what the first appends.
-            self._loop.call_soon(self._tick)
+            self._inbox.put(lambda: None)
 
-    def _transfer(self, to: str, on_reason: OnReason) -> None:
-        on_reason(self._engine.transfer(to))
-        self._kick()
-
-    def _kick(self) -> None:
-        """Tick soon: something arrived."""
-        if not self._kicked:
-            self._kicked = True
-            self._loop.call_soon(self._tick)
+    def _receive(self, peer: str, message: Message) -> None:
+        try:
+            self._engine.received(peer, message)
+        except Exception:  # noqa: BLE001 - one bad message ends the link, not the peer
+            _log.exception("link to peer %s failed", peer)
+            if self._links is not None:
+                self._links.call(self._links.links.drop, peer)
 
     def _tick(self) -> None:
-        self._kicked = False
         self._gaps.note()
-        if self._closed:
-            return
         if self._links is not None:
-            self._engine.rejected, self._engine.namesakes = self._links.rejected, self._links.namesakes
+            links = self._links.links
+            self._engine.rejected, self._engine.namesakes = links.rejected, links.namesakes
         is_good = self._engine.tick()
         self.status = self._engine.status
         # A disk error is reported separately; the thread itself is still making progress.
@@ -489,41 +529,40 @@ class RaftThread:
             self._on_tick(self.status.applied_index)
 
 
-class _Kicking:
-    """Forwards link events to the engine and schedules a tick after each."""
+class _Arrivals:
+    """Passes the events of the links to the Raft thread."""
 
-    def __init__(self, engine: Engine, kick: Callable[[], None], on_call: OnCall) -> None:
-        self._on_call = on_call
+    def __init__(self, inbox: Inbox, engine: Engine, receive: OnCall, on_call: OnCall) -> None:
+        self._inbox = inbox
         self._engine = engine
-        self._kick = kick
+        self._receive = receive
+        self._on_call = on_call
 
     def connected(self, peer: str) -> None:
-        self._engine.connected(peer)
-        self._kick()
+        self._inbox.put(partial(self._engine.connected, peer))
 
     def disconnected(self, peer: str) -> None:
-        self._engine.disconnected(peer)
-        self._kick()
+        self._inbox.put(partial(self._engine.disconnected, peer))
 
     def received(self, peer: str, message: Message) -> None:
         if message["type"] in ("call", "reply"):
             self._on_call(peer, message)
-            return
-        self._engine.received(peer, message)
-        self._kick()
+        # Raft sends again what is lost, except the hello.
+        elif not self._inbox.is_full or message["type"] == "hello":
+            self._inbox.put(partial(self._receive, peer, message), data_bytes(message))
 
 
 class _Gaps:
-    """The longest time between ticks in the current and the previous half minute."""
+    """The longest time between ticks in the current and the previous half minute, by the clock `now_s`."""
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self._last = self._window = clock.now().boot
+    def __init__(self, now_s: Callable[[], float]) -> None:
+        self._now_s = now_s
+        self._last = self._window = now_s()
         self._current = self._previous = 0.0
 
     def note(self) -> None:
         """A tick begins."""
-        now = self._clock.now().boot
+        now = self._now_s()
         if now - self._window > _GAP_WINDOW_S:
             self._window, self._previous, self._current = now, self._current, 0.0
         self._current = max(self._current, now - self._last)
@@ -532,4 +571,4 @@ class _Gaps:
     @property
     def worst_s(self) -> float:
         """Seconds; safe to read from any thread."""
-        return max(self._current, self._previous, self._clock.now().boot - self._last)
+        return max(self._current, self._previous, self._now_s() - self._last)

@@ -11,7 +11,8 @@ before every vote and acknowledgement.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any, Final
 
 from msgspec import Struct, convert, structs
@@ -72,6 +73,7 @@ class GuardTransport(Transport):  # type: ignore[misc] # pysyncobj is untyped
         self._linked: set[str] = set()
         self._greeting = Greeting(send)
         self._paused: set[str] = set()
+        self._promises: list[tuple[str, Message]] = []
         self._prevote = PreVote(self._me, stickiness_s)
         self._ballot = Ballot()
         self._calls_election = False
@@ -111,6 +113,23 @@ class GuardTransport(Transport):  # type: ignore[misc] # pysyncobj is untyped
         answer = {"request_id": request_id, "error": FAIL_REASON.NOT_LEADER}
         self._send(peer, {"type": "apply_command_response", **answer})
 
+    @contextmanager
+    def one_flush(self) -> Iterator[None]:
+        """Hold back the promises of the block, and flush once for all of them.
+
+        With a flush for each message, a peer with a slow disk would fall behind without end.
+        """
+        journal, committed = self._journal, self._journal.getRaftCommitIndex()
+        journal.defers_flush = True
+        try:
+            yield
+        finally:
+            journal.defers_flush = False
+            promises, self._promises = self._promises, []
+        if (promises or journal.getRaftCommitIndex() > committed) and self._is_on_disk():
+            for peer, message in promises:
+                self._send(peer, message)
+
     # Called by pysyncobj
 
     def send(self, node: Node, message: Message) -> bool:
@@ -126,6 +145,9 @@ class GuardTransport(Transport):  # type: ignore[misc] # pysyncobj is untyped
             self._paused.add(str(node.id))
             self._onNodeDisconnected(node)
             return False
+        if message["type"] in _PROMISES and self._journal.defers_flush:
+            self._promises.append((str(node.id), message))
+            return True
         if message["type"] in _PROMISES and not self._is_on_disk():
             return False
         return self._send(str(node.id), message)

@@ -30,12 +30,15 @@ from watchtower.core.ledger import outbox
 from watchtower.core.local_incidents import Announced, Due, LocalIncidents
 from watchtower.core.model import Instant, Level, Notification, State, Vote
 from watchtower.core.peer_answers import PeerAnswers
+from watchtower.core.progress import BACK_S, PAUSED_S
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import (
+    SLOW_SYNC_S,
     Alert,
     ClusterStatus,
     Content,
     Notified,
+    Obstacles,
     Outgoing,
     OwnVotes,
     PeerAnswer,
@@ -49,10 +52,6 @@ ASK_FOR_S: Final = 60.0
 """After the first round, a peer that has not answered is asked for so long. Nothing waits for it."""
 HANDOVER_S: Final = 15.0
 """A peer advertises for this long that it can send before it does, so that the others have stopped."""
-BACK_S: Final = 10.0
-"""A shorter return of the quorum is ignored."""
-PAUSED_S: Final = 5.0
-"""A longer gap between steps means that the process was suspended."""
 JUMP_S: Final = 1.0
 """A greater change of the wall clock against the boot clock, between two steps, is no drift."""
 PROBED_S: Final = 10.0
@@ -117,6 +116,8 @@ class QuorumLoss:
         self._doubted: frozenset[str] = frozenset()
         self._others = PeerAnswers()
         self._must_ask = True
+        self._alerter = ""
+        """Without a quorum here: another peer that the log shows alerting."""
         self._unheard: frozenset[str] = frozenset()
         # this peer: since when it has a quorum, has none, and can notify; the total time without one
         self._stepped_boot = self._lost_boot = self._stepped_wall = -math.inf
@@ -169,8 +170,9 @@ class QuorumLoss:
         """The alerts that the ledger need not send again.
 
         None until the other peers have been asked, and the ledger knows which of its alerts have ended.
+        A peer that is only slower than the majority does not wait: it may be chosen to send.
         """
-        if self._must_ask or retraction.pending(self._state, self._alerts.values()):
+        if (self._must_ask and not self._alerter) or retraction.pending(self._state, self._alerts.values()):
             return None
         return {
             (service, alert.taken_by): alert.at_wall
@@ -240,6 +242,26 @@ class QuorumLoss:
             self._note_copies(replace(known, taken_by=other.taken_by), known.maybe_delivered)
         self._alerts[known.id] = unconfirmed.merged(known, other)
 
+    def _elsewhere(self, boot: float) -> tuple[str, ...]:
+        """The peers that say that they have a quorum. If they do not answer, the log may show one."""
+        answered = self._others.with_quorum(boot, self._lost_boot + LOST_S)
+        is_unheard = self._alerter and self._alerter not in self._others.present(boot)
+        return answered or ((self._alerter,) if is_unheard else ())
+
+    def _obstacles(self, now: _Now) -> Obstacles:
+        status, answers = (
+            now.status,
+            {peer: one.answer for peer, one in self._others.present(now.boot).items()},
+        )
+        sync_s = {self._me: status.sync_s} | {peer: answers[peer].sync_s for peer in sorted(answers)}
+        return Obstacles(
+            missing=tuple(sorted(peer for peer, is_up in status.links.items() if not is_up)),
+            small_packets=tuple(sorted(peer for peer, one in answers.items() if one.loses_large_packets)),
+            disk_trouble=status.trouble,
+            slow_disks={peer: seconds for peer, seconds in sync_s.items() if seconds >= SLOW_SYNC_S},
+            stall=status.stall.reason if status.stall else "",
+        )
+
     def _is_my_turn(self, boot: float, alert: Alert | None = None) -> bool:
         """True on the first peer by name that can notify and knows `alert` (None: for new alerts)."""
         present = self._others.present(boot)
@@ -283,9 +305,7 @@ class QuorumLoss:
             own=own,
             ledger=self._ledger,
             first=first,
-            elsewhere=()
-            if self._has_quorum
-            else self._others.with_quorum(context.now.boot, self._lost_boot + LOST_S),
+            elsewhere=() if self._has_quorum else self._elsewhere(context.now.boot),
         )
         self._tidy(now)
         self._note_missed(now)
@@ -403,8 +423,11 @@ class QuorumLoss:
             self._lost_boot = boot if self._has_quorum else self._lost_boot
             self._back_boot = math.inf
             self._without_s += 0.0 if is_paused else passed_s
+            if status.stall and status.can_write:  # that is noticed later than a lost link
+                self._without_s = max(self._without_s, status.stall.for_s)
             # Another peer may have lost the quorum earlier and sent alerts already.
             self._must_ask |= self._without_s >= cluster.without_quorum.after_s / 2
+        self._alerter = "" if status.has_quorum else status.alerter
         self._must_ask &= len(cluster.peers) > 1
         if self._must_ask:
             self._unheard = frozenset(cluster.peer_names) - {self._me}
@@ -646,9 +669,8 @@ class QuorumLoss:
                 unconfirmed.message_about(now.context, one.content, (alert,), alert.subjects),
                 seen=self._seen(now, alert.subjects),
                 is_cut_off=now.own.is_cut_off,
-                missing=tuple(sorted(peer for peer, is_up in now.status.links.items() if not is_up)),
+                obstacles=self._obstacles(now),
                 elsewhere=now.elsewhere,
-                disk_trouble=now.status.trouble,
                 is_again=one.is_again,
             )
             yield self._begun(
@@ -690,7 +712,7 @@ class QuorumLoss:
         sent = unconfirmed.Sent(now.context, self._alerts.values(), self._doubted)
         notice = CLUSTER_SUBJECT, now.first
         # The notice says where alerts come from, so it waits while that is known only from an earlier round.
-        is_known = all(map(self._others.is_current, now.elsewhere))
+        is_known = all(peer == self._alerter or self._others.is_current(peer) for peer in now.elsewhere)
         if is_known and notice not in sent.steps and notice not in sent.forwarded:
             yield _Wanted(Content.NO_MAJORITY, now.first, (CLUSTER_SUBJECT,), is_again=notice in sent.perhaps)
         lacking: dict[tuple[bool, bool, int, bool, str], list[str]] = {}

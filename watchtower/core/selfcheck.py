@@ -48,8 +48,6 @@ CUT_REMEMBERED_S: Final = 600.0
 _UNREACHED: Final = (Outcome.NOT_SENT, Outcome.AMBIGUOUS)
 FAILING_S: Final = 60.0
 """A channel counts as not working when it has failed, and delivered nothing, for this long."""
-TAKEOVERS: Final = 2.0
-"""How many failover times the cluster may be without an alerter."""
 COMMIT_AGE_MAX_S: Final = 10.0
 LATE_MAX_S: Final = 10.0
 WAITED_MAX_S: Final = 300.0
@@ -261,6 +259,8 @@ def peer_watchdog_failure(snap: Snapshot) -> str:
     """Why this peer must not send its own watchdog ping, or ""."""
     if snap.ready_reason:
         return f"it is not ready: {snap.ready_reason}"
+    if snap.cluster.stall_reason:
+        return f"it has no quorum: {snap.cluster.stall_reason}"
     if snap.cluster.last_commit_age_s > COMMIT_AGE_MAX_S:
         return f"no entry was committed for {snap.cluster.last_commit_age_s:.0f} s"
     if snap.unhealthy_reason:
@@ -304,9 +304,7 @@ def nobody_reached(snap: Snapshot) -> str:
             else ""
         )
     dead = _dead(state, snap.now.wall)
-    if dead and dead.issuperset(read_by_people(snap.settings) or channels):
-        return "no channel works"
-    return _unattended(snap)
+    return "no channel works" if dead and dead.issuperset(read_by_people(snap.settings) or channels) else ""
 
 
 def _dead(state: State, now_wall: float) -> set[str]:
@@ -321,22 +319,6 @@ def _dead(state: State, now_wall: float) -> set[str]:
         and last_accepted_wall(rows, item.channel, now_wall) < item.created_wall
         and outbox.has_failed(state, item)
     }
-
-
-def _unattended(snap: Snapshot) -> str:
-    """Why there has been no working alerter for longer than a failover takes, or ""."""
-    state, view = snap.state, snap.view
-    patience_s = TAKEOVERS * snap.settings.cluster.timing.takeover_s
-    if snap.cluster.quarantine or view.alerted_boot is None:
-        return ""  # this peer's state may be stale
-    if snap.now.boot - view.alerted_boot <= patience_s:
-        return ""
-    rows = [state.row(name) for name in state.members]
-    if not any(row.boot_id and row.config_hash == state.config.hash for row in rows):
-        return "no peer runs the configuration in force, so no peer sends alerts"
-    if not state.lease.released and state.row(state.lease.holder).config_hash != state.config.hash:
-        return f"peer {state.lease.holder} is the alerter and does not run the configuration in force"
-    return "no peer holds the alerting lease"
 
 
 # Readiness
@@ -355,7 +337,7 @@ def unready(
         f"not voting yet: {status.quarantine}" if status.quarantine else "",
         _founding(status) if not state.cluster else "",
         outsider(state, settings.cluster, settings.me),
-        "" if status.has_quorum else "no quorum",
+        "" if status.can_write else "no quorum",
         "" if session else "joining",
     )
     return next(filter(None, reasons), "")

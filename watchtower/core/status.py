@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import StrEnum
-from typing import Final, Protocol
+from typing import Annotated, Final, Protocol
 
-from msgspec import Struct, field
+from msgspec import Meta, Struct, field
 
 from watchtower.core.commands import Answer, Command
 from watchtower.core.formatting import listed
@@ -28,10 +28,14 @@ class Clock(Protocol):
         ...
 
 
+WRITE_S: Final = 2.0
+"""A write that takes longer is given up. Nothing is sent under such a claim."""
+
+
 class Submit(Protocol):
     """Propose a command to the replicated log."""
 
-    async def __call__(self, command: Command, *, timeout_s: float = 2.0) -> Answer | None:
+    async def __call__(self, command: Command, *, timeout_s: float = WRITE_S) -> Answer | None:
         """The answer once this peer has applied the entry; None when its fate is not known.
 
         None is no failure: act on applied state only, and let the next pass derive the command again.
@@ -335,12 +339,27 @@ class Content(StrEnum):
     MISSED = "missed"
 
 
+class Obstacles(Struct, frozen=True, kw_only=True):
+    """What one peer knows of why it has no quorum.
+
+    `missing`: the peers without a link. `small_packets`: the peers that only small packets reach.
+    `disk_trouble`: its own disk error. `slow_disks`: by peer, how long a slow disk takes for a sync.
+    `stall`: the reason of the Stall.
+    """
+
+    missing: tuple[str, ...] = ()
+    small_packets: tuple[str, ...] = ()
+    disk_trouble: str = ""
+    slow_disks: Mapping[str, float] = {}
+    stall: str = ""
+
+
 class Outgoing(Struct, frozen=True, kw_only=True):
     """A message to send; `channels` are tried in order until one accepts it.
 
     `alerts`: the new alert, or all that it resolves; `subjects`: what it names.
     `seen`, `is_cut_off`: the evidence, as in OwnVotes.
-    `missing`: peers without a link; `elsewhere`: peers that claim a quorum; `disk_trouble`: this peer's.
+    `elsewhere`: the peers that have a quorum.
     `is_confirmed`: a quorum agrees with the recovery; `goes_on`: what still fails and passes to the ledger.
     `is_again`: the channel may know of it under another id. `periods`: of the missed outages.
     """
@@ -353,13 +372,16 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     may_repeat: bool = False
     seen: Mapping[str, Vote] = {}
     is_cut_off: bool = False
-    missing: tuple[str, ...] = ()
+    obstacles: Obstacles = Obstacles()
     elsewhere: tuple[str, ...] = ()
-    disk_trouble: str = ""
     is_confirmed: bool = False
     goes_on: tuple[str, ...] = ()
     is_again: bool = False
     periods: Mapping[str, tuple[float, float]] = {}
+
+
+PADDING_BYTES: Final = 10_000
+"""Fills a packet of the largest common size, 9,001 bytes."""
 
 
 class QuorumDoc(Struct, frozen=True, kw_only=True):
@@ -368,17 +390,34 @@ class QuorumDoc(Struct, frozen=True, kw_only=True):
     status: str
     can_notify: bool = field(default=False, name="can_speak")
     alerts: str = ""
+    sync_s: Annotated[float, Meta(ge=0, le=1e9)] = 0.0
 
 
 class PeerAnswer(Struct, frozen=True, kw_only=True):
-    """Whether a peer has a quorum and can notify, and all alerts it knows from any sender."""
+    """Whether a peer has a quorum and can notify, and all alerts it knows from any sender.
+
+    `sync_s`: as in ClusterStatus. `loses_large_packets`: it has answered only in small ones.
+    """
 
     has_quorum: bool
     can_notify: bool = False
     alerts: tuple[Alert, ...] = ()
+    sync_s: float = 0.0
+    loses_large_packets: bool = False
 
 
 # The whole peer
+
+SLOW_SYNC_S: Final = 0.25
+"""A write waits for several syncs, so alerts stop at about twice this time."""
+
+
+class Stall(Struct, frozen=True, kw_only=True):
+    """Why a peer sees no progress, and for how long it has seen none. `is_own`: other peers may do better."""
+
+    reason: str
+    for_s: float
+    is_own: bool = False
 
 
 class ClusterStatus(Struct, frozen=True, kw_only=True):
@@ -390,6 +429,8 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     `members`: the peers that Raft counts, including this one.
     `snapshot_s`: how long the latest snapshot blocked.
     `namesakes`: for each peer name that two processes use, the address of the other.
+    `sync_s`: the usual time of the latest syncs, or the wait for the disk that is going on if that is longer.
+    `stall`, `alerter`: as in Progress.
     """
 
     role: str = "follower"
@@ -412,12 +453,30 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     state_bytes: int = 0
     snapshot_s: float = 0.0
     stale_acks: int = 0
+    sync_s: float = 0.0
+    stall: Stall | None = None
+    alerter: str = ""
 
     @property
-    def has_quorum(self) -> bool:
+    def can_write(self) -> bool:
         """True when a leader is known and this peer is linked to enough peers for a majority."""
         linked = 1 + sum(self.links.values())
         return bool(self.leader) and linked * 2 > len(self.links) + 1
+
+    @property
+    def has_quorum(self) -> bool:
+        """True when that majority also makes progress, so that alerts can be left to it."""
+        return self.can_write and self.stall is None
+
+    @property
+    def stall_reason(self) -> str:
+        """Why there is no quorum although there are a leader and links, or ""."""
+        return self.stall.reason if self.stall and self.can_write else ""
+
+    @property
+    def disk_warning(self) -> str:
+        """The warning of a slow disk, or ""."""
+        return f"the disk is slow: a sync takes {self.sync_s:.1f} s" if self.sync_s >= SLOW_SYNC_S else ""
 
 
 class RunningRevision(Struct, frozen=True, kw_only=True):

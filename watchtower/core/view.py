@@ -17,8 +17,9 @@ from watchtower.core.revisions import RevisionStage, is_behind, pending
 CLOCK_SAMPLES: Final = 3
 STARTS_KEPT: Final = 10
 JUST_NOW_S: Final = 30.0
+REPORT_EVERY_S: Final = 5.0
 STILL_S: Final = 8.0
-"""Peers report every five seconds; this long without any report means that there was no quorum."""
+"""This long without any report means that there was no quorum."""
 UNCLAIMED_SHARE: Final = 0.5
 """A live peer claims a free lease within this share of the lease's length, of which a third is the margin."""
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.formatting import listed, plural, utc_and_local
@@ -44,7 +45,7 @@ def describe(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_repe
     message = builders.get(outgoing.content, _resolved)(outgoing, settings)
     repeat = (REPEAT_NOTE,) if may_repeat else (AGAIN_NOTE,) if outgoing.is_again else ()
     me, cluster = settings.me, settings.cluster.name
-    gone = tuple(f"(peer {peer})" for peer in outgoing.missing)
+    gone = tuple(f"(peer {peer})" for peer in outgoing.obstacles.missing)
     return replace(
         message,
         links=tuple(link for link in message.links if not link.label.endswith(gone)),
@@ -62,44 +63,86 @@ def describe(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_repe
     )
 
 
+class _Cause(Struct, frozen=True):
+    """Why there is no quorum: for the subject, as a sentence, and what to do about it."""
+
+    brief: str
+    sentence: str
+    advice: str
+
+
 def _no_majority(outgoing: Outgoing, settings: Settings) -> Message:
-    me, total = settings.me, len(settings.cluster.peers)
-    missing, others = _listed(outgoing.missing), _listed(outgoing.elsewhere)
-    subject, lines = f"[{settings.cluster.name}] MONITORING IS BLIND", list[str]()
-    disk = outgoing.disk_trouble
+    me, others, missing = settings.me, _listed(outgoing.elsewhere), outgoing.obstacles.missing
+    is_linked = len(settings.cluster.peers) - len(missing) >= settings.majority
+    cause = _disk_cause(outgoing, me, is_linked=is_linked) or _other_cause(
+        outgoing, settings, is_linked=is_linked
+    )
     meanwhile = f"Alerts continue, based on the probes of peer {me} alone: unconfirmed."
-    if settings.cluster.without_quorum.policy != "alert":
+    if others:
+        meanwhile = f"The other peers continue: alerts come from {others}, not from {me}."
+    elif settings.cluster.without_quorum.policy != "alert":
         meanwhile = "No service alert is sent until then (`cluster.without_quorum.policy: hold`)."
-    if disk:
-        subject += f"{f' on peer {me}' if others else ''}: peer {me} cannot write to its disk ({disk})"
-        lines += (
-            f"Peer {me} cannot write its data: {disk}.",
-            f"The other peers continue: alerts come from {others}, not from {me}." if others else meanwhile,
-            f"What to do: make the data folder of peer {me} writable again, with room in it.",
-        )
-    elif others:
-        subject += f" on peer {me}: it is cut off from {others}"
-        lines += (
-            f"Peer {me} is cut off from the majority. Alerts continue to come from {others}, not from {me}.",
-            f"What to do: check whether peer {me} reaches the raft ports of the others.",
-        )
-    else:
-        subject += (
-            f": no majority, peer {me} cannot reach {missing}" if missing else f": no majority at peer {me}"
-        )
-        lines += (
-            f"{settings.majority} of the {total} peers must reach each other to confirm what is down.",
-            meanwhile,
-            f"What to do: check whether the hosts of {missing or 'all peers'} are up and reach peer {me}.",
-        )
+    where = f" on peer {me}" if others else ""
     return Message(
         state=NOTICE.upper(),
         tone=Tone.WARNING,
-        subject=clean(subject, SUBJECT_MAX),
-        summary=clean(lines[0], LINE_MAX),
-        notes=tuple(clean(line, LINE_MAX) for line in lines[1:]),
-        facts=(("Not reachable", _hosts(outgoing.missing, settings)),) if missing else (),
+        subject=clean(f"[{settings.cluster.name}] MONITORING IS BLIND{where}: {cause.brief}", SUBJECT_MAX),
+        summary=clean(cause.sentence, LINE_MAX),
+        notes=(clean(meanwhile, LINE_MAX), clean(f"What to do: {cause.advice}", LINE_MAX)),
+        facts=(("Not reachable", _hosts(missing, settings)),) if missing else (),
         links=overview(settings),
+    )
+
+
+def _disk_cause(outgoing: Outgoing, me: str, *, is_linked: bool) -> _Cause | None:
+    obstacles = outgoing.obstacles
+    if error := obstacles.disk_trouble:
+        return _Cause(
+            f"peer {me} cannot write to its disk ({error})",
+            f"Peer {me} cannot write its data: {error}.",
+            f"make the data folder of peer {me} writable again, with room in it.",
+        )
+    # Where others have a quorum, their disks are fast enough.
+    slow = {peer: s for peer, s in obstacles.slow_disks.items() if peer == me or not outgoing.elsewhere}
+    # A slow disk does not stop the links, so it does not explain why they fail.
+    if not slow or obstacles.small_packets or not is_linked:
+        return None
+    names, longest_s = _listed(sorted(slow)), max(slow.values())
+    whose = f"disks of peers {names} are" if len(slow) > 1 else f"disk of peer {names} is"
+    times = ", ".join(f"{slow[peer]:.1f} s at {peer}" for peer in sorted(slow))
+    return _Cause(
+        f"the {whose} slow ({longest_s:.1f} s for a sync)",
+        f"The {whose} too slow to confirm what is down: a sync takes {times}.",
+        "check the storage under the data folder. A sync should take a few milliseconds.",
+    )
+
+
+def _other_cause(outgoing: Outgoing, settings: Settings, *, is_linked: bool) -> _Cause:
+    me, obstacles = settings.me, outgoing.obstacles
+    if small := _listed(obstacles.small_packets):
+        return _Cause(
+            f"peer {me} reaches {small} only with small packets",
+            f"Peer {me} reaches {small} with small packets, but large ones are lost.",
+            "check the MTU of that path (tunnel, VPN), and that ICMP is not filtered on it.",
+        )
+    missing = _listed(obstacles.missing)
+    if missing and outgoing.elsewhere:
+        return _Cause(
+            f"it is cut off from {missing}",
+            f"Peer {me} has no link to {missing}, and is cut off from the majority.",
+            f"check whether peer {me} and {missing} reach each other's raft ports.",
+        )
+    if obstacles.stall and is_linked:
+        return _Cause(
+            f"no progress at peer {me}, {obstacles.stall}",
+            f"Peer {me} is linked to a majority, but {obstacles.stall}.",
+            "read the logs of the peers, and check their load and the delay between them.",
+        )
+    total = len(settings.cluster.peers)
+    return _Cause(
+        f"no majority, peer {me} cannot reach {missing}" if missing else f"no majority at peer {me}",
+        f"{settings.majority} of the {total} peers must reach each other to confirm what is down.",
+        f"check whether the hosts of {missing or 'all peers'} are up and reach peer {me}.",
     )
 
 

@@ -11,7 +11,7 @@ from typing import Final
 from aiohttp import web
 
 from watchtower.core.selfcheck import nobody_reached
-from watchtower.core.status import Snapshot
+from watchtower.core.status import PADDING_BYTES, Snapshot
 from watchtower.web.routes import json_response, route
 
 HEALTH_JSON: Final = "application/health+json"
@@ -45,12 +45,15 @@ class Health:
     async def readyz(self, _request: web.Request) -> web.Response:
         """200 when this peer takes part in the cluster; otherwise 503 with the reason in `output`."""
         snap = self._snapshot()
-        quorum = _check("pass" if snap.cluster.has_quorum else "warn", "", snap.cluster.leader)
+        cluster = snap.cluster
+        quorum = _check("pass" if cluster.has_quorum else "warn", "", cluster.leader)
         undeliverable = nobody_reached(snap)
         folders = snap.settings.storage_warning
         warning = (
             snap.unhealthy_reason
             or (f"no alert can be delivered: {undeliverable}" if undeliverable else "")
+            or cluster.disk_warning
+            or (f"no quorum: {cluster.stall_reason}" if cluster.stall_reason else "")
             or folders
         )
         status = "fail" if snap.ready_reason else "warn" if warning else "pass"
@@ -59,6 +62,7 @@ class Health:
             "cluster:members": [_check_reason("warn", snap.mismatch)],
             "raft:quarantine": [_check_reason("fail", snap.cluster.quarantine)],
             "disk:trouble": [_check_reason("fail", snap.cluster.trouble)],
+            "disk:sync_time": [_check("warn" if cluster.disk_warning else "pass", "s", cluster.sync_s)],
             "disk:folders": [_check_reason("warn", folders)],
             "vantage:doubt": [_check_reason("warn", snap.unhealthy_reason)],
             "alerting:reach": [_check_reason("warn", undeliverable)],
@@ -73,7 +77,7 @@ class Health:
     async def leader(self, _request: web.Request) -> web.Response:
         """200 only at the Raft leader with a majority."""
         cluster = self._snapshot().cluster
-        return _role_response(cluster.role == "leader" and cluster.has_quorum, "the leader", cluster.leader)
+        return _role_response(cluster.role == "leader" and cluster.can_write, "the leader", cluster.leader)
 
     @route("GET", "/alerter", None, HEALTH_JSON, is_priority=True, also=(503,))
     async def alerter(self, _request: web.Request) -> web.Response:
@@ -84,14 +88,19 @@ class Health:
 
     @route("GET", "/quorum", None, HEALTH_JSON, is_priority=True, also=(503,))
     async def quorum(self, request: web.Request) -> web.Response:
-        """200 only at a peer that is connected to a majority with a leader.
+        """200 only at a peer whose majority has a leader and makes progress.
 
-        `can_speak`: whether this peer could send notifications without one.
+        `can_speak`: whether this peer could send notifications without one. `sync_s`: its disk's sync time.
         """
         snap = self._snapshot()
         # Peers without a quorum ask each other which alerts were already sent.
-        sealed = {"alerts": snap.alerts} if "alerts" in request.query else {}
-        return _role_response(snap.cluster.has_quorum, "in a quorum", "", can_speak=snap.can_notify, **sealed)
+        more = {"alerts": snap.alerts} if "alerts" in request.query else {}
+        # They also try whether large packets pass.
+        more |= {"padding": " " * PADDING_BYTES} if "padding" in request.query else {}
+        cluster = snap.cluster
+        what = f"in a quorum: {cluster.stall_reason}" if cluster.stall_reason else "in a quorum"
+        sync_s = round(cluster.sync_s, 3)
+        return _role_response(cluster.has_quorum, what, "", can_speak=snap.can_notify, sync_s=sync_s, **more)
 
 
 def _check(status: str, unit: str, value: float | str) -> dict[str, object]:

@@ -167,13 +167,13 @@ def cause(seen: Iterable[VoteDoc | EvidenceDoc]) -> str:
 def headline(status: StatusDoc, knowledge_age_s: float) -> Headline:
     """The status in one sentence."""
     if not status.quorum:
-        return Headline(
-            tone="blind",
-            text="Status unknown: no quorum",
-            detail=f"Peer {status.peer} cannot reach a majority of the peers. The status below is "
-            f"{duration(knowledge_age_s)} old. Incidents cannot be opened, acknowledged or silenced now.",
-            brief="NO QUORUM",
+        detail = (
+            f"Peer {status.peer} cannot reach a majority of the peers. The status below is "
+            f"{duration(knowledge_age_s)} old. Incidents cannot be opened, acknowledged or silenced now."
         )
+        if status.stall:
+            detail = f"Peer {status.peer} is linked to a majority, but {status.stall}. The status may be old."
+        return Headline(tone="blind", text="Status unknown: no quorum", detail=detail, brief="NO QUORUM")
     services = [doc for doc in status.services if not doc.name.startswith(PEER_PREFIX)]
     # Peers have the headline where every service is up.
     for docs, noun in ((services, "services"), (status.services, "peers")):
@@ -212,6 +212,8 @@ def notices(status: StatusDoc) -> list[str]:
         texts.append(f"This peer is not ready: {status.ready_reason}.")
     if status.doubt:
         texts.append(f"This peer is unhealthy, so its failed probes are not counted: {status.doubt}.")
+    if status.disk_warning:
+        texts.append(f"On this peer {status.disk_warning}.")
     if status.config.reload_error:
         texts.append(f"Reload refused, the previous configuration stays in use: {status.config.reload_error}")
     texts += status.config.revision_warnings

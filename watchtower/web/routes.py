@@ -171,7 +171,7 @@ class Resource:
     async def _require_writable(self) -> None:
         """Raises HttpError if a write should go to another peer."""
         snap = self._snapshot()
-        if not snap.cluster.has_quorum:
+        if not snap.cluster.can_write:
             detail = "this peer has no quorum and cannot write: send it to another peer"
             raise HttpError(503, "no majority", detail)
         if is_clock_off(snap.view.me, snap.view):

@@ -237,7 +237,7 @@ def test_a_raft_thread_without_progress_ends_the_peer(
         peer = Peer(settings_of("a", {"a": 1}, tmp_path))
         await peer.cluster.start()
         go_on = threading.Event()
-        peer.raft._loop.call_soon_threadsafe(go_on.wait, PATIENCE_S)
+        peer.raft._inbox.put(partial(go_on.wait, PATIENCE_S))
         await until(lambda: peer.fatal, what="the watchdog")
         assert "no progress" in peer.fatal[0]
         assert peer.cluster.status().tick_gap_s > 0.9

@@ -42,7 +42,7 @@ class Target:
         """The peer's Cluster."""
         links = self.peer.raft._links
         assert links is not None
-        return links._listener
+        return links.links._listener
 
     @property
     def requests(self) -> int:

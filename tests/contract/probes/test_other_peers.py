@@ -52,7 +52,12 @@ def test_a_peer_reports_its_quorum_and_its_alerts() -> None:
             return await OtherPeers().ask(at(server.port)), plain
 
     answers, plain = asyncio.run(main())
-    assert plain == {"status": "fail", "output": "this peer is not in a quorum", "can_speak": True}
+    assert plain == {
+        "status": "fail",
+        "output": "this peer is not in a quorum",
+        "can_speak": True,
+        "sync_s": 0.0,
+    }
     assert list(answers) == ["b"]
     assert (answers["b"].status, answers["b"].can_notify) == ("fail", True)
     assert "web" not in answers["b"].alerts

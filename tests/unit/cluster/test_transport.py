@@ -264,6 +264,29 @@ def test_nothing_is_promised_that_is_not_on_the_disk(border: Border, monkeypatch
     assert border.kinds() == ["next_node_idx"]
 
 
+@pytest.mark.parametrize("is_full", [False, True])
+def test_promises_that_share_a_flush_leave_after_it(
+    border: Border, monkeypatch: pytest.MonkeyPatch, *, is_full: bool
+) -> None:
+    """All of them, or none if it fails."""
+    border.append(1, 0, 5)
+    border.kinds()
+    sync, sent_at_sync = border.disk.sync, []
+
+    def noted(name: str) -> None:
+        sent_at_sync.append(len(border.sent))
+        if is_full:
+            raise OSError(28, "no space left on device")
+        sync(name)
+
+    monkeypatch.setattr(border.disk, "sync", noted)
+    with border.guard.one_flush():
+        for previous in (2, 3, 4):
+            border.guard.received("b", {**append(previous, 5, 5), "term": 5, "commit_index": previous})
+    assert sent_at_sync == [0]
+    assert border.kinds() == ([] if is_full else ["next_node_idx"] * 3)
+
+
 def test_a_link_opened_while_the_disk_was_full_gets_its_hello_later(
     border: Border, monkeypatch: pytest.MonkeyPatch
 ) -> None:

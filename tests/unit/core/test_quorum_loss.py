@@ -26,10 +26,21 @@ from watchtower.core.model import (
     Verdict,
 )
 from watchtower.core.parts import Need
-from watchtower.core.quorum_loss import BACK_S, QuorumLoss
+from watchtower.core.progress import BACK_S
+from watchtower.core.quorum_loss import QuorumLoss
 from watchtower.core.retraction import ended_again
 from watchtower.core.settings import CLUSTER_SUBJECT, EscalationStep, Settings, Window, WithoutQuorum
-from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes, PeerAnswer, Recovery
+from watchtower.core.status import (
+    Alert,
+    ClusterStatus,
+    Content,
+    Obstacles,
+    Outgoing,
+    OwnVotes,
+    PeerAnswer,
+    Recovery,
+    Stall,
+)
 from watchtower.core.status_pages import StatusPage
 from watchtower.core.unconfirmed import merged
 from watchtower.core.view import HeldVerdict
@@ -111,6 +122,32 @@ def test_the_loss_an_outage_and_both_ends_are_notified_once() -> None:
     assert peer.live(30, ALONE, up=("web",)) == [("chat", Content.RESOLVED, "web")]
     assert peer.live(int(BACK_S), WELL) == []
     assert peer.live(60, WELL) == [("chat", Content.RESOLVED, CLUSTER_SUBJECT)]
+
+
+STALLED = replace(WELL, stall=Stall(reason="slow", for_s=7.0, is_own=True), sync_s=3.0)
+
+
+def test_a_stall_counts_from_its_start_and_the_notice_has_what_all_peers_know() -> None:
+    """It is noticed later than a lost link, which must not delay the alert."""
+    peer = Peer(config())
+    peer.answers = {
+        "b": PeerAnswer(has_quorum=False, sync_s=0.7),
+        "c": PeerAnswer(has_quorum=False, sync_s=0.01, loses_large_packets=True),
+    }
+    peer.live(20, WELL)
+    assert peer.live(8, STALLED, "web") == [LOSS, ("chat", Content.DOWN, "web")]
+    known = Obstacles(small_packets=("c",), slow_disks={"a": 3.0, "b": 0.7}, stall="slow")
+    assert peer.sent[0][1].obstacles == known
+
+
+def test_a_slow_peer_leaves_the_alerts_to_the_alerter_that_its_log_shows() -> None:
+    """Even if the others are too far to ask. It still claims what is assigned to it."""
+    peer = Peer(config())
+    peer.live(20, WELL)
+    assert peer.live(60, replace(STALLED, alerter="b"), "web") == [LOSS]
+    assert (peer.sent[0][1].elsewhere, peer.loss.notified) == (("b",), {})
+    peer.answers = {"b": PeerAnswer(has_quorum=False)}
+    assert peer.live(10, replace(STALLED, alerter="b"), "web") == [("chat", Content.DOWN, "web")]
 
 
 @pytest.mark.parametrize(

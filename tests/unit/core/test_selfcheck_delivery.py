@@ -9,10 +9,9 @@ from msgspec.structs import replace
 from support.core.builders import WALL, Book, instant, service, settings
 from support.web.world import world
 
-from watchtower.core import commands as c
 from watchtower.core.model import Attempt, ChannelRow, Level, Outcome, Stage
 from watchtower.core.selfcheck import CUT_S, FAILING_S, channel_verdicts, nobody_reached
-from watchtower.core.settings import WAN, Settings
+from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot
 from watchtower.core.view import View, listen
 
@@ -60,42 +59,6 @@ def test_channels_that_take_nothing_for_a_minute() -> None:
     assert nobody_reached(seen(book, late_s + 1.0)) == "no channel works"
     refused(book, "mail", WALL + 20.0, Outcome.ACCEPTED)
     assert nobody_reached(seen(book, late_s + 1.0)) == ""
-
-
-def test_nobody_alerts() -> None:
-    """An alerter that dies is replaced within seconds, and no reason to be loud; longer is."""
-    book = Book()
-    peer_view = listen(View(me="b", started_boot=0.0), book.state, instant(0.0))
-    for boot, expected in ((10.0, ""), (10.1, "no peer holds the alerting lease")):
-        assert nobody_reached(seen(book, boot, view=peer_view)) == expected
-    slow = replace(CONFIG, cluster=replace(CONFIG.cluster, timing=WAN))
-    assert nobody_reached(seen(book, 29.0, slow, view=peer_view)) == ""
-    book.report("b")
-    assert nobody_reached(seen(book, 11.0, view=listen(peer_view, book.state, instant(11.0)))) != ""
-    book.must("a", c.Renew(epoch=1, length_ms=3000, id="renewed"))
-    assert nobody_reached(seen(book, 12.0, view=listen(peer_view, book.state, instant(12.0)))) == ""
-
-
-@pytest.mark.parametrize(
-    ("hashes", "reason"),
-    [
-        ({"a": "h2"}, "peer a is the alerter and does not run the configuration in force"),
-        (
-            {"a": "h2", "b": "h3", "c": "h4"},
-            "no peer runs the configuration in force, so no peer sends alerts",
-        ),
-    ],
-)
-def test_an_alerter_that_may_decide_nothing(hashes: dict[str, str], reason: str) -> None:
-    """It holds and renews the lease, under a configuration that is not in force."""
-    book = Book()
-    peer_view = listen(View(me="b", started_boot=0.0), book.state, instant(0.0))
-    for peer, config_hash in hashes.items():
-        book.report(peer, config_hash=config_hash)
-    for boot in range(1, 12):
-        book.must("a", c.Renew(epoch=1, length_ms=3000, id=f"renewed-{boot}"))
-        peer_view = listen(peer_view, book.state, instant(float(boot)))
-    assert nobody_reached(seen(book, 11.0, view=peer_view)) == reason
 
 
 def test_without_a_majority_peers_notify_by_themselves() -> None:

@@ -39,7 +39,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.secret import Secret
 from watchtower.core.settings import CLUSTER_SUBJECT, Channel, Rate, Service, WithoutQuorum
-from watchtower.core.status import Alert, Content, Outgoing
+from watchtower.core.status import Alert, Content, Obstacles, Outgoing
 from watchtower.notify import quorum_loss, wording
 from watchtower.notify.email import mail_parts
 from watchtower.notify.message import Message, markdown, plain, short
@@ -225,13 +225,13 @@ def unconfirmed(content: Content, *subjects: str, **fields: Any) -> Outgoing:
     """What peer a sends without a quorum."""
     if content is Content.DOWN:
         fields.setdefault("seen", dict.fromkeys(subjects, SHOP))
+    fields.setdefault("obstacles", Obstacles(missing=("b", "c")))
     return Outgoing(
         id=ALERT.id,
         content=content,
         channels=("chat",),
         alerts=(ALERT,),
         subjects=subjects,
-        missing=("b", "c"),
         **fields,
     )
 
@@ -241,7 +241,9 @@ UNCONFIRMED: dict[str, Outgoing] = {
     "no_majority": unconfirmed(Content.NO_MAJORITY, "cluster"),
     "no_majority_here": unconfirmed(Content.NO_MAJORITY, "cluster", elsewhere=("b", "c")),
     "no_majority_full_disk": unconfirmed(
-        Content.NO_MAJORITY, "cluster", disk_trouble="no space left on device"
+        Content.NO_MAJORITY,
+        "cluster",
+        obstacles=Obstacles(missing=("b", "c"), disk_trouble="no space left on device"),
     ),
     "unconfirmed_down": unconfirmed(Content.DOWN, "shop", may_repeat=True),
     "unconfirmed_down_many": unconfirmed(Content.DOWN, "shop", *MANY),
@@ -260,6 +262,46 @@ def test_every_message_without_a_majority_reads_as_its_golden_file(name: str) ->
     assert_golden(
         name, quorum_loss.describe(outgoing, made.settings(), at_wall, may_repeat=outgoing.may_repeat)
     )
+
+
+SLOW = "its writes are not confirmed within 2 s"
+
+
+@pytest.mark.parametrize(
+    ("obstacles", "elsewhere", "cause"),
+    [
+        (Obstacles(missing=("c",)), ("b", "c"), " on peer a: it is cut off from c"),
+        (
+            Obstacles(slow_disks={"a": 3.0, "b": 0.3}),
+            ("b",),
+            " on peer a: the disk of peer a is slow (3.0 s for a sync)",
+        ),
+        (Obstacles(slow_disks={"b": 0.3}, missing=("c",)), ("b",), " on peer a: it is cut off from c"),
+        (
+            Obstacles(slow_disks={"b": 0.7, "c": 3.04}, stall=SLOW),
+            (),
+            ": the disks of peers b and c are slow (3.0 s for a sync)",
+        ),
+        (
+            Obstacles(slow_disks={"a": 0.3}, missing=("b", "c")),
+            (),
+            ": no majority, peer a cannot reach b and c",
+        ),
+        (
+            Obstacles(small_packets=("b",), missing=("b",), stall=SLOW),
+            (),
+            ": peer a reaches b only with small packets",
+        ),
+        (Obstacles(stall=SLOW), (), f": no progress at peer a, {SLOW}"),
+        (Obstacles(stall=SLOW, missing=("b", "c")), (), ": no majority, peer a cannot reach b and c"),
+        (Obstacles(), (), ": no majority at peer a"),
+    ],
+)
+def test_the_notice_names_the_cause(obstacles: Obstacles, elsewhere: tuple[str, ...], cause: str) -> None:
+    """Of several things that are wrong, the one that explains the loss."""
+    outgoing = unconfirmed(Content.NO_MAJORITY, "cluster", obstacles=obstacles, elsewhere=elsewhere)
+    message = quorum_loss.describe(outgoing, made.settings(), made.BEGAN_WALL, may_repeat=False)
+    assert message.subject == f"[prod] MONITORING IS BLIND{cause}"
 
 
 def test_with_policy_hold_the_notice_says_that_no_alerts_are_sent() -> None:

@@ -358,7 +358,7 @@ def _cluster_doc(snap: Snapshot) -> ClusterDoc:
         peer=snap.settings.me,
         role=cluster.role,
         leader=cluster.leader or None,
-        quorum=cluster.has_quorum,
+        quorum=cluster.can_write,
         term=cluster.term,
         index=cluster.applied_index,
         entries=state.entries,

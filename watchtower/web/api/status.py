@@ -72,7 +72,10 @@ class ConfigDoc(Struct, frozen=True, kw_only=True):
 
 
 class StatusDoc(Struct, frozen=True, kw_only=True):
-    """The status as one peer knows it. `doubt`: why that peer is unhealthy, if it is."""
+    """The status as one peer knows it. `doubt`: why that peer is unhealthy, if it is.
+
+    `stall`: why it has no quorum although it has a leader and links. `disk_warning`: that its disk is slow.
+    """
 
     cluster: str
     peer: str
@@ -93,6 +96,8 @@ class StatusDoc(Struct, frozen=True, kw_only=True):
     services: list[ServiceDoc]
     paused: list[str]
     incidents: list[IncidentDoc]
+    stall: str = ""
+    disk_warning: str = ""
 
 
 class Freshness(Struct, frozen=True, kw_only=True):
@@ -216,6 +221,8 @@ def status_doc(
         peer=snap.settings.me,
         version=snap.version,
         quorum=cluster.has_quorum,
+        stall=cluster.stall_reason,
+        disk_warning=cluster.disk_warning,
         leader=cluster.leader or None,
         alerter=alerter_of(state),
         epoch=state.lease.epoch,
@@ -272,7 +279,8 @@ def _inputs(snap: Snapshot) -> tuple[object, ...]:
     cluster = snap.cluster
     plain = (cluster.leader, cluster.role, cluster.has_quorum, tuple(cluster.links.items()))
     texts = (snap.is_alerter, snap.ready_reason, snap.unhealthy_reason, snap.reload_error)
-    return (snap.settings, snap.state, snap.view.held_verdicts, *plain, *texts, snap.revision)
+    slow = (cluster.stall_reason, cluster.disk_warning)
+    return (snap.settings, snap.state, snap.view.held_verdicts, *plain, *texts, *slow, snap.revision)
 
 
 def _same_objects(left: tuple[object, ...], right: tuple[object, ...]) -> bool:

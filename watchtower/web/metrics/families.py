@@ -324,7 +324,7 @@ ALERTS: Final[list[Family[Snapshot]]] = [
 
 QUORUM: Final[Family[Snapshot]] = Family(
     "watchtower_has_quorum",
-    "1 when linked to a majority with a leader.",
+    "1 when part of a majority that has a leader and makes progress.",
     lambda snap: snap.cluster.has_quorum,
 )
 
@@ -358,7 +358,7 @@ RAFT: Final[list[Family[Snapshot]]] = [
     Family(
         "watchtower_is_leader",
         "1 at the Raft leader with a majority.",
-        lambda snap: snap.cluster.role == "leader" and snap.cluster.has_quorum,
+        lambda snap: snap.cluster.role == "leader" and snap.cluster.can_write,
     ),
     Family("watchtower_is_alerter", "1 at the holder of the alerting lease.", lambda snap: snap.is_alerter),
     Family("watchtower_raft_term", "Raft term.", lambda snap: snap.cluster.term),
@@ -370,7 +370,7 @@ RAFT: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_raft_tick_gap_seconds",
-        "Longest recent pause of the Raft thread.",
+        "Longest recent pause of the Raft thread, without its waits for the disk.",
         lambda snap: snap.cluster.tick_gap_s,
     ),
     Family(
@@ -414,6 +414,11 @@ RAFT: Final[list[Family[Snapshot]]] = [
         "watchtower_disk_trouble",
         "1 while the disk cannot be written and this peer takes no part.",
         lambda snap: bool(snap.cluster.trouble),
+    ),
+    Family(
+        "watchtower_disk_sync_seconds",
+        "How long a sync of the data folder takes: the median of the last five, or the current long wait.",
+        lambda snap: round(snap.cluster.sync_s, 4),
     ),
     Family(
         "watchtower_quarantined",

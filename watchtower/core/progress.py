@@ -1,0 +1,146 @@
+"""Whether the majority makes progress, as one peer sees it (docs/internals/cluster.md#progress).
+
+A leader and links prove little: slow disks, or a path that drops large packets, leave both in place while
+nothing is written. A peer has a quorum only while the reports of a majority are applied, an alerter renews
+the lease, and its own writes are confirmed in time. Otherwise the rules of quorum_loss.py apply.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from msgspec import Struct
+
+from watchtower.core.formatting import listed
+from watchtower.core.ledger.peers import majority
+from watchtower.core.model import State
+from watchtower.core.settings import Timing
+from watchtower.core.status import WRITE_S, Stall
+from watchtower.core.verdicts.quorum import FRESH_S
+from watchtower.core.view import REPORT_EVERY_S, View
+
+BACK_S: Final = 10.0
+"""A shorter return of the quorum is ignored."""
+PAUSED_S: Final = 5.0
+"""A longer gap between steps means that the process was suspended."""
+TAKEOVERS: Final = 2.0
+"""How many failover times the cluster may be without an alerter."""
+REPEATED: Final = 3
+"""An election explains one or two lost writes, or losses of the leader, in a row."""
+FAILING_S: Final = 5.0
+LEAVING_S: Final = 10.0
+"""Messages count as leaving for this long after a delivery."""
+_REPORT: Final = "Report"
+
+
+class _Failures(Struct):
+    """The writes of one kind that were not confirmed in time, since the last one that was."""
+
+    first_boot: float
+    last_boot: float
+    count: int = 0
+
+
+class Progress:
+    """Call `observe` several times a second, and `note_write` for each write.
+
+    `stall` is why there is no progress, or None. If only this peer makes none, `alerter` is the one that the
+    log shows at work; else "".
+    """
+
+    def __init__(self) -> None:
+        self.stall: Stall | None = None
+        self.alerter = ""
+        self._observed_boot = self._watched_boot = self._delivered_boot = -math.inf
+        self._members: tuple[str, ...] = ()
+        self._accepted_wall: float | None = None
+        # By kind, because small writes can pass where large ones do not.
+        self._failures: dict[str, _Failures] = {}
+        self._working_boot = math.inf
+        self._losses, self._lost_s = 0, 0.0
+
+    def note_write(self, kind: str, *, is_in_time: bool) -> None:
+        """Record the end of a write that began while there was a leader."""
+        if not is_in_time:
+            boot = self._observed_boot
+            failures = self._failures.setdefault(kind, _Failures(boot, boot))
+            failures.last_boot, failures.count = boot, failures.count + 1
+        elif self._failures.pop(kind, None) and kind == _REPORT:
+            # The others have failed for the same reason, and may not be tried again.
+            self._failures.clear()
+
+    def observe(self, state: State, view: View, timing: Timing, boot: float, *, can_write: bool) -> None:
+        """Judge the progress at `boot`. `can_write` is that of ClusterStatus."""
+        passed_s, self._observed_boot = boot - self._observed_boot, boot
+        if (passed_s > PAUSED_S and self.stall is None) or state.members != self._members:
+            # It has not seen what happened meanwhile, and a new member needs time to report.
+            self._watched_boot, self._members = boot, state.members
+        if not state.members:
+            return
+        self._note_deliveries(state, boot)
+        own, silent = self._failing_writes(timing, boot), self._missing_reports(state, view, boot)
+        is_working = can_write and own is None and silent is None
+        unsteady = self._unsteady(boot, 0.0 if passed_s > PAUSED_S else passed_s, is_working=is_working)
+        unattended = self._no_alerter(state, view, timing, boot)
+        is_draining_backlog = self.stall is None and boot - self._delivered_boot < LEAVING_S
+        self.stall = None if is_draining_backlog else own or unsteady or silent or unattended
+        lease = state.lease
+        is_renewed = lease.renewals and not lease.released and boot - view.free_boot < timing.takeover_s
+        is_slower = self.stall is not None and self.stall.is_own and silent is None
+        self.alerter = lease.holder if is_slower and is_renewed and lease.holder != view.me else ""
+
+    def _note_deliveries(self, state: State, boot: float) -> None:
+        # The sum changes with every delivery, whatever the clock of its sender says.
+        accepted_wall = sum(row.accepted_wall for row in state.channels.values())
+        if self._accepted_wall not in (None, accepted_wall):
+            self._delivered_boot = boot
+        self._accepted_wall = accepted_wall
+
+    def _failing_writes(self, timing: Timing, boot: float) -> Stall | None:
+        # A peer that has given up the lease stops deciding. By then another one has taken over.
+        kept_s = TAKEOVERS * timing.takeover_s
+        self._failures = {kind: one for kind, one in self._failures.items() if boot - one.last_boot <= kept_s}
+        began = [
+            one.first_boot
+            for one in self._failures.values()
+            if one.count >= REPEATED and one.last_boot - one.first_boot >= FAILING_S
+        ]
+        reason = f"its writes are not confirmed within {WRITE_S:.0f} s"
+        return Stall(reason=reason, for_s=boot - min(began), is_own=True) if began else None
+
+    def _missing_reports(self, state: State, view: View, boot: float) -> Stall | None:
+        silent_s = {
+            peer: boot - max(view.reported_boot.get(peer, -math.inf), self._watched_boot)
+            for peer in state.members
+        }
+        longest_s = sorted(silent_s.values())[majority(state) - 1]
+        if longest_s <= FRESH_S:
+            return None
+        missing = listed(sorted(peer for peer, seconds in silent_s.items() if seconds > FRESH_S), 5)
+        return Stall(reason=f"no reports arrive from {missing}", for_s=longest_s - REPORT_EVERY_S)
+
+    def _unsteady(self, boot: float, passed_s: float, *, is_working: bool) -> Stall | None:
+        """After repeated losses, a return counts only once it has lasted."""
+        if is_working:
+            self._working_boot = min(self._working_boot, boot)
+            if boot - self._working_boot >= BACK_S:
+                self._losses, self._lost_s = 0, 0.0
+        else:
+            self._losses += self._working_boot < math.inf
+            self._working_boot, self._lost_s = math.inf, self._lost_s + passed_s
+        if self._losses < REPEATED or self._lost_s < FRESH_S:
+            return None
+        return Stall(reason="the majority is lost again and again", for_s=0.0, is_own=True)
+
+    def _no_alerter(self, state: State, view: View, timing: Timing, boot: float) -> Stall | None:
+        unattended_s = boot - max(view.alerted_boot or -math.inf, self._watched_boot)
+        if unattended_s <= max(FRESH_S, TAKEOVERS * timing.takeover_s):
+            return None
+        lease, rows = state.lease, [state.row(name) for name in state.members]
+        reason = "no peer holds the alerting lease"
+        if not any(row.boot_id and row.config_hash == state.config.hash for row in rows):
+            reason = "no peer runs the configuration in force"
+        elif not lease.released and state.row(lease.holder).config_hash != state.config.hash:
+            reason = f"peer {lease.holder} is the alerter and does not run the configuration in force"
+        return Stall(reason=reason, for_s=unattended_s - timing.takeover_s)
