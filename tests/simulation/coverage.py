@@ -12,7 +12,7 @@ from typing import Final
 
 from simulation.history import cell
 from simulation.outcome import Outcome
-from simulation.plans import KINDS
+from simulation.plans import HOST_KINDS, KINDS
 
 from watchtower.core.model import Level
 
@@ -47,7 +47,7 @@ class Coverage:
         if self.moved_share < MOVED_SHARE:
             share = f"{self.moved_share:.0%} of the seeds, not {MOVED_SHARE:.0%}"
             yield f"{share}, change the alerter with a notification unfinished"
-        for kind in sorted(KINDS):
+        for kind in sorted(KINDS | HOST_KINDS):
             if self.faults[kind] < FAULTS_EACH:
                 yield f"fault {kind} happened {self.faults[kind]} times, not {FAULTS_EACH}"
         for name in CELLS:
@@ -57,5 +57,5 @@ class Coverage:
     def lines(self) -> Iterator[str]:
         """The totals as text."""
         yield f"alerter changed with a notification unfinished: {self.moved_share:.0%} of {self.runs} seeds"
-        yield "faults: " + ", ".join(f"{kind} {self.faults[kind]}" for kind in sorted(KINDS))
+        yield "faults: " + ", ".join(f"{kind} {self.faults[kind]}" for kind in sorted(KINDS | HOST_KINDS))
         yield "cells (incident > verdict): " + ", ".join(f"{name} {self.cells[name]}" for name in CELLS)

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 from random import Random
+from types import SimpleNamespace
 from typing import Any, Final
 
 import msgspec
@@ -69,6 +70,9 @@ class IdealLog:
         dice = self._random.random()
         if dice < LOST and self._world.is_troubled:
             return
+        network, me = self._world.network, raft.process.name
+        if all(len(text) > network.size_limit(me, other) for other in self._world.peers if other != me):
+            return
         wait_s = self._random.uniform(0.0005, 0.01) + raft.lag_s
         if dice > 1.0 - LATE and self._world.is_troubled:
             wait_s += self._random.uniform(0.1, 4.0)
@@ -104,6 +108,7 @@ class IdealRaft:
         self.lag_s = 0.0
         self.waiting: dict[int, tuple[Done, str]] = {}
         self.status = ClusterStatus()
+        self.disk_times = SimpleNamespace(sync_s=0.0, wait_s=0.0, waited_s=0.0)
         self.ticks = 0
         self.inbox_max = 0
 
@@ -205,7 +210,8 @@ class IdealRaft:
             had_quorum=True,
         )
         self.lag_s = self.process.host.slow_s + self._world.delay_of(self.process.name)
-        self.process.quorum(has_quorum=self.status.has_quorum)
+        self.disk_times.sync_s = self.process.host.slow_s
+        self.process.note_quorum()
         self.ticks += 6
         self.follow(0.0)
 

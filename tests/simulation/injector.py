@@ -5,6 +5,7 @@ Each kind of fault is the method of that name. It returns why the fault cannot h
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Callable, Iterable
 from random import Random
@@ -87,6 +88,7 @@ class Injector:
             world.network.slow(*way, 0.0)
         for one, other in pairs(world.peers):
             world.network.slow(one, other, 0.0)
+            world.network.limit(one, other, math.inf)
         for host in world.hosts.values():
             host.slow_s, host.reference_holds = 0.0, True
             host.disk.full = host.disk.sync_error = False
@@ -184,6 +186,29 @@ class Injector:
         """What one sends to the other is late."""
         self._world.network.slow(who[0], who[1], fault.much)
         self._later(fault, self._world.network.slow, who[0], who[1], 0.0)
+        return ""
+
+    def far_apart(self, fault: Fault, who: tuple[str, ...]) -> str:
+        """Everything between the peers is late."""
+        for way in pairs(self._world.peers):
+            self.delay(fault, way)
+        return ""
+
+    def loses_large(self, fault: Fault, who: tuple[str, ...]) -> str:
+        """Frames of more than `much` bytes do not reach this peer, or any."""
+        return self._limit(fault, [way for way in pairs(self._world.peers) if not who or way[1] == who[0]])
+
+    def sends_small(self, fault: Fault, who: tuple[str, ...]) -> str:
+        """Frames of more than `much` bytes do not leave this peer."""
+        return self._limit(fault, [way for way in pairs(self._world.peers) if way[0] == who[0]])
+
+    def _limit(self, fault: Fault, ways: list[Way]) -> str:
+        network = self._world.network
+        for way in ways:
+            network.limit(*way, fault.much)
+            self._later(fault, network.limit, *way, math.inf)
+        for name in self._world.peers:
+            self._spell("size limit", name, fault.for_s)
         return ""
 
     def isolate(self, fault: Fault, who: tuple[str, ...]) -> str:
@@ -564,6 +589,12 @@ class Injector:
         host.slow_s = fault.much
         self._world.history.begin("slow disk", host.name)
         self._later(fault, self._quick, host)
+        return ""
+
+    def slow_disks(self, fault: Fault, who: tuple[str, ...]) -> str:
+        """The same on all hosts."""
+        for name in self._world.peers:
+            self.slow_disk(fault, (name,))
         return ""
 
     def _quick(self, host: Host) -> None:

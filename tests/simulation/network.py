@@ -44,7 +44,7 @@ class Port(Protocol):
 class _Stream:
     """One direction of a link: frames on their way, in order. A frame None: the sender has closed."""
 
-    __slots__ = ("busy", "cut_since", "frames", "last_due", "number", "slow_s")
+    __slots__ = ("busy", "bytes_max", "cut_since", "frames", "last_due", "number", "slow_s", "stuck")
 
     def __init__(self) -> None:
         self.frames: deque[tuple[float, int, bytes | None]] = deque()
@@ -53,6 +53,9 @@ class _Stream:
         self.cut_since: float | None = None
         self.number = 0
         self.busy = False
+        self.bytes_max = math.inf
+        self.stuck = 0
+        """The generation of the link in which a frame that is too large holds up all that follows."""
 
 
 class Network:
@@ -103,6 +106,13 @@ class Network:
 
     def _put(self, me: str, peer: str, generation: int, frame: bytes | None, at: float) -> None:
         stream = self._streams[me, peer]
+        if frame is not None and len(frame) > stream.bytes_max and stream.stuck != generation:
+            stream.stuck = generation
+            for one, other in ((peer, me), (me, peer)):
+                self._time.at(at + self._random.uniform(*SILENCE_S), self._end, one, other, generation)
+        if stream.stuck == generation:
+            self.lost += frame is not None
+            return
         due = max(stream.last_due, at + stream.slow_s + self._random.uniform(0.0005, 0.003))
         stream.last_due = due
         stream.frames.append((due, generation, frame))
@@ -158,6 +168,18 @@ class Network:
     def slow(self, me: str, peer: str, by_s: float) -> None:
         """Everything sent from now on takes `by_s` longer."""
         self._streams[me, peer].slow_s = by_s
+
+    def limit(self, me: str, peer: str, bytes_max: float) -> None:
+        """A larger frame never arrives, nor what follows it on its link. A new link can be made."""
+        self._streams[me, peer].bytes_max = bytes_max
+
+    def size_limit(self, me: str, peer: str) -> float:
+        """The largest frame that arrives just now."""
+        return self._streams[me, peer].bytes_max
+
+    def loses_large(self, me: str, peer: str) -> bool:
+        """Whether the size is limited in either direction."""
+        return min(self.size_limit(me, peer), self.size_limit(peer, me)) < math.inf
 
     def delay(self, me: str, peer: str) -> float:
         """By how much everything is late just now."""

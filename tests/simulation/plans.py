@@ -236,6 +236,16 @@ KINDS: Final[dict[str, Callable[[Draw], Fault]]] = {
 """Every kind of fault, and how one of it is drawn. `upgrade` comes with a peer of an older release alone,
 revisions by `with_revisions`, and what else people do by together.py."""
 
+HOST_KINDS: Final[dict[str, Callable[[Draw], Fault]]] = {
+    "slow-disk": lambda d: _on((d.role(),), much=d.span(0.3, 8)),
+    "slow-disks": lambda d: _on(much=d.span(0.2, 4)),
+    "far-apart": lambda d: _on(much=d.span(0.2, 0.9)),
+    "loses-large": lambda d: _on(d.random.choice(((), (), ("leader",), (d.role(),))), much=_size(d)),
+    "sends-small": lambda d: _on((d.role(),), much=_size(d)),
+}
+"""What makes the peers slow without parting them."""
+TROUBLED_HOSTS: Final = 0.2
+
 WITNESSES: Final = 0.15
 FAR_APART: Final = 0.08
 """The shares of plans with a witness among the peers, and with the timing of peers far apart."""
@@ -246,6 +256,11 @@ DELIVERY_KINDS: Final = ("refuse", "hang", "swallow", "lose-answer", "rate-limit
 ALERTER_KINDS: Final = ("crash", "isolate", "pause", "restart", "crash-in-write", "mute", "deaf", "full-disk")
 
 
+def _size(draw: Draw) -> int:
+    """Heartbeats and renewals are smaller, reports and decisions often larger."""
+    return draw.random.choice((450, 600, 900))
+
+
 def _channel(draw: Draw) -> tuple[str, ...]:
     """A channel, for everybody or (one time in four) for some peer only."""
     channel = draw.random.choice(CHANNELS)
@@ -253,7 +268,12 @@ def _channel(draw: Draw) -> tuple[str, ...]:
 
 
 def draw_plan(seed: int, peers: int, level: str = "raft") -> Plan:
-    """The plan of a seed: incidents, the same few kinds again and again, and faults of the sender."""
+    """The plan of a seed."""
+    return with_troubled_hosts(usual_plan(seed, peers, level))
+
+
+def usual_plan(seed: int, peers: int, level: str = "raft") -> Plan:
+    """Incidents, the same few kinds again and again, and faults of the sender."""
     faults_s = FAULTS_S if level == "raft" else IDEAL_FAULTS_S
     random = Random(f"plan {seed} {peers}")  # noqa: S311 - a plan is repeated by its seed
     draw = Draw(random, names(peers))
@@ -280,6 +300,27 @@ def draw_plan(seed: int, peers: int, level: str = "raft") -> Plan:
     )
     ordered = tuple(sorted(faults, key=lambda one: one.at))
     return Plan(seed=seed, peers=peers, faults=ordered, shape=shape, level=level)
+
+
+def with_troubled_hosts(plan: Plan) -> Plan:
+    """The plan, or in TROUBLED_HOSTS of the seeds a longer one with fewer faults and one of HOST_KINDS.
+
+    These leave links and leader in place, and last long enough for an alert to be overdue.
+    """
+    random = Random(f"hosts {plan.seed}")  # noqa: S311 - a plan is repeated by its seed
+    if random.random() >= TROUBLED_HOSTS:
+        return plan
+    draw, kind = Draw(random, names(plan.peers)), random.choice(sorted(HOST_KINDS))
+    at = round(random.uniform(FIRST_S, 25.0), 2)
+    trouble = replace(HOST_KINDS[kind](draw), at=at, kind=kind, for_s=round(random.uniform(20, 110), 2))
+    service = random.choice(SERVICES)
+    outage = Fault(
+        at=round(at + random.uniform(0, 10), 2), kind="fail", who=(service, "refuses"), for_s=100.0
+    )
+    of_peers = KINDS.keys() - {*TARGET_KINDS, "no-beat"}
+    others = [one for one in plan.faults if one.kind not in of_peers or random.random() < 0.3]
+    ordered = tuple(sorted((*others, trouble, outage), key=lambda one: one.at))
+    return replace(plan, faults=ordered, lasts=max(plan.lasts, FAULTS_S, round(at + trouble.for_s + 5)))
 
 
 def with_revisions(plan: Plan) -> Plan:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from random import Random
 from typing import Any, Protocol
 
@@ -81,7 +82,7 @@ class Host:
         return self.is_without_memory or bool(self.process and self.process.raft.status.quarantine)
 
     def _synced(self) -> None:
-        if self.slow_s and self.process is not None:
+        if self.process is not None:
             self.process.raft.clock.pass_time(self.slow_s)
 
 
@@ -202,7 +203,7 @@ class Process:
                 history=NoHistory(),
                 dispatcher=self.dispatcher,
                 web=NoWeb(),
-                others=SimOtherPeers(self._asked),
+                others=SimOtherPeers(self._asked, partial(world.network.loses_large, self.name)),
                 alert_file=self.host.alert_file,
                 revision=lambda: self.follower.running.number,
             )
@@ -323,12 +324,14 @@ class Process:
         """A channel did not answer a search."""
         self._world.history.unsearched.add((self.id, delivery_id))
 
-    def quorum(self, *, has_quorum: bool) -> None:
-        """Whether this peer sees a leader and a majority."""
+    def note_quorum(self) -> None:
+        """Record whether this peer sees a majority with a leader, and progress."""
+        status = self.cluster.status()
+        has_quorum = status.has_quorum
         if has_quorum == self._has_quorum:
             return
         self._has_quorum = has_quorum
-        self.note(f"quorum {has_quorum} leader {self.raft.status.leader} term {self.raft.status.term}")
+        self.note(f"quorum {has_quorum} leader {status.leader} term {status.term} {status.stall_reason}")
         if has_quorum:
             self._world.history.end("no quorum", self.name)
         else:

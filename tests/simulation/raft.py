@@ -1,7 +1,7 @@
 """The Raft of one simulated process: the real engine, ticked by the world instead of by a thread.
 
-Stands in for cluster.thread.RaftThread. What arrives waits in an inbox while the process is paused or its
-disk is slow, and is taken in order, with one tick after it; without anything to take it ticks every 50 ms.
+Stands in for cluster.raft.RaftThread. What arrives waits in an inbox while the process is paused or its
+disk is slow, and is taken in order, with one sync and one tick after it; otherwise it ticks every 50 ms.
 Time spent on the disk passes for this peer's Raft alone: what it says meanwhile leaves later.
 """
 
@@ -49,8 +49,8 @@ class Process(Protocol):
     def acked(self, text: str, answer: Answer) -> None:
         """A proposal was answered."""
 
-    def quorum(self, *, has_quorum: bool) -> None:
-        """Whether it sees a leader and a majority."""
+    def note_quorum(self) -> None:
+        """Record whether it has a quorum."""
 
     @property
     def has_power(self) -> bool:
@@ -67,7 +67,18 @@ class RaftTime:
     def __init__(self, time: Timeline, clock: HostClock) -> None:
         self._time = time
         self._clock = clock
-        self.busy_until = 0.0
+        self.busy_until = self._busy_since = self._waited_s = 0.0
+        self.sync_s = 0.0
+
+    @property
+    def wait_s(self) -> float:
+        """As DiskTimes has it, by the world's time."""
+        return self._time.now - self._busy_since if self.busy_until > self._time.now else 0.0
+
+    @property
+    def waited_s(self) -> float:
+        """As DiskTimes has it, by the world's time."""
+        return self._waited_s - (self.true - self._time.now)
 
     @property
     def true(self) -> float:
@@ -76,7 +87,10 @@ class RaftTime:
 
     def pass_time(self, seconds: float) -> None:
         """The disk has kept this Raft waiting."""
+        if self.busy_until <= self._time.now:
+            self._busy_since = self._time.now
         self.busy_until = self.true + seconds
+        self.sync_s, self._waited_s = seconds, self._waited_s + seconds
 
     def now(self) -> Instant:
         """Both clocks."""
@@ -109,10 +123,11 @@ class SimRaft:
         self._time = time
         self._network = network
         self._make_engine = make_engine
-        self.clock = RaftTime(time, clock)
+        self.clock = self.disk_times = RaftTime(time, clock)
         self._host_clock = clock
         self._inbox: deque[tuple[Callable[..., Any], tuple[Any, ...]]] = deque()
         self._answers: list[tuple[Done, Answer | None]] = []
+        self._transfers: deque[Callable[[], object]] = deque()
         self._is_called = False
         self._ticked_at = 0.0
         self._engine: Engine | None = None
@@ -178,7 +193,7 @@ class SimRaft:
         """Hand leadership over."""
         if self._engine is None or self._process.is_dead:
             return False
-        self._put(lambda: told(self.engine.transfer(to)))
+        self._put(self._transfers.append, lambda: told(self.engine.transfer(to)))
         return True
 
     def relink(self, peers: tuple[PeerSettings, ...]) -> None:
@@ -264,9 +279,12 @@ class SimRaft:
             return
         Running.time = self.clock
         try:
-            while self._inbox:
-                call, arguments = self._inbox.popleft()
-                call(*arguments)
+            with self.engine.batch():
+                while self._inbox:
+                    call, arguments = self._inbox.popleft()
+                    call(*arguments)
+            while self._transfers:
+                self._transfers.popleft()()
             self._tick()
         except SimCrash:
             pass
@@ -289,7 +307,7 @@ class SimRaft:
         if engine is None or self._process.is_dead:
             return
         self.status = engine.status
-        self._process.quorum(has_quorum=self.status.has_quorum)
+        self._process.note_quorum()
         for done, answer in answers:
             done(answer)
         if is_good or self.status.trouble:

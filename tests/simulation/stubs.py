@@ -76,8 +76,16 @@ class SimReference:
 class SimOtherPeers:
     """`/quorum` of the other peers: answered by whoever lives, has time, and is reached both ways."""
 
-    def __init__(self, asked: Callable[[str], Snapshot | None]) -> None:
+    def __init__(self, asked: Callable[[str], Snapshot | None], loses_large: Callable[[str], bool]) -> None:
         self._asked = asked
+        self._loses_large = loses_large
+
+    async def unanswered_when_large(self, settings: Settings) -> frozenset[str]:
+        """Those behind a path that loses large packets; they are waited for."""
+        names = [name for name in settings.cluster.peer_names if name != settings.me]
+        lost = frozenset(filter(self._loses_large, names))
+        await asyncio.sleep(2.0 if lost else 0.02)  # noqa: TID251 - an answer takes its time
+        return lost
 
     async def ask(self, settings: Settings) -> dict[str, QuorumDoc]:
         """What they say; one that is not reached is waited for."""
@@ -89,6 +97,7 @@ class SimOtherPeers:
                 status="pass" if snap.cluster.has_quorum else "fail",
                 can_notify=snap.can_notify,
                 alerts=snap.alerts,
+                sync_s=snap.cluster.sync_s,
             )
             for name, snap in found.items()
         }

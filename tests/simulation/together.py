@@ -31,7 +31,7 @@ BRIEF_S: Final = 5.0
 def draw_plan(seed: int, peers: int, level: str) -> Plan:
     """The usual plan of the seed, with outages of many services and all that people do about them."""
     random = Random(f"together {seed} {peers}")  # noqa: S311 - a plan is repeated by its seed
-    draw, plan = Draw(random, plans.names(peers)), plans.draw_plan(seed, peers)
+    draw, plan = Draw(random, plans.names(peers)), plans.usual_plan(seed, peers)
     lasts = LONG_S if random.random() < LONG_LOSSES else FAULTS_S
     faults = [replace(one, at=round(one.at * lasts / FAULTS_S, 2)) for one in plan.faults]
     if lasts == LONG_S:
@@ -48,7 +48,7 @@ def draw_plan(seed: int, peers: int, level: str) -> Plan:
         repeat=random.choice((0, 0, 40)),
     )
     ordered = tuple(sorted(faults, key=lambda one: one.at))
-    plan = replace(plan, faults=ordered, shape=shape, level=level, lasts=lasts)
+    plan = plans.with_troubled_hosts(replace(plan, faults=ordered, shape=shape, level=level, lasts=lasts))
     return plans.with_revisions(plan) if random.random() < 0.4 else plan
 
 

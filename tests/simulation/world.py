@@ -277,7 +277,7 @@ class World:
         """Sizes and outages, once a second; and who has got its memory back."""
         self.time.after(POLL_S, self._sample)
         history = self.history
-        has_majority = any(process.raft.status.has_quorum for process in self.living)
+        has_majority = any(process.cluster.status().has_quorum for process in self.living)
         # Peers that have agreed on a wrong time keep it for a minute after their clocks are right.
         if history.faults["clock-step"] and any(map(self._has_wrong_time, self.living)):
             history.clock_set_at = self.time.now + POLL_S

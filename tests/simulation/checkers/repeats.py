@@ -20,7 +20,7 @@ from watchtower.core.model import Level, NoticeKind, Outcome
 NOTICE: Final = "notice"
 LOST_ANSWERS: Final = ("hangs", "loses answers", "is away")
 MEETING_S: Final = 1.5
-TROUBLES: Final = ("no quorum", "paused", "full disk", "slow disk")
+TROUBLES: Final = ("no quorum", "paused", "full disk", "slow disk", "size limit")
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
