@@ -486,10 +486,8 @@ class Peer:
         return known
 
     async def _step_lease(self, state: State, now: Instant) -> None:
-        parts, stall = self._parts, self._parts.cluster.progress.stall
-        # Renewals can pass where decisions do not. The other peers must see that nobody alerts.
-        refusal = stall.reason if stall and stall.is_own else ""
-        refusal = refusal or may_claim(
+        parts = self._parts
+        refusal = parts.cluster.progress.refusal or may_claim(
             state, self._settings, self._view, now, unhealthy_reason=parts.vantage.unhealthy_reason(now)
         )
         proposal = parts.lease.step(

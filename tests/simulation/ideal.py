@@ -64,14 +64,15 @@ class IdealLog:
         self._random = random
         self.records: list[Record] = []
         self.rafts: dict[str, IdealRaft] = {}
+        self._stuck_bytes = 0
 
     def propose(self, raft: IdealRaft, text: str, done: Done) -> None:
         """On its way into the log, or not."""
         dice = self._random.random()
         if dice < LOST and self._world.is_troubled:
             return
-        network, me = self._world.network, raft.process.name
-        if all(len(text) > network.size_limit(me, other) for other in self._world.peers if other != me):
+        if self._is_too_large(len(text), raft.process.name):
+            self._stuck_bytes = max(self._stuck_bytes, len(text))
             return
         wait_s = self._random.uniform(0.0005, 0.01) + raft.lag_s
         if dice > 1.0 - LATE and self._world.is_troubled:
@@ -80,8 +81,15 @@ class IdealLog:
         if LOST < dice < LOST + DOUBLED and self._world.is_troubled:
             self._world.time.after(wait_s + self._random.uniform(0.0, 3.0), self._append, raft, text, None)
 
+    def _is_too_large(self, size_bytes: int, sender: str) -> bool:
+        network, others = self._world.network, (name for name in self._world.peers if name != sender)
+        return all(size_bytes > network.size_limit(sender, other) for other in others)
+
     def _append(self, raft: IdealRaft, text: str, done: Done | None) -> None:
-        if not raft.has_quorum:
+        # If no peer can pass an entry on, a leader has it in its log, and all later ones wait behind it.
+        if not raft.has_quorum or all(
+            self._is_too_large(self._stuck_bytes, one) for one in self._world.peers
+        ):
             return
         before = self.records[-1].state if self.records else State()
         entry = decode(text)

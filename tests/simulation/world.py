@@ -35,7 +35,7 @@ from watchtower.core.commands import Ping
 from watchtower.core.ledger import incidents
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import Level, NoticeKind, Opinion, Stage, State
-from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
+from watchtower.core.settings import CLUSTER_SUBJECT, LAN, PEER_PREFIX
 from watchtower.core.verdicts.quorum import is_clock_off
 from watchtower.probes.health import STEP_REMEMBERED_S
 
@@ -361,14 +361,23 @@ class World:
         return outage if is_enough else replace(outage, notifiers=())
 
     def _watchers(self) -> list[Process]:
-        """Who sees what is watched, and may judge it."""
+        """Who sees what is watched, and may judge it. A slow peer among fast ones is as good as away."""
+        slow = set(filter(self._is_slow, self.peers))
+        is_minority = 2 * sum(process.name not in slow for process in self.living) > len(self.peers)
         return [
             process
             for process in self.living
             if process.name != self.plan.shape.witness
             and not (process.is_paused or process.is_blocked or process.host.is_forgetful)
             and process.host.reference_holds
+            and not (is_minority and process.name in slow)
         ]
+
+    def _is_slow(self, name: str) -> bool:
+        """Its syncs outlast the shortest election timeout, or it exchanges only small frames with all others."""
+        others = (other for other in self.peers if other != name)
+        is_narrow = all(self.network.loses_large(name, other) for other in others)
+        return is_narrow or self.hosts[name].slow_s > LAN.raft_min_s
 
     def _outage(self, service: str) -> Outage:
         """What is known of a service that fails just now, and could be done about it."""

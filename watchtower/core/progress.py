@@ -41,20 +41,26 @@ class _Failures(Struct):
     last_boot: float
     count: int = 0
 
+    @property
+    def is_lasting(self) -> bool:
+        return self.count >= REPEATED and self.last_boot - self.first_boot >= FAILING_S
+
 
 class Progress:
     """Call `observe` several times a second, and `note_write` for each write.
 
     `stall` is why there is no progress, or None. If only this peer makes none, `alerter` is the one that the
-    log shows at work; else "".
+    log shows at work; else "". `refusal` is why this peer must not hold the lease now, or "": renewals can
+    pass where decisions do not, and the others must see that nobody alerts.
     """
 
     def __init__(self) -> None:
         self.stall: Stall | None = None
-        self.alerter = ""
+        self.alerter = self.refusal = ""
         self._observed_boot = self._watched_boot = self._delivered_boot = -math.inf
         self._members: tuple[str, ...] = ()
         self._accepted_wall: float | None = None
+        self._epoch, self._epoch_boot = 0, -math.inf
         # By kind, because small writes can pass where large ones do not.
         self._failures: dict[str, _Failures] = {}
         self._working_boot = math.inf
@@ -79,16 +85,34 @@ class Progress:
         if not state.members:
             return
         self._note_deliveries(state, boot)
-        own, silent = self._failing_writes(timing, boot), self._missing_reports(state, view, boot)
-        is_working = can_write and own is None and silent is None
+        lease = state.lease
+        is_held = not lease.released and boot - view.free_boot < timing.takeover_s
+        has_just_failed = self._forget_failures(lease.epoch, TAKEOVERS * timing.takeover_s, is_held=is_held)
+        failing, silent = self._failing_writes(boot), self._missing_reports(state, view, boot)
+        is_working = can_write and failing is None and silent is None
         unsteady = self._unsteady(boot, 0.0 if passed_s > PAUSED_S else passed_s, is_working=is_working)
         unattended = self._no_alerter(state, view, timing, boot)
         is_draining_backlog = self.stall is None and boot - self._delivered_boot < LEAVING_S
-        self.stall = None if is_draining_backlog else own or unsteady or silent or unattended
-        lease = state.lease
-        is_renewed = lease.renewals and not lease.released and boot - view.free_boot < timing.takeover_s
-        is_slower = self.stall is not None and self.stall.is_own and silent is None
-        self.alerter = lease.holder if is_slower and is_renewed and lease.holder != view.me else ""
+        self.stall = None if is_draining_backlog else failing or unsteady or silent or unattended
+        own = self.stall if failing or unsteady else None
+        is_elsewhere = is_held and lease.renewals and lease.holder != view.me and silent is None
+        self.alerter = lease.holder if own and is_elsewhere else ""
+        # If no other peer has taken the lease meanwhile, this one tries again.
+        self.refusal = own.reason if own and (has_just_failed or failing is None) else ""
+
+    def _forget_failures(self, epoch: int, recent_s: float, *, is_held: bool) -> bool:
+        """Forget those that say nothing any more. True if lasting ones have continued within `recent_s`.
+
+        Failed decisions are not repeated without the lease, so they count until an alerter keeps it.
+        """
+        boot = self._observed_boot
+        if epoch != self._epoch:
+            self._epoch, self._epoch_boot = epoch, boot
+        is_kept = is_held and boot - self._epoch_boot >= recent_s + FAILING_S
+        recent = {kind: one for kind, one in self._failures.items() if boot - one.last_boot <= recent_s}
+        lasting = {kind: one for kind, one in self._failures.items() if one.is_lasting and not is_kept}
+        self._failures = recent | lasting
+        return any(one.is_lasting for one in recent.values())
 
     def _note_deliveries(self, state: State, boot: float) -> None:
         # The sum changes with every delivery, whatever the clock of its sender says.
@@ -97,17 +121,10 @@ class Progress:
             self._delivered_boot = boot
         self._accepted_wall = accepted_wall
 
-    def _failing_writes(self, timing: Timing, boot: float) -> Stall | None:
-        # A peer that has given up the lease stops deciding. By then another one has taken over.
-        kept_s = TAKEOVERS * timing.takeover_s
-        self._failures = {kind: one for kind, one in self._failures.items() if boot - one.last_boot <= kept_s}
-        began = [
-            one.first_boot
-            for one in self._failures.values()
-            if one.count >= REPEATED and one.last_boot - one.first_boot >= FAILING_S
-        ]
+    def _failing_writes(self, boot: float) -> Stall | None:
+        began = [one.first_boot for one in self._failures.values() if one.is_lasting]
         reason = f"its writes are not confirmed within {WRITE_S:.0f} s"
-        return Stall(reason=reason, for_s=boot - min(began), is_own=True) if began else None
+        return Stall(reason=reason, for_s=boot - min(began)) if began else None
 
     def _missing_reports(self, state: State, view: View, boot: float) -> Stall | None:
         silent_s = {
@@ -131,7 +148,7 @@ class Progress:
             self._working_boot, self._lost_s = math.inf, self._lost_s + passed_s
         if self._losses < REPEATED or self._lost_s < FRESH_S:
             return None
-        return Stall(reason="the majority is lost again and again", for_s=0.0, is_own=True)
+        return Stall(reason="the majority is lost again and again", for_s=0.0)
 
     def _no_alerter(self, state: State, view: View, timing: Timing, boot: float) -> Stall | None:
         unattended_s = boot - max(view.alerted_boot or -math.inf, self._watched_boot)

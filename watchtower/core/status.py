@@ -413,11 +413,10 @@ SLOW_SYNC_S: Final = 0.25
 
 
 class Stall(Struct, frozen=True, kw_only=True):
-    """Why a peer sees no progress, and for how long it has seen none. `is_own`: other peers may do better."""
+    """Why a peer sees no progress, and for how long it has seen none."""
 
     reason: str
     for_s: float
-    is_own: bool = False
 
 
 class ClusterStatus(Struct, frozen=True, kw_only=True):

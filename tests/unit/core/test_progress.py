@@ -62,7 +62,7 @@ def test_a_majority_must_report() -> None:
     assert peer.live(60, reporting="ab") == ""
     assert peer.live(15, reporting="a") == ""
     assert peer.live(1, reporting="a") == "no reports arrive from b, c"
-    assert (peer.progress.stall.for_s, peer.progress.stall.is_own) == (11.0, False)
+    assert (peer.progress.stall.for_s, peer.progress.refusal) == (11.0, "")
     assert peer.live(1, reporting="ac") == ""
 
 
@@ -97,7 +97,7 @@ def test_each_kind_of_write_must_be_confirmed_in_time(kind: str) -> None:
     assert peer.live(5, late=[kind], in_time=["Ping"]) == ""
     assert peer.progress.alerter == ""
     assert peer.live(1, late=[kind], in_time=["Ping"]) == WRITES
-    assert (peer.progress.stall.is_own, peer.progress.alerter) == (True, "a")
+    assert (peer.progress.refusal, peer.progress.alerter) == (WRITES, "a")
     assert peer.live(1, in_time=[kind]) == ""
 
 
@@ -116,12 +116,22 @@ def test_writes_that_elections_lose_are_no_stall() -> None:
 
 
 def test_a_kind_that_is_not_tried_again_holds_nothing_up() -> None:
-    """It is forgotten after two failover times, or at once when reports pass again."""
+    """It is forgotten after two failover times with another alerter, or when reports pass again."""
     peer = Watcher()
     assert peer.live(8, late=["Open"], in_time=["Report"]) == WRITES
     assert (peer.live(9), peer.live(1)) == (WRITES, "")
     assert peer.live(8, late=["Open", "Report"]) == WRITES
     assert peer.live(1, in_time=["Report"]) == ""
+
+
+def test_failed_decisions_count_while_no_alerter_keeps_the_lease() -> None:
+    """Otherwise peers that all fail would take turns, each with a quorum. They still try again."""
+    peer = Watcher()
+    assert peer.live(8, late=["Open"], renews=False) == WRITES
+    assert (peer.live(9, renews=False), peer.progress.refusal) == (WRITES, WRITES)
+    assert (peer.live(60, renews=False), peer.progress.refusal) == (WRITES, "")
+    assert (peer.live(1, late=["Open"], renews=False), peer.progress.refusal) == (WRITES, WRITES)
+    assert peer.live(1, in_time=["Open"]) == ""
 
 
 def test_a_backlog_is_progress_only_while_messages_leave() -> None:

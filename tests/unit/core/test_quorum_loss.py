@@ -124,7 +124,7 @@ def test_the_loss_an_outage_and_both_ends_are_notified_once() -> None:
     assert peer.live(60, WELL) == [("chat", Content.RESOLVED, CLUSTER_SUBJECT)]
 
 
-STALLED = replace(WELL, stall=Stall(reason="slow", for_s=7.0, is_own=True), sync_s=3.0)
+STALLED = replace(WELL, stall=Stall(reason="slow", for_s=7.0), sync_s=3.0)
 
 
 def test_a_stall_counts_from_its_start_and_the_notice_has_what_all_peers_know() -> None:
