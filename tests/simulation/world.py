@@ -374,7 +374,7 @@ class World:
         ]
 
     def _is_slow(self, name: str) -> bool:
-        """Its syncs outlast the shortest election timeout, or it exchanges only small frames with all others."""
+        """Its syncs outlast the shortest election timeout, or only small frames pass on all its links."""
         others = (other for other in self.peers if other != name)
         is_narrow = all(self.network.loses_large(name, other) for other in others)
         return is_narrow or self.hosts[name].slow_s > LAN.raft_min_s
