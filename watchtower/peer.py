@@ -457,7 +457,9 @@ class Peer:
         status = parts.cluster.status()
         has_quorum = status.has_quorum
         if has_quorum is not self._view.has_quorum:
-            why = status.disk_warning or status.stall_reason or "a majority of the peers is not reachable"
+            why = status.stall_reason or (
+                "there is no leader" if status.is_linked else "a majority of the peers is not reachable"
+            )
             log.warning("%s", "quorum is back" if has_quorum else f"no quorum: {why}")
         alone_boot = self._view.alone_boot if has_quorum and self._view.has_quorum else now.boot
         self._view = replace(

@@ -28,7 +28,6 @@ TAKEOVERS: Final = 2.0
 """How many failover times the cluster may be without an alerter."""
 REPEATED: Final = 3
 """An election explains one or two lost writes, or losses of the leader, in a row."""
-FAILING_S: Final = 5.0
 LEAVING_S: Final = 10.0
 """Messages count as leaving for this long after a delivery."""
 _REPORT: Final = "Report"
@@ -41,9 +40,9 @@ class _Failures(Struct):
     last_boot: float
     count: int = 0
 
-    @property
-    def is_lasting(self) -> bool:
-        return self.count >= REPEATED and self.last_boot - self.first_boot >= FAILING_S
+    def outlast(self, timing: Timing) -> bool:
+        """True if a failover does not explain them."""
+        return self.count >= REPEATED and self.last_boot - self.first_boot >= timing.takeover_s
 
 
 class Progress:
@@ -63,7 +62,7 @@ class Progress:
         self._epoch, self._epoch_boot = 0, -math.inf
         # By kind, because small writes can pass where large ones do not.
         self._failures: dict[str, _Failures] = {}
-        self._working_boot = math.inf
+        self._working_boot, self._worked_boot = math.inf, -math.inf
         self._losses, self._lost_s = 0, 0.0
 
     def note_write(self, kind: str, *, is_in_time: bool) -> None:
@@ -87,8 +86,8 @@ class Progress:
         self._note_deliveries(state, boot)
         lease = state.lease
         is_held = not lease.released and boot - view.free_boot < timing.takeover_s
-        has_just_failed = self._forget_failures(lease.epoch, TAKEOVERS * timing.takeover_s, is_held=is_held)
-        failing, silent = self._failing_writes(boot), self._missing_reports(state, view, boot)
+        has_just_failed = self._forget_failures(lease.epoch, timing, is_held=is_held)
+        failing, silent = self._failing_writes(timing, boot), self._missing_reports(state, view, boot)
         is_working = can_write and failing is None and silent is None
         unsteady = self._unsteady(boot, 0.0 if passed_s > PAUSED_S else passed_s, is_working=is_working)
         unattended = self._no_alerter(state, view, timing, boot)
@@ -96,23 +95,25 @@ class Progress:
         self.stall = None if is_draining_backlog else failing or unsteady or silent or unattended
         own = self.stall if failing or unsteady else None
         is_elsewhere = is_held and lease.renewals and lease.holder != view.me and silent is None
-        self.alerter = lease.holder if own and is_elsewhere else ""
+        # A renewal from before a loss proves nothing.
+        is_news = view.free_boot - lease.length_ms / 1000 > self._worked_boot + timing.raft_max_s
+        self.alerter = lease.holder if is_elsewhere and (own or is_news) else ""
         # If no other peer has taken the lease meanwhile, this one tries again.
         self.refusal = own.reason if own and (has_just_failed or failing is None) else ""
 
-    def _forget_failures(self, epoch: int, recent_s: float, *, is_held: bool) -> bool:
-        """Forget those that say nothing any more. True if lasting ones have continued within `recent_s`.
+    def _forget_failures(self, epoch: int, timing: Timing, *, is_held: bool) -> bool:
+        """Forget those that say nothing any more. True if lasting ones have continued until just now.
 
         Failed decisions are not repeated without the lease, so they count until an alerter keeps it.
         """
-        boot = self._observed_boot
+        boot, recent_s = self._observed_boot, TAKEOVERS * timing.takeover_s
         if epoch != self._epoch:
             self._epoch, self._epoch_boot = epoch, boot
-        is_kept = is_held and boot - self._epoch_boot >= recent_s + FAILING_S
+        is_kept = is_held and boot - self._epoch_boot >= recent_s + timing.takeover_s
         recent = {kind: one for kind, one in self._failures.items() if boot - one.last_boot <= recent_s}
-        lasting = {kind: one for kind, one in self._failures.items() if one.is_lasting and not is_kept}
+        lasting = {kind: one for kind, one in self._failures.items() if not is_kept and one.outlast(timing)}
         self._failures = recent | lasting
-        return any(one.is_lasting for one in recent.values())
+        return any(one.outlast(timing) for one in recent.values())
 
     def _note_deliveries(self, state: State, boot: float) -> None:
         # The sum changes with every delivery, whatever the clock of its sender says.
@@ -121,8 +122,8 @@ class Progress:
             self._delivered_boot = boot
         self._accepted_wall = accepted_wall
 
-    def _failing_writes(self, boot: float) -> Stall | None:
-        began = [one.first_boot for one in self._failures.values() if one.is_lasting]
+    def _failing_writes(self, timing: Timing, boot: float) -> Stall | None:
+        began = [one.first_boot for one in self._failures.values() if one.outlast(timing)]
         reason = f"its writes are not confirmed within {WRITE_S:.0f} s"
         return Stall(reason=reason, for_s=boot - min(began)) if began else None
 
@@ -140,7 +141,7 @@ class Progress:
     def _unsteady(self, boot: float, passed_s: float, *, is_working: bool) -> Stall | None:
         """After repeated losses, a return counts only once it has lasted."""
         if is_working:
-            self._working_boot = min(self._working_boot, boot)
+            self._working_boot, self._worked_boot = min(self._working_boot, boot), boot
             if boot - self._working_boot >= BACK_S:
                 self._losses, self._lost_s = 0, 0.0
         else:

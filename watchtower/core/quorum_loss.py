@@ -46,6 +46,7 @@ from watchtower.core.status import (
     Unsent,
 )
 from watchtower.core.unsent_outages import UnsentOutages
+from watchtower.core.view import STILL_S
 
 ASK_EVERY_S: Final = 5.0
 ASK_FOR_S: Final = 60.0
@@ -123,6 +124,8 @@ class QuorumLoss:
         self._stepped_boot = self._lost_boot = self._stepped_wall = -math.inf
         self._back_boot = self._able_boot = math.inf
         self._without_s = 0.0
+        self._following_boot, self._applied_boot = math.inf, -math.inf
+        """Since when entries of the log keep arriving, and when the latest did."""
         self._is_refused = False
         self._refused_boot = -math.inf
         self._noticed_boot = -math.inf
@@ -170,9 +173,10 @@ class QuorumLoss:
         """The alerts that the ledger need not send again.
 
         None until the other peers have been asked, and the ledger knows which of its alerts have ended.
-        A peer that is only slower than the majority does not wait: it may be chosen to send.
+        While the log goes on without a quorum here, the latest answers do: this peer may be chosen to send.
         """
-        if (self._must_ask and not self._alerter) or retraction.pending(self._state, self._alerts.values()):
+        is_informed = not self._has_quorum and self._others.answered_boot >= self._following_boot
+        if (self._must_ask and not is_informed) or retraction.pending(self._state, self._alerts.values()):
             return None
         return {
             (service, alert.taken_by): alert.at_wall
@@ -242,8 +246,16 @@ class QuorumLoss:
             self._note_copies(replace(known, taken_by=other.taken_by), known.maybe_delivered)
         self._alerts[known.id] = unconfirmed.merged(known, other)
 
-    def _elsewhere(self, boot: float) -> tuple[str, ...]:
-        """The peers that say that they have a quorum. If they do not answer, the log may show one."""
+    def _elsewhere(self, context: Context) -> tuple[str, ...]:
+        """The peers that say that they have a quorum. If they do not answer, the log may show one.
+
+        Where a majority sees no progress in a log that goes on, the others are wrong: they may be of an older
+        release, or never make the writes that fail.
+        """
+        boot = context.now.boot
+        without = 1 + sum(not one.answer.has_quorum for one in self._others.present(boot).values())
+        if self._others.answered_boot >= self._following_boot and without >= context.settings.majority:
+            return ()
         answered = self._others.with_quorum(boot, self._lost_boot + LOST_S)
         is_unheard = self._alerter and self._alerter not in self._others.present(boot)
         return answered or ((self._alerter,) if is_unheard else ())
@@ -254,12 +266,13 @@ class QuorumLoss:
             {peer: one.answer for peer, one in self._others.present(now.boot).items()},
         )
         sync_s = {self._me: status.sync_s} | {peer: answers[peer].sync_s for peer in sorted(answers)}
+        missing = tuple(sorted(peer for peer, is_up in status.links.items() if not is_up))
         return Obstacles(
-            missing=tuple(sorted(peer for peer, is_up in status.links.items() if not is_up)),
+            missing=missing,
             small_packets=tuple(sorted(peer for peer, one in answers.items() if one.loses_large_packets)),
             disk_trouble=status.trouble,
             slow_disks={peer: seconds for peer, seconds in sync_s.items() if seconds >= SLOW_SYNC_S},
-            stall=status.stall.reason if status.stall else "",
+            stall=status.stall.reason if status.stall and (status.can_write or not missing) else "",
         )
 
     def _is_my_turn(self, boot: float, alert: Alert | None = None) -> bool:
@@ -284,6 +297,7 @@ class QuorumLoss:
     def step(self, context: Context, status: ClusterStatus, own: OwnVotes) -> tuple[Outgoing, ...]:
         """The messages that are missing now. For each of them `sent` must follow."""
         self._follow_clock(context.now)
+        self._follow_log(context)
         self._observe(context, status, own)
         self._state, self._stepped_wall = context.state, context.now.wall
         self._note_crossed(context.now.boot)
@@ -305,7 +319,7 @@ class QuorumLoss:
             own=own,
             ledger=self._ledger,
             first=first,
-            elsewhere=() if self._has_quorum else self._elsewhere(context.now.boot),
+            elsewhere=() if self._has_quorum else self._elsewhere(context),
         )
         self._tidy(now)
         self._note_missed(now)
@@ -403,6 +417,13 @@ class QuorumLoss:
             jump_s = (now.wall - self._stepped_wall) - (now.boot - self._stepped_boot)
             if abs(jump_s) > JUMP_S:
                 self._recovered_wall = {pair: at + jump_s for pair, at in self._recovered_wall.items()}
+
+    def _follow_log(self, context: Context) -> None:
+        boot = context.now.boot
+        if boot - self._applied_boot > min(STILL_S, context.settings.cluster.without_quorum.after_s / 2):
+            self._following_boot = math.inf
+        if context.state.entries != self._state.entries:
+            self._following_boot, self._applied_boot = min(self._following_boot, boot), boot
 
     def _observe(self, context: Context, status: ClusterStatus, own: OwnVotes) -> None:
         """Update the time without a quorum, and whether this peer can notify."""

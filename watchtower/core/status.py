@@ -344,7 +344,7 @@ class Obstacles(Struct, frozen=True, kw_only=True):
 
     `missing`: the peers without a link. `small_packets`: the peers that only small packets reach.
     `disk_trouble`: its own disk error. `slow_disks`: by peer, how long a slow disk takes for a sync.
-    `stall`: the reason of the Stall.
+    `stall`: the reason of the Stall, unless missing links explain it.
     """
 
     missing: tuple[str, ...] = ()
@@ -457,10 +457,14 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     alerter: str = ""
 
     @property
+    def is_linked(self) -> bool:
+        """True when this peer is linked to enough peers for a majority."""
+        return (1 + sum(self.links.values())) * 2 > len(self.links) + 1
+
+    @property
     def can_write(self) -> bool:
-        """True when a leader is known and this peer is linked to enough peers for a majority."""
-        linked = 1 + sum(self.links.values())
-        return bool(self.leader) and linked * 2 > len(self.links) + 1
+        """True when it also knows a leader."""
+        return bool(self.leader) and self.is_linked
 
     @property
     def has_quorum(self) -> bool:

@@ -5,7 +5,7 @@ They are rare, so each one explains that it is unconfirmed and why.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -34,6 +34,8 @@ NOTICE: Final = "notice"
 MEMBERS_MAX: Final = 1_000
 LISTED_WHEN_CUT_OFF_MAX: Final = 3
 """If every probe fails, the peer's own network is the likely cause, and a long list would mislead."""
+HINDERING_SYNC_S: Final = 0.4
+"""With faster syncs a write is still confirmed in time."""
 REPEAT_NOTE: Final = "This may be a repeat: the first attempt was not confirmed."
 AGAIN_NOTE: Final = "This may be a repeat: this peer cannot know what the last message about it said."
 _SEVERITIES: Final = tuple(Severity)
@@ -73,70 +75,68 @@ class _Cause(Struct, frozen=True):
 
 def _no_majority(outgoing: Outgoing, settings: Settings) -> Message:
     me, others, missing = settings.me, _listed(outgoing.elsewhere), outgoing.obstacles.missing
-    is_linked = len(settings.cluster.peers) - len(missing) >= settings.majority
-    cause = _disk_cause(outgoing, me, is_linked=is_linked) or _other_cause(
-        outgoing, settings, is_linked=is_linked
-    )
+    cause, *further = (*_named_causes(outgoing, settings),) or (_lack_of_majority(outgoing, settings),)
     meanwhile = f"Alerts continue, based on the probes of peer {me} alone: unconfirmed."
     if others:
         meanwhile = f"The other peers continue: alerts come from {others}, not from {me}."
     elif settings.cluster.without_quorum.policy != "alert":
         meanwhile = "No service alert is sent until then (`cluster.without_quorum.policy: hold`)."
     where = f" on peer {me}" if others else ""
+    notes = (*(one.sentence for one in further), meanwhile, f"What to do: {cause.advice}")
     return Message(
         state=NOTICE.upper(),
         tone=Tone.WARNING,
         subject=clean(f"[{settings.cluster.name}] MONITORING IS BLIND{where}: {cause.brief}", SUBJECT_MAX),
         summary=clean(cause.sentence, LINE_MAX),
-        notes=(clean(meanwhile, LINE_MAX), clean(f"What to do: {cause.advice}", LINE_MAX)),
+        notes=tuple(clean(note, LINE_MAX) for note in notes),
         facts=(("Not reachable", _hosts(missing, settings)),) if missing else (),
         links=overview(settings),
     )
 
 
-def _disk_cause(outgoing: Outgoing, me: str, *, is_linked: bool) -> _Cause | None:
-    obstacles = outgoing.obstacles
+def _named_causes(outgoing: Outgoing, settings: Settings) -> Iterator[_Cause]:
+    """What was measured to be wrong, and can explain the loss."""
+    me, obstacles = settings.me, outgoing.obstacles
     if error := obstacles.disk_trouble:
-        return _Cause(
+        yield _Cause(
             f"peer {me} cannot write to its disk ({error})",
             f"Peer {me} cannot write its data: {error}.",
             f"make the data folder of peer {me} writable again, with room in it.",
         )
-    # Where others have a quorum, their disks are fast enough.
+    # Where others have a quorum, their disks are fast enough. No disk explains why the links fail.
     slow = {peer: s for peer, s in obstacles.slow_disks.items() if peer == me or not outgoing.elsewhere}
-    # A slow disk does not stop the links, so it does not explain why they fail.
-    if not slow or obstacles.small_packets or not is_linked:
-        return None
-    names, longest_s = _listed(sorted(slow)), max(slow.values())
-    whose = f"disks of peers {names} are" if len(slow) > 1 else f"disk of peer {names} is"
-    times = ", ".join(f"{slow[peer]:.1f} s at {peer}" for peer in sorted(slow))
-    return _Cause(
-        f"the {whose} slow ({longest_s:.1f} s for a sync)",
-        f"The {whose} too slow to confirm what is down: a sync takes {times}.",
-        "check the storage under the data folder. A sync should take a few milliseconds.",
-    )
-
-
-def _other_cause(outgoing: Outgoing, settings: Settings, *, is_linked: bool) -> _Cause:
-    me, obstacles = settings.me, outgoing.obstacles
+    longest_s = max(slow.values(), default=0.0)
+    is_linked = len(settings.cluster.peers) - len(obstacles.missing) >= settings.majority
+    if is_linked and longest_s >= HINDERING_SYNC_S:
+        names = _listed(sorted(slow))
+        whose = f"disks of peers {names} are" if len(slow) > 1 else f"disk of peer {names} is"
+        times = ", ".join(f"{slow[peer]:.1f} s at {peer}" for peer in sorted(slow))
+        yield _Cause(
+            f"the {whose} slow ({longest_s:.1f} s for a sync)",
+            f"The {whose} too slow to confirm what is down: a sync takes {times}.",
+            "check the storage under the data folder. A sync should take a few milliseconds.",
+        )
     if small := _listed(obstacles.small_packets):
-        return _Cause(
+        yield _Cause(
             f"peer {me} reaches {small} only with small packets",
             f"Peer {me} reaches {small} with small packets, but large ones are lost.",
             "check the MTU of that path (tunnel, VPN), and that ICMP is not filtered on it.",
         )
-    missing = _listed(obstacles.missing)
+
+
+def _lack_of_majority(outgoing: Outgoing, settings: Settings) -> _Cause:
+    me, stall, missing = settings.me, outgoing.obstacles.stall, _listed(outgoing.obstacles.missing)
+    if stall:
+        return _Cause(
+            f"no progress at peer {me}, {stall}",
+            f"Peer {me} is linked to a majority, but {stall}.",
+            "read the logs of the peers, and check their load and the delay on the links between them.",
+        )
     if missing and outgoing.elsewhere:
         return _Cause(
             f"it is cut off from {missing}",
             f"Peer {me} has no link to {missing}, and is cut off from the majority.",
             f"check whether peer {me} and {missing} reach each other's raft ports.",
-        )
-    if obstacles.stall and is_linked:
-        return _Cause(
-            f"no progress at peer {me}, {obstacles.stall}",
-            f"Peer {me} is linked to a majority, but {obstacles.stall}.",
-            "read the logs of the peers, and check their load and the delay between them.",
         )
     total = len(settings.cluster.peers)
     return _Cause(

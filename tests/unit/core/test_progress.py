@@ -108,11 +108,25 @@ def test_no_alerter_is_named_once_it_has_stopped_renewing() -> None:
     assert peer.progress.alerter == ""
 
 
+def test_a_peer_without_a_leader_names_the_alerter_only_if_its_renewals_still_arrive() -> None:
+    """So it is with a disk that takes longer than an election timeout."""
+    peer = Watcher()
+    peer.live(5, can_write=False, reporting="", renews=False)
+    assert peer.progress.alerter == ""
+    peer.live(1, can_write=False)
+    assert peer.progress.alerter == "a"
+
+
 def test_writes_that_elections_lose_are_no_stall() -> None:
     """Many at one moment, or two that are far apart."""
     peer = Watcher()
     assert peer.live(1, late=["Open"] * 20) == ""
     assert peer.live(1, late=["Report"]) == peer.live(7) == peer.live(1, late=["Report"]) == ""
+
+
+def test_a_failover_between_distant_peers_is_no_stall() -> None:
+    """A leader that is gone is believed in for six seconds."""
+    assert Watcher(WAN).live(10, late=["Report"], renews=False) == ""
 
 
 def test_a_kind_that_is_not_tried_again_holds_nothing_up() -> None:

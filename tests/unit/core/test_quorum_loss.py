@@ -140,14 +140,40 @@ def test_a_stall_counts_from_its_start_and_the_notice_has_what_all_peers_know() 
     assert peer.sent[0][1].obstacles == known
 
 
+def follow(peer: Peer, seconds: int, status: ClusterStatus, *fails: str) -> Any:
+    """As `Peer.live`, while entries of the log keep arriving."""
+    sent = []
+    for _ in range(seconds):
+        peer.state = replace(peer.state, entries=peer.state.entries + 1)
+        sent += peer.live(1, status, *fails)
+    return sent
+
+
 def test_a_slow_peer_leaves_the_alerts_to_the_alerter_that_its_log_shows() -> None:
-    """Even if the others are too far to ask. It still claims what is assigned to it."""
+    """Even if the others are too far to ask. It claims what is assigned to it, while its log goes on."""
     peer = Peer(config())
-    peer.live(20, WELL)
-    assert peer.live(60, replace(STALLED, alerter="b"), "web") == [LOSS]
+    follow(peer, 20, WELL)
+    assert follow(peer, 60, replace(STALLED, alerter="b"), "web") == [LOSS]
     assert (peer.sent[0][1].elsewhere, peer.loss.notified) == (("b",), {})
-    peer.answers = {"b": PeerAnswer(has_quorum=False)}
-    assert peer.live(10, replace(STALLED, alerter="b"), "web") == [("chat", Content.DOWN, "web")]
+    assert peer.live(10, ALONE, "web") == [("chat", Content.DOWN, "web")]
+    assert peer.loss.notified is None
+
+
+def test_one_peer_cannot_claim_a_quorum_against_a_majority_that_follows_the_log() -> None:
+    """It may be of a release that asks only for a leader and links."""
+    peer = Peer(config())
+    follow(peer, 20, WELL)
+    peer.answers = {"c": PeerAnswer(has_quorum=True)}
+    assert follow(peer, 60, STALLED, "web") == [LOSS]
+    peer.answers["b"] = PeerAnswer(has_quorum=False)
+    assert follow(peer, 10, STALLED, "web") == [("chat", Content.DOWN, "web")]
+
+
+def test_a_lost_link_is_named_rather_than_the_stall_that_it_causes() -> None:
+    """Without a leader no report is applied, of course."""
+    peer = Peer(config())
+    peer.live(20, replace(STALLED, leader="", links={"b": True, "c": False}, sync_s=0.0))
+    assert peer.sent[0][1].obstacles == Obstacles(missing=("c",))
 
 
 @pytest.mark.parametrize(

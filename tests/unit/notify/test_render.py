@@ -276,14 +276,14 @@ SLOW = "its writes are not confirmed within 2 s"
             ("b",),
             " on peer a: the disk of peer a is slow (3.0 s for a sync)",
         ),
-        (Obstacles(slow_disks={"b": 0.3}, missing=("c",)), ("b",), " on peer a: it is cut off from c"),
+        (Obstacles(slow_disks={"b": 3.0}, missing=("c",)), ("b",), " on peer a: it is cut off from c"),
         (
             Obstacles(slow_disks={"b": 0.7, "c": 3.04}, stall=SLOW),
             (),
             ": the disks of peers b and c are slow (3.0 s for a sync)",
         ),
         (
-            Obstacles(slow_disks={"a": 0.3}, missing=("b", "c")),
+            Obstacles(slow_disks={"a": 3.0}, missing=("b", "c")),
             (),
             ": no majority, peer a cannot reach b and c",
         ),
@@ -293,7 +293,8 @@ SLOW = "its writes are not confirmed within 2 s"
             ": peer a reaches b only with small packets",
         ),
         (Obstacles(stall=SLOW), (), f": no progress at peer a, {SLOW}"),
-        (Obstacles(stall=SLOW, missing=("b", "c")), (), ": no majority, peer a cannot reach b and c"),
+        (Obstacles(stall=SLOW, slow_disks={"b": 0.3}), (), f": no progress at peer a, {SLOW}"),
+        (Obstacles(stall=SLOW, missing=("c",)), ("b",), f" on peer a: no progress at peer a, {SLOW}"),
         (Obstacles(), (), ": no majority at peer a"),
     ],
 )
