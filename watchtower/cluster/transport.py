@@ -2,7 +2,8 @@
 
 Acknowledgements carry their term, and stale ones are dropped (1070-1083). The commit index that comes with a
 snapshot is capped at our own (1022-1033). Matching entries are kept (991-1006 would truncate and append them
-again, even applied ones). A leader of an older term is sent the newer one.
+again, even applied ones). A leader of an older term is sent the newer one. A refusal asks for all after the
+commit index (985-990 would go back one entry at a time, and begin again with every heartbeat).
 
 It also adds `PreVote` before elections, `Quarantine` for a peer that has lost data, and a journal flush
 before every vote and acknowledgement.
@@ -138,6 +139,9 @@ class GuardTransport(Transport):  # type: ignore[misc] # pysyncobj is untyped
             return False
         if message["type"] == "next_node_idx":
             message = {**message, "term": self._inside.term}
+            if message["reset"]:
+                agreed = max(self._inside.commit_index, self._inside.applied_index)
+                message["next_node_idx"] = min(message["next_node_idx"], agreed + 1)
         elif message["type"] == "response_vote":
             message = {**message, "disks": self.quarantine.disks}
         if message.get("serialized", ...) is None:

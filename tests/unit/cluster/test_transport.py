@@ -264,6 +264,15 @@ def test_nothing_is_promised_that_is_not_on_the_disk(border: Border, monkeypatch
     assert border.kinds() == ["next_node_idx"]
 
 
+@pytest.mark.parametrize("previous", [40, 90], ids=["another term there", "beyond the end"])
+def test_a_refusal_asks_for_all_after_the_commit_index(border: Border, previous: int) -> None:
+    """Step by step, a long tail of an earlier leader is never passed: heartbeats lead back to its end."""
+    border.append(1, 0, *[5] * 50, commit=3)
+    border.append(previous, 6, commit=3, leads=6)
+    _, refusal = border.sent[-1]
+    assert (refusal["reset"], refusal["next_node_idx"]) == (True, 4)
+
+
 @pytest.mark.parametrize("is_full", [False, True])
 def test_promises_that_share_a_flush_leave_after_it(
     border: Border, monkeypatch: pytest.MonkeyPatch, *, is_full: bool
