@@ -18,6 +18,7 @@ from simulation.receivers import Delivery
 from watchtower.core.commands import Answer, Entry
 from watchtower.core.ledger import state_machine as ledger_apply
 from watchtower.core.model import Level, State
+from watchtower.core.quorum_loss import ASK_EVERY_S
 
 
 def cell(current: Level | None, verdict: Level) -> str:
@@ -224,6 +225,16 @@ class History:
     def of(self, what: str, who: str) -> list[Spell]:
         """All spells of one kind of one peer."""
         return [spell for spell in self.spells if (spell.what, spell.who) == (what, who)]
+
+    def is_forgotten(self, service: str, at: float) -> bool:
+        """Not guaranteed: the last word is of one peer, which lost its disk before the others asked it."""
+        about = (one for one in self.receipts if one.at <= at and service in dict(one.about))
+        last = max(about, key=lambda one: one.at, default=None)
+        if last is None or last.kind != "notice":
+            return False
+        return any(
+            0 <= one.since - last.at <= ASK_EVERY_S + self.slower_s for one in self.of("wiped", last.peer)
+        )
 
     def running(self, at: float) -> set[str]:
         """The peers that had a process then."""

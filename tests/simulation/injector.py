@@ -192,6 +192,7 @@ class Injector:
         """Everything between the peers is late."""
         for way in pairs(self._world.peers):
             self.delay(fault, way)
+        self._spell("far apart", "", fault.for_s)
         return ""
 
     def loses_large(self, fault: Fault, who: tuple[str, ...]) -> str:
@@ -595,6 +596,7 @@ class Injector:
         """The same on all hosts."""
         for name in self._world.peers:
             self.slow_disk(fault, (name,))
+        self._spell("slow disks", "", fault.for_s)
         return ""
 
     def _quick(self, host: Host) -> None:

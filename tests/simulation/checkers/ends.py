@@ -29,6 +29,6 @@ def check(history: History, replay: Replay) -> Iterator[str]:
             latest = max(at for at in changed if at <= second.at)
             undelivered, since = (undelivered if latest == since else 0), latest
             undelivered += bool(second.notifiers) and not second.reason
-            if undelivered > ALLOWED_S + history.pause_s:
+            if undelivered > ALLOWED_S + history.pause_s and not history.is_forgotten(name, second.at):
                 yield f"{name} is well since {since:.0f}, and at {second.at:.0f} users think it is down"
                 break

@@ -79,6 +79,8 @@ def _unended_notices(history: History) -> Iterator[str]:
     changed = {service: at for at, service, _ in history.truth}
     for (channel, service), last in latest.items():
         is_well = history.final_conditions.get(service) == "well"
+        if history.is_forgotten(service, history.ended_at):
+            continue
         if is_well and changed[service] < history.ended_at - ENDING_S and last == (NOTICE, NoticeKind.FIRING):
             yield f"{channel} got an unconfirmed alert for {service}, and no recovery"
 

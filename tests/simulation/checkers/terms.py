@@ -8,15 +8,24 @@ from typing import Final
 from simulation.history import History
 from simulation.replay import Replay
 
+from watchtower.core.settings import LAN
+
 FREE: Final = 6
 EACH: Final = 2
 STRIKES: Final = {"power-cut": 2, "rolling-restart": 6, "lossy": 8, "delay": 3, "slow-disk": 6}
 """Kinds that strike more than once."""
+NO_LEADER: Final = ("size limit", "slow disks", "far apart")
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
     """More terms than the faults explain."""
     strikes = sum(count * STRIKES.get(kind, 1) for kind, count in history.faults.items())
-    allowed = FREE + EACH * strikes
+    # No leader lasts while its entries do not pass, or every answer is later than its fallback.
+    leaderless = {
+        (one.since, min(one.until, history.healed_at)) for one in history.spells if one.what in NO_LEADER
+    }
+    allowed = (
+        FREE + EACH * strikes + round(sum(until - since for since, until in leaderless) / LAN.raft_min_s)
+    )
     if history.terms > allowed:
         yield f"the term is {history.terms} after {strikes} strikes, {allowed} are explained"
