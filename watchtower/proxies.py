@@ -12,6 +12,9 @@ from ipaddress import IPv6Address
 from typing import Final
 from urllib.parse import urlsplit
 
+SOCKS_PORT: Final = 1080
+RESOLVING_HERE: Final = ("socks4", "socks5")
+"""Proxies that are given an address and not a name."""
 _LOOPBACK: Final = re.compile(r"localhost\.?|127(\.[0-9]+){1,3}", re.IGNORECASE)
 _HOST_AND_PORT: Final = re.compile(r"([\w.-]+|\[[0-9a-fA-F:.]+\])(:[0-9]{1,5})?")
 
@@ -35,6 +38,24 @@ def proxy_for(url: str) -> str | None:
 
     proxy = None if is_local(url) else select_proxy(url, get_environ_proxies(url))
     return f"http://{proxy}" if proxy and "://" not in proxy else proxy
+
+
+def is_socks(proxy: str) -> bool:
+    """Whether the URL is that of a SOCKS proxy."""
+    return proxy.lower().startswith("socks")
+
+
+def resolved_here(url: str) -> set[str]:
+    """The hosts that this machine resolves for a request to `url`. Most proxies resolve its host for us."""
+    try:
+        proxy = proxy_for(url)
+        hops = [proxy or url, *([url] if proxy and urlsplit(proxy).scheme in RESOLVING_HERE else [])]
+        # With an unescaped "/" in its password, a part of the proxy's login passes for its host.
+        if proxy and "@" in proxy and "@" not in urlsplit(proxy).netloc:
+            return set()
+        return {host for hop in hops if (host := urlsplit(hop).hostname)}
+    except ValueError:
+        return set()
 
 
 def proxy_name(proxy: str) -> str:

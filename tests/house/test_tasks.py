@@ -20,13 +20,12 @@ UNSUPERVISED = (
     ("probes/health.py", "awaited by the check"),
     ("probes/net/authoritative.py", "awaited by the race"),
     ("web/heartbeats.py", "awaited by every request with this ping"),
-    ("aws/client.py", "thread: its result or exception goes to the caller"),
     ("chaos/guardian.py", "thread: only reaps a process"),
     ("cluster/disk.py", "thread: its result goes to the caller"),
     ("cluster/link_thread.py", "thread: an essential task watches it"),
     ("cluster/raft.py", "thread: an essential task watches it"),
     ("history/store.py", "thread: a failed pass is logged, shown as trouble, and followed by the next"),
-    ("notify/transport.py", "thread: its result or exception goes to the dispatcher"),
+    ("outbound/threads.py", "thread: its result or exception goes to the caller"),
     ("process.py", "thread: only waits for the end of the parent process"),
 )
 

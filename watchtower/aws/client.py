@@ -10,7 +10,6 @@ import asyncio
 import json
 import logging
 import os
-import threading
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from concurrent.futures import Future
@@ -22,6 +21,8 @@ from watchtower.core.formatting import clean
 from watchtower.core.settings import BreakerSettings
 from watchtower.core.status import Clock
 from watchtower.errors import WatchtowerError
+from watchtower.outbound.failures import network_phrase, proxy_phrase
+from watchtower.outbound.threads import NoThreadError, Threads
 from watchtower.proxies import is_local
 
 ROUTE53_ACTIONS: Final = (
@@ -126,6 +127,7 @@ class AwsClient:
         self._free_boot = clock.now().boot - self._burst_s
         self._turn = asyncio.Lock()
         self._running: Future[dict[str, Any]] | None = None
+        self._threads = Threads("aws")
         self._session: Any = None
         self._clients: dict[tuple[str, str], Any] = {}
 
@@ -197,25 +199,27 @@ class AwsClient:
 
     async def _in_thread(self, action: str, region: str, parameters: dict[str, Any]) -> dict[str, Any]:
         """Use a daemon thread: a call that hangs in an executor would delay the end of the process."""
-        future: Future[dict[str, Any]] = Future()
-        future.set_running_or_notify_cancel()
 
-        def run() -> None:
+        def run() -> dict[str, Any]:
+            from watchtower.outbound.blocking import Dialler, dialling  # noqa: PLC0415 - probe workers do without urllib3
+
             try:
-                future.set_result(self._send(action, region, parameters))
+                with dialling(Dialler()):
+                    return self._send(action, region, parameters)
             except Exception as error:  # noqa: BLE001 - boto3 and its credential providers raise anything
                 explained = _explain(error, action)
                 if explained.trouble is Trouble.CREDENTIALS:
                     self.close()
-                future.set_exception(explained)
+                raise explained from None
 
         try:
             async with asyncio.timeout(DEADLINE_S):
                 if self._running is not None and not self._running.done():
                     await asyncio.gather(asyncio.wrap_future(self._running), return_exceptions=True)
-                self._running = future
-                threading.Thread(target=run, name="aws", daemon=True).start()
-                return await asyncio.wrap_future(future)
+                self._running = self._threads.submit(run)
+                return await asyncio.wrap_future(self._running)
+        except NoThreadError as error:
+            raise AwsError(Trouble.UNREACHABLE, action, network_phrase(error)) from None
         except TimeoutError:
             raise AwsError(Trouble.UNREACHABLE, action, f"AWS did not answer in {DEADLINE_S:g} s") from None
 
@@ -275,11 +279,19 @@ def _explain(error: Exception, action: str) -> AwsError:
         case exceptions.ReadTimeoutError():
             trouble, text = Trouble.UNREACHABLE, f"AWS did not answer in {READ_TIMEOUT_S:g} s"
         case exceptions.ConnectionError():
-            trouble, text = Trouble.UNREACHABLE, f"AWS is unreachable: {clean(str(error))}"
+            is_proxy = isinstance(error, exceptions.ProxyConnectionError)
+            trouble, text = Trouble.UNREACHABLE, f"AWS is unreachable: {_cause(error, is_proxy=is_proxy)}"
         case _:
             trouble = Trouble.UNREACHABLE
             text = f"{action} failed ({name}); check AWS_ENDPOINT_URL, the proxy and the credentials"
     return AwsError(trouble, action, text)
+
+
+def _cause(error: Exception, *, is_proxy: bool) -> str:
+    why = network_phrase(error)
+    if is_proxy:
+        return proxy_phrase("the proxy", error) or f"{why or 'no connection'}, through the proxy"
+    return f"{clean(str(error))} ({why})" if why else clean(str(error))
 
 
 def _refusal(response: Mapping[str, Any], operation: str, action: str) -> tuple[Trouble, str]:

@@ -25,6 +25,7 @@ from watchtower.core.chaos.experiments import Experiment
 from watchtower.core.formatting import clean
 from watchtower.core.secret import Secret
 from watchtower.core.settings import ClusterSettings
+from watchtower.outbound.sockets import NEXT_ADDRESS_AFTER_S
 
 PORT: Final = 7406
 CONNECT_S: Final = 10.0
@@ -204,7 +205,9 @@ class AgentFault:
             on = self._experiment.on
             tls = _trust(agent_keys(self._cluster, on.host, on.port or PORT)).client
             async with asyncio.timeout(CONNECT_S):
-                self._stream = await asyncio.open_connection(on.host, on.port or PORT, ssl=tls)
+                self._stream = await asyncio.open_connection(
+                    on.host, on.port or PORT, ssl=tls, happy_eyeballs_delay=NEXT_ADDRESS_AFTER_S
+                )
         return self._stream
 
     async def _ask(self, step: _Step, deadline_s: float = 0.0) -> _Answer:

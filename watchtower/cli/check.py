@@ -39,6 +39,7 @@ from watchtower.errors import ConfigError
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.recorder import Trace
 from watchtower.notify.transport import ThreadTransport
+from watchtower.outbound.sockets import NEXT_ADDRESS_AFTER_S
 from watchtower.probes.permissions import check_permissions
 
 SERVICES_SHOWN_MAX: Final = 200
@@ -322,7 +323,7 @@ async def _test_connect(what: str, host: str, port: int) -> Outcome:
     """A refused connection is not a failure, because it shows that the host is reachable."""
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            _, writer = await asyncio.open_connection(host, port)
+            _, writer = await asyncio.open_connection(host, port, happy_eyeballs_delay=NEXT_ADDRESS_AFTER_S)
     except ConnectionRefusedError:
         return Outcome(
             what, None, f"{host}:{port} refused the connection: reachable, but the peer is not running"

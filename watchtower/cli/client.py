@@ -12,6 +12,7 @@ import getpass
 import http.client
 import json
 import os
+import socket
 import sys
 import urllib.error
 import urllib.request
@@ -34,6 +35,7 @@ from watchtower.cli.options import (
 from watchtower.cli.output import fail
 from watchtower.core.formatting import clean
 from watchtower.core.settings import Settings
+from watchtower.outbound import sockets
 
 LOCAL_PEER: Final = "http://127.0.0.1:8080"
 READ_TIMEOUT_S: Final = 4.0
@@ -189,6 +191,24 @@ class Client:
             fail(str(error) if isinstance(error, RefusedError) else f"no answer: {error}")
 
 
+class _Handler(urllib.request.HTTPHandler, urllib.request.HTTPSHandler):
+    """HTTP and HTTPS over the first address of a name that answers."""
+
+    def do_open(
+        self, http_class: Any, req: urllib.request.Request, **options: Any
+    ) -> http.client.HTTPResponse:
+        def connection(*args: Any, **kwargs: Any) -> Any:
+            made = http_class(*args, **kwargs)
+            made._create_connection = _connect  # noqa: SLF001 - http.client has no public way
+            return made
+
+        return super().do_open(connection, req, **options)
+
+
+def _connect(goal: tuple[str, int], timeout_s: float, _source: object = None) -> socket.socket:
+    return sockets.connect(sockets.addresses_of(goal[0]), goal[1], timeout_s)
+
+
 class Peers:
     """HTTP requests to an ordered list of peers. A request that fails raises NoAnswerError."""
 
@@ -198,8 +218,7 @@ class Peers:
         # No handlers for redirects and proxies: requests go to the peers and nowhere else.
         self._opener = urllib.request.OpenerDirector()
         for handler in (
-            urllib.request.HTTPHandler(),
-            urllib.request.HTTPSHandler(),
+            _Handler(),
             urllib.request.HTTPDefaultErrorHandler(),
             urllib.request.HTTPErrorProcessor(),
         ):

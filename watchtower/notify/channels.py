@@ -12,6 +12,7 @@ import importlib
 import logging
 import re
 import sys
+import threading
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
 from typing import Any, Final
@@ -102,6 +103,8 @@ _TAKES_ALL: Final = frozenset(("json", "jsons", "form", "forms", "xml", "xmls"))
 """Custom receivers, whose response bodies cannot be interpreted."""
 _BESIDE_HTTP: Final = frozenset(("apprise.plugins.cups", "apprise.plugins.nostr.base"))
 """Plugins that import requests but send over another protocol."""
+_importing: Final = threading.Lock()
+"""apprise's modules import one another, so a second thread could be given one that is half loaded."""
 
 MASK: Final = "***"
 _PART_MIN: Final = 6
@@ -213,7 +216,8 @@ def warm(channels: Iterable[Channel]) -> dict[str, str]:
 
 def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
     try:
-        found = parsed(channel.url.reveal())
+        with _importing:
+            found = parsed(channel.url.reveal())
     except Exception as error:  # noqa: BLE001 - a parser of any of 170 plugins may raise anything
         raise DeliveryError(f"channel {channel.name}: the URL is unusable ({type(error).__name__})") from None
     if found is None:

@@ -12,7 +12,6 @@ import contextlib
 import re
 import smtplib
 import socket
-import ssl
 import time
 import warnings
 from email.headerregistry import Address
@@ -32,6 +31,9 @@ from watchtower.core.model import Outcome
 from watchtower.notify.claims import CONNECT_TIMEOUT_S
 from watchtower.notify.message import Message, Tone, around_links, clean, defused, plain
 from watchtower.notify.recorder import SLOW, Ending, Recorder, current, phrase
+from watchtower.outbound import files
+from watchtower.outbound.blocking import Dialler
+from watchtower.outbound.failures import NO_ANSWER
 
 with warnings.catch_warnings():
     # apprise imports a module that was removed in Python 3.13.
@@ -237,9 +239,17 @@ class Refused(smtplib.SMTPResponseException):
 class _Session(smtplib.SMTP):
     """SMTP with a short connect timeout, `timeout` for each reply, and UTF-8 logins."""
 
+    def __init__(self, dialler: Dialler, mode: str, **where: Any) -> None:
+        self._dialler, self._mode = dialler, mode
+        self.tls = None if mode == SMTPSecureMode.INSECURE else files.authorities()
+        super().__init__(**where)
+
     def _get_socket(self, host: str, port: int, timeout: float) -> socket.socket:
         # smtplib's extension point for connecting.
-        sock: socket.socket = super()._get_socket(host, port, min(CONNECT_TIMEOUT_S, timeout))  # type: ignore[misc] # not in its stubs
+        connect_s = min(CONNECT_TIMEOUT_S, timeout)
+        sock = self._dialler.connect(host, port, connect_s, is_verified=self.tls is not None)
+        if self.tls is not None and self._mode == SMTPSecureMode.SSL:
+            sock = self.tls.wrap_socket(sock, server_hostname=host)
         sock.settimeout(timeout)
         return sock
 
@@ -251,10 +261,6 @@ class _Session(smtplib.SMTP):
         """The same; None asks for a challenge first."""
         answer = super().auth_cram_md5(challenge)
         return answer and Utf8(answer)
-
-
-class _TlsSession(_Session, smtplib.SMTP_SSL):
-    """The same with TLS from the first byte."""
 
 
 class Mail(NotifyEmail):  # type: ignore[no-untyped-call] # apprise is untyped
@@ -286,13 +292,13 @@ class Mail(NotifyEmail):  # type: ignore[no-untyped-call] # apprise is untyped
             is_unsupported = isinstance(error, smtplib.SMTPNotSupportedError)
             exchange.error = "the server offers no STARTTLS or no login" if is_unsupported else phrase(error)
             self.ended = recorder.ending(is_accepted=False)
-            timed_out = self.ended.is_fenced or self.ended.detail == "no answer in time"
+            timed_out = self.ended.is_fenced or exchange.error == NO_ANSWER
             if timed_out and time.monotonic() - began > SLOW_S:
                 self.ended = replace(self.ended, detail=SLOW)
         return self.ended.outcome is Outcome.ACCEPTED
 
     def _converse(self, recorder: Recorder, mail: bytes, receipt: str) -> Ending:
-        smtp = self._greeted()
+        smtp = self._greeted(recorder.dialler)
         recorder.watch(smtp.sock)
         try:
             hand_over(smtp, str(self.from_addr[1]), str(self.targets[0][1]), mail, recorder)
@@ -308,22 +314,18 @@ class Mail(NotifyEmail):  # type: ignore[no-untyped-call] # apprise is untyped
         _quit(smtp)
         return recorder.settled
 
-    def _greeted(self) -> smtplib.SMTP:
+    def _greeted(self, dialler: Dialler) -> smtplib.SMTP:
         """A session that is encrypted and logged in, as the URL says. Raises as smtplib does."""
-        context = ssl.create_default_context()
         where: dict[str, Any] = {"host": self.smtp_host, "port": int(self.port or 0)}
         where["timeout"] = float(self.socket_read_timeout)
         # Without it smtplib asks the resolver, and no mail leaves while that hangs.
         where["local_hostname"] = name = own_domain(socket.gethostname(), HOSTS)
-        if self.secure_mode == SMTPSecureMode.SSL:
-            smtp: smtplib.SMTP = _TlsSession(**where, context=context)
-        else:
-            smtp = _Session(**where)
+        smtp = _Session(dialler, str(self.secure_mode), **where)
         try:
             if not name and smtp.sock is not None:
                 smtp.local_hostname = _address_literal(smtp.sock.getsockname()[0])
             if self.secure_mode == SMTPSecureMode.STARTTLS:
-                smtp.starttls(context=context)
+                smtp.starttls(context=smtp.tls)
             if self.user and self.password:
                 smtp.login(self.user, self.password)
         except (smtplib.SMTPException, OSError):

@@ -3,7 +3,7 @@
 apprise returns only True or False, so "rejected" and "accepted, but the response was lost" look alike. Hooks
 in requests' HTTPAdapter.send and urllib3's HTTPConnection.request distinguish them for calls made under a
 Recorder. The second hook runs after connect and TLS, the last moment at which the fence can refuse. The first
-also chooses the proxy of every request.
+also chooses the proxy and the certificate authorities of every request.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import errno
 import inspect
 import json
 import logging
+import os
 import re
 import smtplib
 import socket
@@ -26,18 +27,33 @@ from contextvars import ContextVar
 from email.utils import parsedate_to_datetime
 from enum import StrEnum
 from importlib.metadata import version
+from importlib.util import find_spec
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 import requests.adapters
+import requests.sessions
+import requests.utils
 import urllib3.connection
 import urllib3.exceptions
 from msgspec import Struct
+from msgspec.structs import replace
 
 from watchtower.core.formatting import clean
 from watchtower.core.model import Outcome
 from watchtower.errors import DeliveryError
-from watchtower.proxies import proxy_for, proxy_name
+from watchtower.outbound import files
+from watchtower.outbound.blocking import Dialler, dialling
+from watchtower.outbound.failures import (
+    NO_ANSWER,
+    CaFileError,
+    at_last_known,
+    causes,
+    network_phrase,
+    proxy_phrase,
+)
+from watchtower.outbound.names import SLOW as SLOW_RESOLVER
+from watchtower.proxies import SOCKS_PORT, is_socks, proxy_for, proxy_name
 
 BODY_MAX: Final = 65_536
 BODY_SHOWN: Final = 120
@@ -46,6 +62,7 @@ _AMBIGUOUS_STATUS: Final = (502, 504, 520, 524)
 """Gateway errors: the upstream server may have accepted the message."""
 _WAIT: Final = 429
 _PROXY_LOGIN: Final = 407
+_DEFAULT_CA: Final = requests.utils.DEFAULT_CA_BUNDLE_PATH
 _TUNNEL_STATUS: Final = re.compile(r"Tunnel connection failed: ([0-9]{3})")
 """http.client reports the proxy's answer to CONNECT only in this text."""
 SLOW: Final = "the mail server was too slow to be sent the message; raise the channel's `timeout`"
@@ -166,6 +183,8 @@ class Recorder:
         self._socket: socket.socket | None = None
         self.exchanges: list[Exchange] = []
         self.settled: Ending | None = None
+        self.dialler = Dialler(lambda: not self._is_abandoned and fence())
+        self.authorities: ssl.SSLContext | None = None
 
     @property
     def last(self) -> Exchange:
@@ -175,6 +194,13 @@ class Recorder:
     def shown(self, answer: bytes) -> str:
         """The start of a response as one clean line. Redacted first: a truncated secret would not match."""
         return clean(self._redact(answer.decode("utf-8", "replace"))[: BODY_SHOWN * 4], BODY_SHOWN)
+
+    def requested(self, url: str) -> None:
+        """Called for each HTTP request before it connects. Raises to stop it."""
+        del url
+        if self.last.status == _WAIT:
+            # Some plugins retry by themselves before the requested delay has passed.
+            raise requests.ConnectionError("the channel asked to wait")
 
     def begin(self) -> Exchange:
         """A new exchange, still connecting."""
@@ -245,6 +271,7 @@ class Recorder:
                 sock.shutdown(socket.SHUT_RDWR)
         if settled is not None:
             return settled
+        self.dialler.failed()
         if has_left:
             return Ending(outcome=Outcome.AMBIGUOUS, detail="no answer within the time budget")
         if sock is not None:
@@ -252,7 +279,8 @@ class Recorder:
         if not self.exchanges:
             return Ending(outcome=Outcome.NOT_SENT, detail="watchtower did not begin to send in time")
         through = f" through {self.last.proxy}" if self.last.proxy else ""
-        return Ending(outcome=Outcome.NOT_SENT, detail=f"no connection{through} within the time budget")
+        why = SLOW_RESOLVER if self.dialler.is_resolving else f"no connection{through} within the time budget"
+        return Ending(outcome=Outcome.NOT_SENT, detail=at_last_known(why, self.dialler.trouble))
 
     def ending(self, *, is_accepted: bool, receipt: str = "", proof: Proof = Proof.ANSWER) -> Ending:
         """The result of the attempt. `is_accepted` is the plugin's return value, which needs `proof`.
@@ -269,9 +297,28 @@ class Recorder:
         # Not simply the last exchange: some plugins end with a successful logout.
         last = next((one for one in reversed(self.exchanges) if not one.is_good), self.last)
         lost = next((exchange for exchange in self.exchanges if _is_lost(exchange)), None)
-        if lost is not None and last.refused is None:
-            return Ending(outcome=Outcome.AMBIGUOUS, detail=_ambiguous_detail(lost))
-        return last.refused or _negative(last)
+        if last.refused is not None:
+            return last.refused
+        ending = (
+            Ending(outcome=Outcome.AMBIGUOUS, detail=_ambiguous_detail(lost)) if lost else _negative(last)
+        )
+        if last.status:
+            return ending
+        self.dialler.failed()
+        return replace(ending, detail=at_last_known(ending.detail, self.dialler.trouble))
+
+
+class Rehearsal(Recorder):
+    """Notes the URLs that a plugin asks for, and lets no request connect. The plugin's log is muted."""
+
+    def __init__(self) -> None:
+        super().__init__(lambda: False)
+        self.urls: list[str] = []
+
+    def requested(self, url: str) -> None:
+        """Note `url`, and stop the request."""
+        self.urls.append(url)
+        raise requests.ConnectionError("only a rehearsal")
 
 
 def _negative(last: Exchange) -> Ending:
@@ -311,7 +358,8 @@ def recording(recorder: Recorder) -> Iterator[Recorder]:
     """Everything requests sends within the block, in this thread, is seen by `recorder`."""
     token = _recorder.set(recorder)
     try:
-        yield recorder
+        with dialling(recorder.dialler):
+            yield recorder
     finally:
         _recorder.reset(token)
 
@@ -337,6 +385,7 @@ def install() -> None:
         _assert_hook_points()
         _hook_adapter()
         _hook_connection()
+        _hook_files()
         _hook_logger()
         _is_installed = True
 
@@ -346,6 +395,9 @@ def _assert_hook_points() -> None:
         ("requests", version("requests"), requests.adapters.HTTPAdapter, "send", "request"),
         ("urllib3", version("urllib3"), urllib3.connection.HTTPConnection, "request", "method"),
         ("urllib3", version("urllib3"), urllib3.connection.HTTPConnection, "connect", "self"),
+        ("urllib3", version("urllib3"), urllib3.connection.HTTPConnection, "_new_conn", "self"),
+        ("urllib3", version("urllib3"), urllib3.connection.HTTPSConnection, "connect", "self"),
+        ("requests", version("requests"), requests.adapters.HTTPAdapter, "cert_verify", "verify"),
     )
     for library, release, owner, name, parameter in points:
         function = owner.__dict__.get(name)
@@ -374,12 +426,11 @@ def _hook_adapter() -> None:
         recorder = _recorder.get()
         if recorder is None:
             return original(self, request, *args, **kwargs)
-        if recorder.last.status == _WAIT:
-            # Some plugins retry by themselves before the requested delay has passed.
-            raise requests.ConnectionError("the channel asked to wait")
+        recorder.requested(url)
         exchange = recorder.begin()
         exchange.proxy = proxy_name(proxy) if proxy else ""
         try:
+            _prepare(recorder, url, proxy, kwargs)
             response = original(self, request, *args, **kwargs)
             exchange.status = response.status_code
             wait = response.headers.get("Retry-After", "")
@@ -393,7 +444,9 @@ def _hook_adapter() -> None:
             if exchange.status == _WAIT and not exchange.retry_after_s:
                 exchange.retry_after_s = asked_s(document, wait)
         except (OSError, urllib3.exceptions.HTTPError) as error:
-            if exchange.proxy and not exchange.has_left and not exchange.is_fenced:
+            if exchange.proxy and not (
+                exchange.has_left or exchange.is_fenced or isinstance(error, CaFileError)
+            ):
                 exchange.error = _proxy_phrase(exchange.proxy, error)
                 raise ProxyFailedError(exchange.error) from None
             exchange.error = phrase(error)
@@ -401,6 +454,21 @@ def _hook_adapter() -> None:
         return response
 
     requests.adapters.HTTPAdapter.send = send  # type: ignore[method-assign] # a hook is put in on purpose
+
+
+def _prepare(recorder: Recorder, url: str, proxy: str | None, options: dict[str, Any]) -> None:
+    """Change the options of a request, so that the libraries neither read a CA file nor ask the resolver."""
+    verify, recorder.authorities = options.get("verify", True), None
+    if verify and url.lower().startswith("https:"):
+        recorder.authorities = files.authorities(verify if isinstance(verify, str) else _DEFAULT_CA)
+        options["verify"] = True
+    if proxy and is_socks(proxy) and find_spec("socks"):
+        try:
+            parts = urllib3.util.parse_url(proxy)
+        except ValueError:
+            return  # requests says so
+        address = recorder.dialler.reachable(parts.host or "", parts.port or SOCKS_PORT)
+        options["proxies"] = {"all": parts._replace(host=f"[{address}]" if ":" in address else address).url}
 
 
 def _read(response: requests.Response, body_max: int) -> bytes:
@@ -437,6 +505,45 @@ def _hook_connection() -> None:
     urllib3.connection.HTTPConnection.request = request  # type: ignore[method-assign] # a hook is put in on purpose
 
 
+def _hook_files() -> None:
+    """Take certificate authorities and `~/.netrc` from outbound/files.py."""
+    cert_verify = requests.adapters.HTTPAdapter.cert_verify
+    connect = urllib3.connection.HTTPSConnection.connect
+
+    def kept() -> ssl.SSLContext | None:
+        return recorder.authorities if (recorder := _recorder.get()) else None
+
+    def verify_by_file(
+        self: requests.adapters.HTTPAdapter, conn: Any, url: str, verify: Any, cert: Any
+    ) -> None:
+        if kept() is None or cert:
+            cert_verify(self, conn, url, verify, cert)
+
+    def connect_verified(self: urllib3.connection.HTTPSConnection) -> None:
+        if (context := kept()) is not None and self.ssl_context is None:
+            self.ca_certs = self.ca_cert_dir = None
+            if self.cert_file:  # urllib3 would load the client's certificate into a context that others share
+                self.ca_cert_data = b"".join(context.get_ca_certs(binary_form=True))
+            else:
+                self.ssl_context = context
+            if self.proxy_config is not None:
+                self.proxy_config = self.proxy_config._replace(ssl_context=context)
+        connect(self)
+
+    def login(url: str) -> tuple[str, str] | None:
+        return files.netrc_login(url) if _recorder.get() else requests.utils.get_netrc_auth(url)
+
+    requests.adapters.HTTPAdapter.cert_verify = verify_by_file  # type: ignore[method-assign] # a hook is put in on purpose
+    urllib3.connection.HTTPSConnection.connect = connect_verified  # type: ignore[method-assign] # a hook is put in on purpose
+    requests.sessions.get_netrc_auth = login  # type: ignore[attr-defined,assignment] # a hook is put in on purpose
+
+
+def load_authorities() -> None:
+    """Read what HTTPS channels trust, ahead of the first alert. Raises CaFileError."""
+    bundle = os.environ.get("REQUESTS_CA_BUNDLE") or os.environ.get("CURL_CA_BUNDLE")
+    files.authorities(bundle or _DEFAULT_CA)
+
+
 def _hook_logger() -> None:
     """Capture the exceptions that plugins catch and log, mostly at a disabled level."""
     logger = logging.getLogger("apprise")
@@ -444,6 +551,8 @@ def _hook_logger() -> None:
 
     def is_enabled_for(level: int) -> bool:
         recorder, error = _recorder.get(), sys.exc_info()[1]
+        if isinstance(recorder, Rehearsal):
+            return False
         if recorder is not None and error is not None:
             recorder.met(error)
         return original(level)
@@ -531,37 +640,32 @@ def retry_after_s(value: str, now_wall: float) -> float:
 
 def _is_raised_in(error: BaseException, functions: frozenset[str]) -> bool:
     """True when the exception came out of one of these functions."""
-    frames = (frame for cause in _causes(error) for frame, _ in traceback.walk_tb(cause.__traceback__))
+    frames = (frame for cause in causes(error) for frame, _ in traceback.walk_tb(cause.__traceback__))
     return any(frame.f_code.co_name in functions for frame in frames)
 
 
 _PHRASES: Final[tuple[tuple[type[BaseException], str], ...]] = (
-    (Fenced, "the claim ran out"),
-    (ssl.SSLCertVerificationError, "the certificate is not trusted"),
-    (ssl.SSLError, "the TLS handshake failed"),
-    (socket.gaierror, "the name does not resolve"),
-    (urllib3.exceptions.NameResolutionError, "the name does not resolve"),
-    (ConnectionRefusedError, "connection refused"),
+    (urllib3.exceptions.NewConnectionError, "no connection"),
     (urllib3.exceptions.ConnectTimeoutError, "no connection in time"),
-    (urllib3.exceptions.ReadTimeoutError, "no answer in time"),
-    (ConnectionResetError, "the connection was reset"),
-    (BrokenPipeError, "the connection was closed"),
-    (ConnectionError, "the connection was closed"),
+    (urllib3.exceptions.ReadTimeoutError, NO_ANSWER),
     (urllib3.exceptions.ProtocolError, "the connection broke off"),
-    (TimeoutError, "no answer in time"),
+    (TimeoutError, NO_ANSWER),
     (smtplib.SMTPServerDisconnected, "the server hung up"),
 )
+"""For what outbound/failures.py has no words, or knows only as a timeout."""
 
 
 def phrase(error: BaseException) -> str:
     """The cause of `error` as a fixed phrase. Exception texts contain URLs, and therefore secrets."""
     if isinstance(error, ProxyFailedError):
         return str(error)
-    chain = list(_causes(error))
-    for kind, text in _PHRASES:
-        if any(isinstance(cause, kind) for cause in chain):
-            return text
-    return type(chain[-1]).__name__
+    chain = list(causes(error))
+    if any(isinstance(cause, Fenced) for cause in chain):
+        return "the claim ran out"
+    if (text := network_phrase(error)) and text != NO_ANSWER:
+        return text
+    texts = (text for kind, text in _PHRASES if any(isinstance(cause, kind) for cause in chain))
+    return next(texts, "an unexpected error")
 
 
 def _proxy_phrase(proxy: str, error: BaseException) -> str:
@@ -570,14 +674,10 @@ def _proxy_phrase(proxy: str, error: BaseException) -> str:
         return f"{proxy} needs SOCKS, which is not installed: pip install PySocks"
     if isinstance(error, requests.exceptions.InvalidURL | urllib3.exceptions.LocationValueError):
         return f"the URL of {proxy} is not valid"
-    for cause in _causes(error):
-        if isinstance(cause, ConnectionRefusedError):
-            return f"{proxy} refuses the connection"
-        if isinstance(cause, socket.gaierror):
-            return f"the name of {proxy} does not resolve"
+    for cause in causes(error):
         if answer := _TUNNEL_STATUS.match(str(cause)):
             return f"{proxy} answers HTTP {answer[1]}"
-    return f"{phrase(error)}, through {proxy}"
+    return proxy_phrase(proxy, error) or f"{phrase(error)}, through {proxy}"
 
 
 def own_fault(error: BaseException) -> str:
@@ -593,16 +693,3 @@ def own_fault(error: BaseException) -> str:
 def is_own_fault(outcome: Outcome, detail: str) -> bool:
     """True if an attempt ended with an internal error. The detail of a rejection is the channel's text."""
     return outcome in (Outcome.NOT_SENT, Outcome.AMBIGUOUS) and OWN_FAULT in detail
-
-
-def _causes(error: BaseException) -> Iterator[BaseException]:
-    seen: set[int] = set()
-    queue = [error]
-    while queue and len(seen) < 20:
-        cause = queue.pop(0)
-        if id(cause) in seen:
-            continue
-        seen.add(id(cause))
-        yield cause
-        inner = (cause.__cause__, cause.__context__, getattr(cause, "reason", None), *cause.args)
-        queue += [item for item in inner if isinstance(item, BaseException)]

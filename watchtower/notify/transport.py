@@ -1,6 +1,6 @@
 """One attempt at a channel: apply its template, choose a format, and call its plugin in a thread.
 
-Each channel has its own daemon threads, so a hanging Slack delays neither mail nor shutdown. Nothing is
+Each attempt has its own daemon thread, so a hanging Slack delays neither mail nor shutdown. Nothing is
 retried here but in a simpler form; claims.py decides what a result means for the notification.
 """
 
@@ -11,9 +11,9 @@ import contextlib
 import json
 import logging
 import re
-import threading
 from collections import Counter
 from collections.abc import Callable, Iterable
+from concurrent.futures import Future
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
@@ -48,13 +48,16 @@ from watchtower.notify.recorder import (
     Found,
     Proof,
     Recorder,
+    Rehearsal,
     Trace,
     install,
     is_own_fault,
+    own_fault,
     recording,
 )
 from watchtower.notify.slack import Slack
 from watchtower.notify.webhook import Webhook
+from watchtower.outbound.threads import Threads
 
 log = logging.getLogger(__name__)
 
@@ -77,6 +80,7 @@ _TEXT_MESSAGES: Final = frozenset(
      "telesign", "mobilemessage", "notifyre", "sns", "twilio")
 )  # fmt: skip
 """Services that accept longer text but split it into several SMS."""
+_RSYSLOG: Final = frozenset(("rsyslog",))
 _NTFY: Final = frozenset(("ntfy", "ntfys"))
 _NTFY_BYTES_MAX: Final = 3_900
 """ntfy turns a body over 4096 bytes into an attachment."""
@@ -84,6 +88,8 @@ _TITLE_GAP: Final = 2
 _FORM_REFUSED: Final = (400, 413, 422)
 
 THREADS_MAX: Final = 2
+THREADS_KEPT_MAX: Final = 8
+"""Threads that are started ahead, for a host that can start no more when the alert comes."""
 SEARCH_BODY_MAX: Final = 2_097_152
 """A page of a busy Slack channel's history is far longer than any answer to a message."""
 
@@ -125,6 +131,7 @@ class ThreadTransport:
     def __init__(self, is_broken: Callable[[str], bool] = lambda _: False) -> None:
         self._is_broken = is_broken
         self._running: Counter[str] = Counter()
+        self._threads = Threads("delivery")
 
     @property
     def full(self) -> frozenset[str]:
@@ -159,7 +166,9 @@ class ThreadTransport:
     async def warm(self, configured: Iterable[Channel]) -> dict[str, str]:
         """Load the plugins in a thread. Raises DeliveryError when the hooks cannot be installed."""
         install()
-        return await self._start("", partial(channels.warm, tuple(configured)))
+        configured = tuple(configured)
+        self._threads.keep(min(len(configured) + 1, THREADS_KEPT_MAX))
+        return await self._start("", partial(channels.warm, configured))
 
     def _start(self, name: str, work: Callable[[], _T]) -> asyncio.Future[_T]:
         """Run `work` in a thread; the future may be abandoned."""
@@ -167,21 +176,21 @@ class ThreadTransport:
         future: asyncio.Future[_T] = loop.create_future()
         self._running[name] += 1
 
-        def finished(settle: Callable[[], None]) -> None:
+        def finished(done: Future[_T]) -> None:
             self._running[name] -= 1
-            if not future.done():
-                settle()
+            if future.done():
+                return
+            if (error := done.exception()) is not None:
+                future.set_exception(error)
+            else:
+                future.set_result(done.result())
 
-        def body() -> None:
-            try:
-                settle = partial(future.set_result, work())
-            except Exception as error:  # noqa: BLE001 - passed on to the caller
-                settle = partial(future.set_exception, error)
+        def hand_over(done: Future[_T]) -> None:
             # If the loop is closed, nothing is waiting.
             with contextlib.suppress(RuntimeError):
-                loop.call_soon_threadsafe(finished, settle)
+                loop.call_soon_threadsafe(finished, done)
 
-        threading.Thread(target=body, name=f"delivery-{name}", daemon=True).start()
+        self._threads.submit(work).add_done_callback(hand_over)
         return future
 
 
@@ -240,7 +249,16 @@ def search(
                 return Found(trace=Trace.MERGED)
             return Found(trace=Trace.UNKNOWN, detail=f"{plugin.service_name} cannot be searched")
     except Exception as error:  # noqa: BLE001 - any plugin may raise; the message is sent as a possible repeat
-        return Found(trace=Trace.UNKNOWN, detail=f"the search failed: {type(error).__name__}")
+        return Found(trace=Trace.UNKNOWN, detail=f"the search failed: {own_fault(error)}")
+
+
+def rehearse(channel: Channel, message: Message) -> list[str]:
+    """The URLs with which an HTTP plugin would begin to send `message`. Nothing is sent or looked up."""
+    rehearsal = Rehearsal()
+    # A plugin may raise anything for the request that was stopped.
+    with contextlib.suppress(Exception), recording(rehearsal):
+        _send(channels.build(channel), message, rehearsal)
+    return rehearsal.urls
 
 
 def _closed(channel: Channel, plugin: NotifyBase, message: Message, recorder: Recorder) -> bool:
@@ -260,6 +278,9 @@ def _send(plugin: NotifyBase, message: Message, recorder: Recorder, ended: str =
         kind = NotifyType.SUCCESS if ended else pagers.event_of(message)
     first = fit(plugin, message)
     if channels.proof_of(plugin) is Proof.NONE and not isinstance(plugin, Mail):
+        recorder.dialler.is_direct = True
+        if _is(plugin, _RSYSLOG):  # it hands the name to sendto, which no hook sees
+            plugin.host = recorder.dialler.ipv4(plugin.host)
         recorder.begin_unseen()
     if _notify(plugin, kind, first):
         return True

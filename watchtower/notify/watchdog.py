@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import ssl
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from typing import Final
 
 import aiohttp
-from requests.utils import get_netrc_auth
 from yarl import URL
 
 from watchtower import __version__
@@ -21,7 +22,13 @@ from watchtower.core import selfcheck
 from watchtower.core.secret import Secret
 from watchtower.core.selfcheck import nobody_reached
 from watchtower.core.status import Clock, Snapshot, WatchdogStats
-from watchtower.proxies import proxy_for, proxy_name
+from watchtower.outbound import files
+from watchtower.outbound.blocking import Dialler
+from watchtower.outbound.failures import NO_ANSWER, at_last_known, network_phrase, proxy_phrase
+from watchtower.outbound.names import is_address
+from watchtower.outbound.sessions import Resolver
+from watchtower.outbound.threads import Threads
+from watchtower.proxies import RESOLVING_HERE, SOCKS_PORT, is_socks, proxy_for, proxy_name
 
 log = logging.getLogger(__name__)
 
@@ -30,6 +37,7 @@ RETRY_S: Final = 10.0
 CLUSTER: Final = "cluster"
 PEER: Final = "peer"
 _HEADERS: Final = {"User-Agent": f"watchtower/{__version__}"}
+_threads: Final = Threads("watchdog")
 
 
 class Watchdog:
@@ -47,14 +55,11 @@ class Watchdog:
 
     async def run(self) -> None:
         """Ping until cancelled. Failed pings never raise."""
-        timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
-        async with aiohttp.ClientSession(timeout=timeout, headers=_HEADERS) as session:
-            while True:
-                snap = self._snapshot()
-                self._log_reachability(snap)
-                pings = [self._ping(session, *one, snap) for one in self._due(snap)]
-                await asyncio.gather(*pings)
-                await asyncio.sleep(1.0)  # noqa: TID251 - it paces itself: a ping is due by the clock alone
+        while True:
+            snap = self._snapshot()
+            self._log_reachability(snap)
+            await asyncio.gather(*(self._ping(*one, snap) for one in self._due(snap)))
+            await asyncio.sleep(1.0)  # noqa: TID251 - it paces itself: a ping is due by the clock alone
 
     def _log_reachability(self, snap: Snapshot) -> None:
         """Log when alerts become undeliverable, and when that ends."""
@@ -76,6 +81,7 @@ class Watchdog:
             if url is None:
                 self.stats.held.pop(name, None)
                 continue
+            _threads.keep(1)
             refusal = ask(snap)
             if refusal != self.stats.held.get(name, ""):
                 log.info("watchdog ping of the %s %s", name, f"paused: {refusal}" if refusal else "resumed")
@@ -83,12 +89,12 @@ class Watchdog:
             if not refusal and self._clock.now().boot >= self._due_boot.get(name, 0.0):
                 yield name, url
 
-    async def _ping(self, session: aiohttp.ClientSession, name: str, url: Secret, snap: Snapshot) -> None:
+    async def _ping(self, name: str, url: Secret, snap: Snapshot) -> None:
         breaker = self._breakers().get(Purpose.WATCHDOG, name, self._clock.now().boot)
         call = breaker.begin(self._clock.now().boot)
         if call is None:
             return
-        why = await _request(session, url)
+        why = await _request(url)
         now = self._clock.now()
         if why:
             breaker.fail(call, now.boot, why)
@@ -100,29 +106,102 @@ class Watchdog:
         self._due_boot[name] = now.boot + (min(RETRY_S, every_s) if why else every_s)
 
 
-async def _request(session: aiohttp.ClientSession, url: Secret) -> str:
+async def _request(url: Secret) -> str:
     """Send a ping. Returns "" on success, else a reason that contains no part of the URL."""
     proxy = None
     try:
         proxy = proxy_for(url.reveal())
-        if proxy and proxy.startswith("socks"):  # aiohttp has no SOCKS
-            proxy = None
-        goal, through = _with_login(url.reveal()), _with_login(proxy) if proxy else None
-        async with session.get(goal, allow_redirects=False, proxy=through) as response:
+        goal, through = await _with_login(url.reveal()), await _with_login(proxy) if proxy else None
+        if through is not None and is_socks(through.scheme):
+            return await _through_socks(goal, through)
+        return await _get(goal, through)
+    except OSError as error:
+        return network_phrase(error) or "no connection"
+    except ValueError:
+        return f"the URL of {proxy_name(proxy)} is not valid" if proxy else "its URL is not valid"
+
+
+async def _get(goal: URL, through: URL | None) -> str:
+    hop, proxy = through or goal, proxy_name(str(through)) if through else ""
+    resolver = Resolver(hop)
+    try:
+        async with (
+            aiohttp.ClientSession(
+                connector=aiohttp.TCPConnector(resolver=resolver, use_dns_cache=False),
+                timeout=aiohttp.ClientTimeout(total=TIMEOUT_S),
+                headers=_HEADERS,
+            ) as session,
+            session.get(goal, allow_redirects=False, proxy=through) as response,
+        ):
             if response.status < 300:
                 return ""
             why = f"HTTP {response.status}"
-    except TimeoutError:
-        why = "no answer in time"
     except aiohttp.ClientHttpProxyError as error:
         why = f"HTTP {error.status}"
-    except (aiohttp.ClientError, ValueError, OSError) as error:
-        why = type(error).__name__
-    return f"{why}, through {proxy_name(proxy)}" if proxy else why
+    except aiohttp.InvalidURL:
+        raise
+    except (aiohttp.ClientError, OSError) as error:
+        if proxy and (why := proxy_phrase(proxy, error)):
+            return why
+        why = resolver.why(error, hop.raw_host or "")
+    return f"{why}, through {proxy}" if proxy else why
 
 
-def _with_login(text: str) -> URL:
+async def _through_socks(goal: URL, through: URL) -> str:
+    proxy = proxy_name(str(through))
+    try:
+        why = await asyncio.wrap_future(_threads.submit(lambda: _get_by_curl(goal, through)))
+    except OSError as error:
+        why = network_phrase(error) or "no connection"
+    return f"{why}, through {proxy}" if why else ""
+
+
+def _get_by_curl(goal: URL, through: URL) -> str:
+    """The ping by libcurl, because aiohttp has no SOCKS. Blocks, and may raise OSError."""
+    import pycurl  # noqa: PLC0415 - a peer with workers saves this memory
+
+    dialler, port = Dialler(), through.port or SOCKS_PORT
+    resolved = [(through.raw_host or "", port, False)]
+    if through.scheme in RESOLVING_HERE:
+        resolved.append((goal.raw_host or "", goal.port or 0, goal.scheme == "https"))
+    entries = []
+    for host, number, is_verified in resolved:
+        found = dialler.addresses(host, number, is_verified=is_verified)
+        listed = ",".join(f"[{one}]" if ":" in one else one for one in found)
+        entries += [] if is_address(host) else [f"{host}:{number}:{listed}"]
+    with closing(pycurl.Curl()) as curl:
+        curl.setopt(pycurl.URL, str(goal))
+        curl.setopt(pycurl.PROXY, str(through.with_port(port)))
+        curl.setopt(pycurl.NOPROXY, "")
+        curl.setopt(pycurl.RESOLVE, entries)
+        curl.setopt(pycurl.USERAGENT, _HEADERS["User-Agent"])
+        curl.setopt(pycurl.TIMEOUT, round(TIMEOUT_S))
+        curl.setopt(pycurl.NOSIGNAL, True)
+        curl.setopt(pycurl.WRITEFUNCTION, len)
+        if goal.scheme == "https":
+            trusted = files.authorities().get_ca_certs(binary_form=True)
+            if trusted:
+                curl.setopt(pycurl.CAINFO_BLOB, "".join(map(ssl.DER_cert_to_PEM_cert, trusted)).encode())
+            if folder := ssl.get_default_verify_paths().capath:
+                curl.setopt(pycurl.CAPATH, folder)
+        try:
+            curl.perform()
+        except pycurl.error as error:
+            phrases = {
+                pycurl.E_COULDNT_CONNECT: "no connection",
+                pycurl.E_OPERATION_TIMEDOUT: NO_ANSWER,
+                pycurl.E_PEER_FAILED_VERIFICATION: "the certificate is not trusted",
+                pycurl.E_SSL_CONNECT_ERROR: "the TLS handshake failed",
+            }
+            return at_last_known(phrases.get(int(error.args[0]), "no valid answer"), dialler.trouble)
+        status: int = curl.getinfo(pycurl.RESPONSE_CODE)
+    return "" if status < 300 else f"HTTP {status}"
+
+
+async def _with_login(text: str) -> URL:
     """A URL without a login gets the one that `~/.netrc` has for its host."""
     url = URL(text)
-    login = None if url.user or url.password else get_netrc_auth(text)
+    if url.user or url.password:
+        return url
+    login = await asyncio.wrap_future(_threads.submit(lambda: files.netrc_login(text)))
     return url.with_user(login[0]).with_password(login[1]) if login else url

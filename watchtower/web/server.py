@@ -24,6 +24,7 @@ from watchtower.core.settings import Settings
 from watchtower.core.status import ClusterStatus, HistoryReader, Snapshot
 from watchtower.core.view import HeldVerdict
 from watchtower.errors import ClusterError
+from watchtower.outbound.names import NAMES
 from watchtower.supervision import TaskSupervisor
 from watchtower.web.api.alertmanager import AlertmanagerApi
 from watchtower.web.api.builtin import BuiltinApi
@@ -371,9 +372,9 @@ class Listener:
         """Bind, and pass requests to `server`. Raises OSError."""
         self._server = server
         self._loop = asyncio.get_running_loop()
-        found = await self._loop.getaddrinfo(
-            self._host, self._port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-        )
+        # A peer that listens on its own name must start while the resolver is down.
+        own = await NAMES.resolve_async(self._host, is_verified=False)
+        found = [socket.getaddrinfo(one, self._port, flags=socket.AI_NUMERICHOST)[0] for one in own.addresses]
         try:
             for family, address in dict.fromkeys((family, address) for family, *_, address in found):
                 self._sockets.append(_listening(family, address))

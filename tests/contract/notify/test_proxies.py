@@ -6,7 +6,6 @@ import asyncio
 import os
 import threading
 
-import aiohttp
 import pytest
 from support.aws.account import stand_in
 from support.cluster.processes import Target, wait_for
@@ -50,12 +49,7 @@ def send(url, record=None):
 
 def ping(url):
     """Why one ping of the watchdog failed, or ""."""
-
-    async def once():
-        async with aiohttp.ClientSession() as session:
-            return await watchdog._request(session, Secret(url))
-
-    return asyncio.run(once())
+    return asyncio.run(watchdog._request(Secret(url)))
 
 
 @pytest.mark.parametrize(

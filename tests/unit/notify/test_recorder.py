@@ -91,7 +91,7 @@ def test_a_fence_that_refuses_raises_and_marks_the_exchange() -> None:
             requests.ConnectionError(urllib3.exceptions.ProtocolError("x", ConnectionResetError())),
             "was reset",
         ),
-        (RuntimeError("token"), "RuntimeError"),
+        (RuntimeError("token"), "an unexpected error"),
     ],
 )
 def test_causes_are_reported_as_fixed_phrases(error: Exception, words: str) -> None:

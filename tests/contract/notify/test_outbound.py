@@ -1,0 +1,454 @@
+"""Messages and pings to real servers, while the resolver, an address, a file or a limit of the host fails."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+from support.aws.account import stand_in
+from support.cluster.processes import Target, wait_for
+from support.notify.builders import MESSAGE, settings
+from support.notify.resolver import Nameserver, as_resolver
+from support.ports import free_port
+from support.servers.proxies import Proxy, in_thread, pump
+from support.servers.targets import Listener
+from support.sinks.authority import make_ca
+from support.sinks.http import HttpSink
+from support.sinks.mail import MailSink
+
+from watchtower import lookahead
+from watchtower.aws.client import AwsClient
+from watchtower.cli.client import Peers
+from watchtower.clock import SystemClock
+from watchtower.core.model import Outcome
+from watchtower.core.secret import Secret
+from watchtower.core.settings import Channel, WatchdogSettings
+from watchtower.notify import destinations, recorder, transport, watchdog
+from watchtower.notify.recorder import Recorder
+from watchtower.outbound import sockets
+from watchtower.outbound.names import FAILS, NAMES, SLOW
+
+HERE = ("127.0.0.1",)
+MAIL = "?from=watchtower@example.test&to=ops@example.test"
+HEX = "0123456789abcdef0123456789abcdef"
+
+
+@pytest.fixture(autouse=True)
+def dns():
+    """The nameserver of this process."""
+    with as_resolver(Nameserver(hook=HERE, other=HERE, proxy=HERE)) as server:
+        yield server
+
+
+@pytest.fixture
+def ca(tmp_path, monkeypatch):
+    """A trusted authority that vouches for hook.test."""
+    made = make_ca(tmp_path, "hook.test")
+    for name in ("REQUESTS_CA_BUNDLE", "SSL_CERT_FILE"):
+        monkeypatch.setenv(name, str(made.ca_file))
+    return made
+
+
+def send(url, fence=lambda: True, timeout_s=0.0):
+    """The detail of one attempt; "" if it was accepted."""
+    recorder.install()
+    channel = Channel(name="hook", url=Secret(url), schema=url.partition(":")[0], timeout_s=timeout_s)
+    ending = transport.attempt(channel, MESSAGE, Recorder(fence))
+    return "" if ending.outcome is Outcome.ACCEPTED else ending.detail
+
+
+def ping(url):
+    """Why one ping of the watchdog failed, or ""."""
+    return asyncio.run(watchdog._request(Secret(url)))
+
+
+def reach(url):
+    """A ping for an http URL, else a message."""
+    return ping(url) if url.startswith("http") else send(url)
+
+
+@contextlib.contextmanager
+def receiver(kind, ca):
+    """The URL of a receiver of that kind at hook.test."""
+    if kind == "ping":
+        with contextlib.closing(Target()) as target:
+            yield f"http://hook.test:{target.port}/"
+    elif kind.startswith("json"):
+        with HttpSink(tls=ca.context if kind == "jsons" else None) as sink:
+            yield f"{kind}://hook.test:{sink.port}/"
+    else:
+        with MailSink(tls=None if kind == "insecure" else ca.context, implicit=kind == "ssl") as sink:
+            yield f"mailto{'' if kind == 'insecure' else 's'}://hook.test:{sink.port}{MAIL}&mode={kind}"
+
+
+@contextlib.contextmanager
+def black_hole(address, port):
+    """An address at which connections hang: its queue is full, so the kernel drops their first packet."""
+    with socket.create_server((address, port), backlog=0), socket.socket() as filler:
+        filler.connect((address, port))
+        yield
+
+
+def port_of(url):
+    """The port in a URL of `receiver`."""
+    return int(url.split(":")[2].replace("?", "/").partition("/")[0])
+
+
+KINDS = {"json": False, "jsons": True, "insecure": False, "starttls": True, "ssl": True, "ping": False}
+
+
+# The resolver
+
+
+@pytest.mark.parametrize(("kind", "has_tls"), KINDS.items())
+def test_the_last_address_serves(dns, ca, kind, has_tls):
+    """While the resolver fails or hangs; after a day only with TLS; never after NXDOMAIN."""
+    with receiver(kind, ca) as url:
+        assert reach(url) == ""
+        dns.is_failing = True
+        assert reach(url) == ""
+        for key, known in NAMES._known.items():
+            NAMES._known[key] = replace(known, at_boot=known.at_boot - 90_000)
+        assert reach(url) == ("" if has_tls else FAILS)
+        dns.is_failing = False
+        assert reach(url) == ""
+        del dns.zone["hook.test"]
+        assert reach(url) == "the name does not resolve"
+        dns.zone["hook.test"] = HERE
+        assert reach(url) == ""
+        dns.hang()
+        assert reach(url) == ""
+
+
+@pytest.mark.parametrize("kind", ["jsons", "starttls", "ssl"])
+def test_tls_verifies_the_name_at_the_last_address(dns, ca, kind):
+    """The address now belongs to somebody with a certificate for another name."""
+    NAMES.resolve("other.test", is_verified=True)
+    dns.is_failing = True
+    with receiver(kind, ca) as url:
+        why = send(url.replace("hook.test", "other.test"))
+    assert why == f"the certificate is not trusted, at the last known address: {FAILS}"
+
+
+def test_a_slow_resolver_is_named_and_does_not_move_the_fence(dns, monkeypatch):
+    """Nothing leaves when the answer comes at last; the next attempt has its address."""
+    monkeypatch.setattr(watchdog, "TIMEOUT_S", 0.2)
+    dns.hang()
+    with HttpSink() as sink:
+        url, until_s = f"json://hook.test:{sink.port}/", time.monotonic() + 0.5
+        assert send(url, lambda: time.monotonic() < until_s) == SLOW
+        assert ping(f"http://hook.test:{sink.port}/") == SLOW
+        dns.answer()
+        assert send(url) == ""
+        assert len(sink.received) == 1
+
+
+def test_only_the_name_of_a_proxy_is_resolved(dns, monkeypatch):
+    """Its last address serves too. Without one nothing goes around it, and both causes are named."""
+    with HttpSink() as sink, contextlib.closing(Target()) as target, in_thread(Proxy()) as proxy:
+        monkeypatch.setenv("http_proxy", f"http://proxy.test:{proxy.port}")
+        urls = (f"json://hook.test:{sink.port}/", f"http://hook.test:{target.port}/")
+        dns.is_failing = True
+        assert {reach(url) for url in urls} == {f"{FAILS} for the name of the proxy proxy.test:{proxy.port}"}
+        for dns.is_failing in (False, True):
+            assert {reach(url) for url in urls} == {""}
+        assert (len(proxy.heads), len(sink.received), target.hits) == (4, 2, 2)
+    assert set(dns.asked) == {"proxy.test"}
+
+
+def test_plugins_without_http_use_the_last_address(dns):
+    """Syslog over UDP hands the name to the kernel's sendto."""
+    with socket.socket(type=socket.SOCK_DGRAM) as server:
+        server.bind(("127.0.0.1", 0))
+        server.settimeout(10)
+        for dns.is_failing in (False, True):
+            assert send(f"rsyslog://hook.test:{server.getsockname()[1]}") == ""
+            assert server.recv(4096)
+
+
+def test_other_code_in_the_process_sees_the_real_resolver(dns):
+    """Probes may run here. The hooks act only within an attempt."""
+    dns.zone["localhost"] = ("127.0.0.9",)
+    NAMES._lookup = lambda name: dns.zone[name]
+    with recorder.recording(Recorder(lambda: True)):
+        assert socket.gethostbyname("localhost") == "127.0.0.9"
+        assert {one[4][0] for one in socket.getaddrinfo("localhost", 1)} == {"127.0.0.9"}
+    assert "127.0.0.9" not in {one[4][0] for one in socket.getaddrinfo("localhost", 1)}
+
+
+# Looking ahead
+
+
+@pytest.mark.parametrize(
+    ("url", "hosts"),
+    [
+        ("jsons://user:password@hook.test:8443/x", {"hook.test"}),
+        (f"slack://T1JJ3T3L2/A1BRTD4JD/{HEX[:24]}", {"hooks.slack.com"}),
+        ("slack://xoxb-1234-1234-4ddbc191d40ee098cbaae6f3523ada2d/#ops", {"slack.com"}),
+        (f"pagerduty://{HEX}?region=eu", {"events.eu.pagerduty.com"}),
+        (f"tgram://123456789:{HEX}/42", {"api.telegram.org"}),
+        ("ntfys://hook.test/alerts", {"hook.test"}),
+        (
+            f"o365://ops@example.test/tenant/{HEX}/{HEX}/to@example.test",
+            {"login.microsoftonline.com", "graph.microsoft.com"},
+        ),
+        (f"mailtos://example.test{MAIL}&smtp=relay.test", {"relay.test"}),
+        ("irc://chat.test/#ops", {"chat.test"}),
+        ("aprs://N0CALL:12345@N1CALL", {"euro.aprs2.net"}),
+        ("syslog://", set()),
+    ],
+)
+def test_the_hosts_of_a_channel_are_known_ahead(dns, caplog, url, hosts):
+    """Finding them out asks no resolver, connects nowhere and logs nothing."""
+    assert destinations.prepare(settings({"chat": url})) == hosts
+    assert (dns.asked, caplog.text) == ([], "")
+
+
+@pytest.mark.parametrize(
+    ("proxy", "hosts"),
+    [
+        ("http://proxy.test:3128", {"proxy.test"}),
+        ("socks5h://proxy.test", {"proxy.test"}),
+        ("socks5://proxy.test", {"proxy.test", "hook.test", "switch.test"}),
+        ("http://jane:12/password@proxy.test:3128", set()),
+    ],
+)
+def test_behind_a_proxy_its_name_is_looked_up_ahead(monkeypatch, proxy, hosts):
+    """The names that it resolves for us are not shown to our resolver, nor is a part of its login."""
+    monkeypatch.setenv("all_proxy", proxy)
+    pings = WatchdogSettings(ping=Secret("https://switch.test/x"))
+    assert destinations.prepare(replace(settings({"chat": "jsons://hook.test/"}), watchdog=pings)) == hosts
+
+
+def test_a_peer_looks_ahead_and_remembers_across_a_restart(dns, tmp_path, caplog):
+    """A channel that a reload has added was never used, and is reached by a process without a resolver."""
+    file = tmp_path / "a" / lookahead.FILE
+    file.parent.mkdir()
+    file.write_text("{damaged")
+    with HttpSink() as sink:
+        url = f"json://hook.test:{sink.port}/"
+        running = [replace(settings({"chat": "json://other.test/"}), storage_path=str(tmp_path))]
+
+        async def run():
+            await lookahead.restore_addresses(running[-1])
+            async with lookahead.looking_ahead(lambda: running[-1]):
+                await asyncio.to_thread(wait_for, lambda: "other.test" in dns.asked, 30, "a lookup")
+                running.append(replace(running[0], channels=settings({"chat": url}).channels))
+                await asyncio.to_thread(
+                    wait_for, lambda: file.read_text().count("127.0.0.1") == 2, 30, "the file"
+                )
+
+        asyncio.run(run())
+        assert "is ignored: it is damaged" in caplog.text
+        assert sink.received == []
+        with as_resolver(Nameserver()) as after:
+            after.is_failing = True
+            asyncio.run(lookahead.restore_addresses(running[-1]))
+            assert send(url) == ""
+
+
+# Addresses
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_all_addresses_are_tried_side_by_side(dns, ca, kind):
+    """Two hang and one refuses, before the one that works."""
+    dns.zone["hook.test"] = ("127.0.0.2", "127.0.0.3", "127.0.0.4", *HERE)
+    with (
+        receiver(kind, ca) as url,
+        black_hole("127.0.0.2", port_of(url)),
+        black_hole("127.0.0.3", port_of(url)),
+    ):
+        until_s = time.monotonic() + 4
+        assert (ping(url) if kind == "ping" else send(url, lambda: time.monotonic() < until_s)) == ""
+
+
+def test_a_plugin_that_tries_addresses_in_turn_is_given_one_that_answers(dns):
+    """As IRC does, with one timeout for all."""
+    dns.zone["hook.test"] = ("127.0.0.2", *HERE)
+    record, port = Recorder(lambda: True), free_port()
+    record.dialler.is_direct = True
+    with socket.create_server(("127.0.0.1", port)), black_hole("127.0.0.2", port), recorder.recording(record):
+        found = socket.getaddrinfo("hook.test", port, 0, socket.SOCK_STREAM)
+        socket.create_connection(("hook.test", port), 2).close()
+    assert [one[4] for one in found] == [("127.0.0.1", port)]
+
+
+def test_aws_and_the_command_line_try_all_addresses(dns, monkeypatch):
+    """They wait longer for one address than a person would."""
+    dns.zone["hook.test"] = ("127.0.0.2", *HERE)
+    with stand_in() as account:
+        for name, value in account.environ.items():
+            monkeypatch.setenv(name, value.replace("//127.0.0.1", "//hook.test"))
+        with black_hole("127.0.0.2", port_of(os.environ["AWS_ENDPOINT_URL"])):
+            client = AwsClient(SystemClock())
+            assert asyncio.run(client.call("route53", "ListHostedZones"))["HostedZones"] == []
+            client.close()
+    monkeypatch.setattr(sockets, "addresses_of", dns)
+    with contextlib.closing(Target()) as target, black_hole("127.0.0.2", target.port):
+        assert Peers([f"http://hook.test:{target.port}"]).get("/") == {"db": "up"}
+
+
+@pytest.mark.parametrize("kind", ["json", "ping"])
+def test_an_address_that_accepts_and_hangs_goes_last(dns, ca, kind, monkeypatch):
+    """It wins every race, as IPv6 does on a path that drops large packets."""
+    monkeypatch.setattr(watchdog, "TIMEOUT_S", 2.0)
+    dns.zone["hook.test"] = ("127.0.0.2", *HERE)
+    with receiver(kind, ca) as url, socket.create_server(("127.0.0.2", port_of(url))):
+        once = ping if kind == "ping" else lambda url: send(url, timeout_s=2.0)
+        assert once(url).endswith("no answer in time")
+        assert once(url) == ""
+
+
+def test_the_error_that_says_most_is_named(dns):
+    """An address that this host cannot use at all does not hide the refusal at another."""
+    dns.zone["hook.test"] = ("::ffff:127.0.0.1", "127.0.0.1")
+    port = free_port()
+    with black_hole("127.0.0.2", port):
+        with pytest.raises(ConnectionRefusedError):
+            sockets.connect(["127.0.0.2", "127.0.0.1"], port, 0.3)
+        with pytest.raises(TimeoutError):
+            sockets.connect(["127.0.0.2"], port, 0.1)
+    assert {send(f"json://hook.test:{port}/"), ping(f"http://hook.test:{port}/")} == {"connection refused"}
+
+
+# SOCKS
+
+
+@pytest.mark.parametrize("scheme", ["socks5h", "socks5"])
+@pytest.mark.parametrize("tls", ["", "s"])
+def test_a_ping_goes_through_a_socks_proxy(dns, ca, monkeypatch, scheme, tls):
+    """Also at its last address, and never around it."""
+    goals = []
+
+    async def socks(reader, writer):
+        await reader.readexactly((await reader.readexactly(2))[1])
+        writer.write(b"\5\0")
+        is_name = (await reader.readexactly(4))[3] == 3
+        goals.append(await reader.readexactly((await reader.readexactly(1))[0] if is_name else 4))
+        port = int.from_bytes(await reader.readexactly(2))
+        onward_reader, onward_writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(b"\5\0\0\1" + bytes(6))
+        with contextlib.closing(onward_writer):
+            await asyncio.gather(pump(reader, onward_writer), pump(onward_reader, writer))
+
+    async def switch(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
+
+    with in_thread(Listener(switch, ca.context if tls else None)) as target:
+        url = f"http{tls}://hook.test:{target.port}/"
+        with in_thread(Listener(socks)) as proxy:
+            monkeypatch.setenv("all_proxy", f"{scheme}://proxy.test:{proxy.port}")
+            for dns.is_failing in (False, True):
+                assert ping(url) == ""
+        dns.is_failing = False
+        assert ping(url) == f"no connection, through the proxy proxy.test:{proxy.port}"
+    assert goals == [b"hook.test" if scheme == "socks5h" else bytes([127, 0, 0, 1])] * 2
+
+
+# The host
+
+
+def _hanging(file: Path):
+    file.unlink()
+    os.mkfifo(file)
+
+
+@pytest.mark.parametrize("kind", ["jsons", "starttls"])
+@pytest.mark.parametrize(
+    "fault",
+    [Path.unlink, lambda file: file.write_text("damaged"), _hanging],
+    ids=["gone", "damaged", "hangs"],
+)
+def test_a_ca_file_that_fails_after_the_start(ca, kind, fault):
+    """What was read ahead serves. A new file counts at once, so an authority can be withdrawn."""
+    with receiver(kind, ca) as url:
+        destinations.prepare(settings({"chat": url}))
+        fault(ca.ca_file)
+        assert send(url) == ""
+        if ca.ca_file.is_fifo():
+            # Its reader may open it a second time, so it goes before the reader is set free.
+            with ca.ca_file.open("wb"):
+                ca.ca_file.unlink()
+        make_ca(ca.ca_file.parent)
+        wait_for(lambda: send(url) == "the certificate is not trusted", 10, "the new file")
+
+
+def test_a_ca_file_that_was_never_there_is_named(tmp_path, monkeypatch):
+    """The proxy is not blamed, and the message is not sent without verification."""
+    monkeypatch.setenv("REQUESTS_CA_BUNDLE", str(tmp_path / "missing.pem"))
+    monkeypatch.setenv("https_proxy", "http://proxy.test:1")
+    assert send("jsons://hook.test/") == "the CA file cannot be read"
+
+
+def test_a_netrc_that_hangs(tmp_path, monkeypatch):
+    """Its last login serves."""
+    file = tmp_path / "netrc"
+    file.write_text("machine hook.test login a password b")
+    monkeypatch.setenv("NETRC", str(file))
+    with HttpSink() as sink:
+        url = f"json://hook.test:{sink.port}/"
+        assert send(url) == ""
+        _hanging(file)
+        assert send(url) == ""
+        file.write_text("")
+        assert [one.headers["Authorization"] for one in sink.received] == ["Basic YTpi"] * 2
+
+
+EXHAUSTED = """
+import asyncio, contextlib, json, os, resource, sys, threading
+from support.notify.builders import MESSAGE, settings
+from watchtower import lookahead
+from watchtower.notify.recorder import Recorder
+from watchtower.notify.transport import ThreadTransport
+from watchtower.outbound.names import NAMES
+
+async def main():
+    running, transport = settings(json.loads(sys.argv[2])), ThreadTransport()
+    await transport.warm(running.channels.values())
+    async with lookahead.looking_ahead(lambda: running):
+        while not NAMES.knows(["localhost"]):
+            await asyncio.sleep(0.05)
+        if sys.argv[1] == "threads":
+            threading.stack_size(2**50)
+        else:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
+            with contextlib.suppress(OSError):
+                while True:
+                    os.dup(0)
+        for channel in [*running.channels.values()] * 3:
+            print((await transport.post(channel, MESSAGE, Recorder(lambda: True))).outcome.value)
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.parametrize("limit", ["threads", "descriptors"])
+def test_a_process_at_its_limit_still_sends(ca, tmp_path, limit):
+    """Its first messages come when it can start no thread, or open no file."""
+    with receiver("jsons", ca) as hook, receiver("starttls", ca) as mail:
+        urls = {
+            "hook": hook.replace("hook.test", "localhost"),
+            "mail": mail.replace("hook.test", "localhost"),
+        }
+        done = subprocess.run(
+            [sys.executable, "-c", EXHAUSTED, limit, json.dumps(urls)],
+            env=os.environ | {"PYTHONPATH": str(Path(__file__).parents[2])},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            cwd=tmp_path,
+            timeout=120,
+            check=False,
+        )
+    assert done.stdout.split() == ["accepted"] * 6, done.stderr

@@ -1,0 +1,74 @@
+"""Finds out where channels and the watchdog will connect, so that names and CA files are ready in time."""
+
+from __future__ import annotations
+
+import re
+import socket
+from contextlib import suppress
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+from watchtower.core.settings import Channel, Settings
+from watchtower.errors import DeliveryError
+from watchtower.notify import channels, recorder, transport
+from watchtower.notify.email import Mail
+from watchtower.notify.message import Message, direct
+from watchtower.notify.recorder import Proof, Rehearsal, recording
+from watchtower.notify.slack import Slack
+from watchtower.outbound import files
+from watchtower.outbound.failures import CaFileError
+from watchtower.proxies import resolved_here
+
+_FIXED_URL: Final = re.compile(r"https?://[a-z0-9.-]+(?=/|$)")
+_DOCUMENTATION: Final = ("service_url", "setup_url")
+
+
+def prepare(settings: Settings) -> set[str]:
+    """The hosts that sending will resolve. Reads the CA files that it needs, so it may block for seconds."""
+    recorder.install()
+    message = direct(settings=settings, kind="test", title="Test", lines=(), delivery_id="0", at_wall=0.0)
+    pings = (settings.watchdog.ping, settings.watchdog.peer_pings.get(settings.me))
+    hosts = {host for url in pings if url is not None for host in resolved_here(url.reveal())}
+    for channel in settings.channels.values():
+        with suppress(DeliveryError):  # the dispatcher logs an unusable channel
+            hosts |= _prepare(channel, message)
+    return hosts
+
+
+def _prepare(channel: Channel, message: Message) -> set[str]:
+    with recording(Rehearsal()):  # without the plugin's warnings, which would be repeated each time
+        plugin = channels.build(channel)
+    if channels.proof_of(plugin) is Proof.NONE:
+        if isinstance(plugin, Mail) and not plugin.is_plaintext:
+            with suppress(CaFileError):  # it is logged, and named by each attempt
+                files.authorities()
+        return _hosts_without_http(plugin)
+    # Only the plugin knows its URL: most have fixed hosts, which depend on a region or a mode.
+    urls = transport.rehearse(channel, message)
+    fixed = _fixed_urls(plugin)
+    if not isinstance(plugin, Slack) and any(url.startswith(f"{one}/") for url in urls for one in fixed):
+        urls += fixed  # the first request may be a login at another host
+    if any(url.startswith("https:") for url in urls):
+        with suppress(CaFileError):  # as above
+            recorder.load_authorities()
+    return {host for url in urls for host in resolved_here(url)}
+
+
+def _fixed_urls(plugin: Any) -> list[str]:
+    """Scheme and host of the URLs that the class of a plugin declares."""
+    values = (getattr(type(plugin), name) for name in dir(type(plugin)) if name not in _DOCUMENTATION)
+    return [found[0] for value in values if isinstance(value, str) and (found := _FIXED_URL.match(value))]
+
+
+def _hosts_without_http(plugin: Any) -> set[str]:
+    if hasattr(plugin, "smtp_host"):
+        # apprise's own mail plugins greet with the address of this host's name.
+        return {plugin.smtp_host} | (set() if isinstance(plugin, Mail) else {socket.gethostname()})
+    if "nostr" in plugin.schemas():
+        return {urlsplit(relay).hostname or "" for relay in plugin.relays}
+    if "aprs" in plugin.schemas():
+        from apprise.plugins.aprs import APRS_LOCALES  # noqa: PLC0415 - plugins are loaded when they are used
+
+        return {APRS_LOCALES[plugin.locale]}
+    # In other URLs a token may stand where the host would be.
+    return {plugin.host} if any("{host}" in template for template in plugin.templates) else set()

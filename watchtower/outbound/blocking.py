@@ -1,0 +1,168 @@
+"""Makes blocking libraries connect by the rules of this package: requests, boto3 and apprise's plugins.
+
+They have no setting for that, so hooks in urllib3 and socket do it. These act only within `dialling`, in that
+thread, so a probe in the same process is not affected.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import ssl
+import threading
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from functools import cache
+from typing import Any, Final
+
+import urllib3.connection
+import urllib3.exceptions
+
+from watchtower.outbound import sockets
+from watchtower.outbound.names import NAMES, Answer, is_address
+
+CONNECT_S: Final = 10.0
+"""For a library that sets no timeout."""
+TRIAL_S: Final = 3.0
+
+_lock: Final = threading.Lock()
+
+
+class Dialler:
+    """The connections of one attempt. It looks each name up once, however many requests there are.
+
+    `is_wanted` ends the wait for a slow resolver. `trouble` is that of the resolver, if the latest connection
+    has met any. `is_direct` says that a library connects to every name that it resolves, without a proxy.
+    """
+
+    def __init__(self, is_wanted: Callable[[], bool] = lambda: True) -> None:
+        self._is_wanted = is_wanted
+        self._answers: dict[tuple[str, bool], Answer] = {}
+        self._connected: tuple[str, int] | None = None
+        self.is_resolving = self.is_direct = False
+        self.trouble = ""
+
+    def addresses(self, host: str, port: int, *, is_verified: bool) -> list[str]:
+        """The addresses of `host`, those that have failed last. Raises OSError."""
+        key = host.strip("[]"), is_verified
+        if key not in self._answers:
+            self.is_resolving, self.trouble = True, ""
+            try:
+                self._answers[key] = NAMES.resolve(key[0], is_verified=is_verified, is_wanted=self._is_wanted)
+            finally:
+                self.is_resolving = False
+        self.trouble = self._answers[key].trouble
+        return sockets.failed_last(self._answers[key].addresses, port)
+
+    def connect(self, host: str, port: int, timeout: object, *, is_verified: bool) -> socket.socket:
+        """Connect to the first address of `host` that answers. Raises OSError."""
+        timeout_s = timeout if isinstance(timeout, int | float) and timeout else CONNECT_S
+        sock = sockets.connect(self.addresses(host, port, is_verified=is_verified), port, timeout_s)
+        with contextlib.suppress(OSError):  # it was reset, which the caller finds out
+            self._connected = sock.getpeername()[0], port
+        return sock
+
+    def reachable(self, host: str, port: int) -> str:
+        """The address for a library that must connect by itself. Among several, a connection finds it."""
+        first, *others = self.addresses(host, port, is_verified=False)
+        if not others:
+            return first
+        with self.connect(host, port, TRIAL_S, is_verified=False) as sock:
+            return str(sock.getpeername()[0])
+
+    def ipv4(self, host: str) -> str:
+        """An address for a library that knows only IPv4. Raises OSError."""
+        for address in self.addresses(host, 0, is_verified=False):
+            if ":" not in address:
+                return address
+        raise socket.gaierror(socket.EAI_NONAME, "the name does not resolve")
+
+    def failed(self) -> None:
+        """The latest connection has brought no answer."""
+        if self._connected is not None:
+            sockets.note_failure(*self._connected)
+
+
+_dialler: ContextVar[Dialler | None] = ContextVar("watchtower_dialler", default=None)
+
+
+@contextlib.contextmanager
+def dialling(dialler: Dialler) -> Iterator[None]:
+    """Within the block, in this thread, `dialler` makes the connections."""
+    with _lock:
+        _install()
+    token = _dialler.set(dialler)
+    try:
+        yield
+    finally:
+        _dialler.reset(token)
+
+
+@cache
+def _install() -> None:
+    _hook_urllib3()
+    _hook_socket()
+
+
+def _hook_urllib3() -> None:
+    original = urllib3.connection.HTTPConnection._new_conn  # noqa: SLF001 - where its subclasses connect, too
+
+    def new_conn(self: urllib3.connection.HTTPConnection) -> socket.socket:
+        dialler = _dialler.get()
+        if dialler is None:
+            return original(self)
+        # A tunnel through a plain proxy verifies the channel, but not who gets the proxy's login.
+        is_verified = (
+            isinstance(self, urllib3.connection.HTTPSConnection)
+            and self.cert_reqs not in ("CERT_NONE", ssl.CERT_NONE)
+            and (self.proxy is None or self.proxy.scheme == "https")
+        )
+        try:
+            sock = dialler.connect(self._dns_host, self.port, self.timeout, is_verified=is_verified)
+        except TimeoutError as error:
+            raise urllib3.exceptions.ConnectTimeoutError(self, "no connection in time") from error
+        except OSError as error:
+            raise urllib3.exceptions.NewConnectionError(self, "no connection") from error
+        for option in self.socket_options or ():
+            sock.setsockopt(*option)
+        return sock
+
+    urllib3.connection.HTTPConnection._new_conn = new_conn  # type: ignore[method-assign] # noqa: SLF001 - a hook is put in on purpose
+
+
+def _hook_socket() -> None:
+    """For plugins that do not use HTTP. Whether they verify a name is not known here."""
+    resolve, create = socket.getaddrinfo, socket.create_connection
+    by_name, full_name = socket.gethostbyname, socket.getfqdn
+
+    def getaddrinfo(host: Any, port: Any, *args: Any, **kwargs: Any) -> Any:
+        dialler = _dialler.get()
+        if dialler is None or not host or not isinstance(host, str) or is_address(host):
+            return resolve(host, port, *args, **kwargs)
+        addresses, found = dialler.addresses(host, port, is_verified=False), []
+        if dialler.is_direct and isinstance(port, int) and args[:2] == (0, socket.SOCK_STREAM):
+            addresses = [dialler.reachable(host, port)]
+        for address in addresses:
+            with contextlib.suppress(socket.gaierror):  # of a family that was not asked for
+                found += resolve(address, port, *args, **kwargs)
+        if not found:
+            raise socket.gaierror(socket.EAI_NONAME, "the name does not resolve")
+        return found
+
+    def create_connection(address: Any, *args: Any, **kwargs: Any) -> socket.socket:
+        dialler = _dialler.get()
+        source = args[1] if len(args) > 1 else kwargs.get("source_address")
+        if dialler is None or source not in (None, ("", 0)):
+            return create(address, *args, **kwargs)
+        timeout = args[0] if args else kwargs.get("timeout")
+        return dialler.connect(address[0], int(address[1]), timeout, is_verified=False)
+
+    def gethostbyname(host: str, /) -> str:
+        dialler = _dialler.get()
+        return by_name(host) if dialler is None else dialler.ipv4(host)
+
+    def getfqdn(name: str = "") -> str:
+        return full_name(name) if _dialler.get() is None else name or socket.gethostname()
+
+    socket.gethostbyname, socket.getfqdn = gethostbyname, getfqdn
+    socket.getaddrinfo, socket.create_connection = getaddrinfo, create_connection

@@ -1,0 +1,84 @@
+"""Why a connection failed, as a fixed phrase. The texts of exceptions contain URLs, and therefore secrets."""
+
+from __future__ import annotations
+
+import errno
+import socket
+import ssl
+from collections.abc import Iterator
+from typing import Final
+
+from watchtower.outbound.names import ResolverError
+from watchtower.outbound.sockets import OUT_OF_DESCRIPTORS
+from watchtower.outbound.threads import NoThreadError
+
+
+class CaFileError(OSError):
+    """The certificate authorities have never been read."""
+
+
+NO_ANSWER: Final = "no answer in time"
+_BY_NUMBER: Final = {
+    **dict.fromkeys(OUT_OF_DESCRIPTORS, "this peer has run out of file descriptors"),
+    **dict.fromkeys((errno.ENOMEM, errno.ENOBUFS), "this peer has run out of memory"),
+    **dict.fromkeys((errno.ENETUNREACH, errno.ENETDOWN), "the network is unreachable"),
+    **dict.fromkeys((errno.EHOSTUNREACH, errno.EHOSTDOWN), "no route to the host"),
+    **dict.fromkeys((errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT), "this host has no address to connect from"),
+    **dict.fromkeys((errno.EACCES, errno.EPERM), "this host does not permit the connection"),
+    errno.ETIMEDOUT: "no connection in time",
+}
+_BY_KIND: Final[tuple[tuple[type[BaseException], str], ...]] = (
+    (CaFileError, "the CA file cannot be read"),
+    (NoThreadError, "this peer cannot start a thread"),
+    (ssl.SSLCertVerificationError, "the certificate is not trusted"),
+    (ssl.SSLError, "the TLS handshake failed"),
+    (socket.gaierror, "the name does not resolve"),
+    (ConnectionRefusedError, "connection refused"),
+    (ConnectionResetError, "the connection was reset"),
+    (ConnectionError, "the connection was closed"),
+)
+
+
+def network_phrase(error: BaseException) -> str:
+    """The cause of `error`; "" if it is none of the network or of this host."""
+    chain = list(causes(error))
+    if resolver := next((cause for cause in chain if isinstance(cause, ResolverError)), None):
+        return str(resolver.strerror)
+    for kind, text in _BY_KIND:
+        if any(isinstance(cause, kind) for cause in chain):
+            return text
+    for cause in chain:
+        if isinstance(cause, OSError) and cause.errno in _BY_NUMBER:
+            return _BY_NUMBER[cause.errno]
+    return NO_ANSWER if any(isinstance(cause, TimeoutError) for cause in chain) else ""
+
+
+def proxy_phrase(proxy: str, error: BaseException) -> str:
+    """Why the proxy of that name could not be connected to; "" if `error` does not say."""
+    for cause in causes(error):
+        if isinstance(cause, ConnectionRefusedError):
+            return f"{proxy} refuses the connection"
+        if isinstance(cause, ResolverError):
+            return f"{cause.strerror} for the name of {proxy}"
+        if isinstance(cause, socket.gaierror):
+            return f"the name of {proxy} does not resolve"
+    return ""
+
+
+def at_last_known(why: str, trouble: str) -> str:
+    """`why`, with the resolver's `trouble` if there was any: the address may be outdated."""
+    return f"{why}, at the last known address: {trouble}" if trouble else why
+
+
+def causes(error: BaseException) -> Iterator[BaseException]:
+    """`error` and the exceptions that led to it."""
+    seen: set[int] = set()
+    queue = [error]
+    while queue and len(seen) < 20:
+        cause = queue.pop(0)
+        if id(cause) in seen:
+            continue
+        seen.add(id(cause))
+        yield cause
+        inner = (cause.__cause__, cause.__context__, getattr(cause, "reason", None), *cause.args)
+        queue += [item for item in inner if isinstance(item, BaseException)]
