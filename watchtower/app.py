@@ -37,6 +37,7 @@ from watchtower.core.status import Clock, Snapshot
 from watchtower.editor import ConfigEditor
 from watchtower.history.shared import SharedHistory, without_history
 from watchtower.history.store import History, NoHistory
+from watchtower.lookahead import looking_ahead, restore_addresses
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.transport import ThreadTransport
 from watchtower.notify.watchdog import RETRY_S as PING_RETRY_S
@@ -72,6 +73,7 @@ async def run_peer(
     """
     file = HostFile(path=config_path, peer=peer, environ=environ, keep_history=keep_history)
     start = file.start()
+    await restore_addresses(start.settings)
     cleanup = AsyncExitStack()
     running, start_tasks, on_hangup = build(file, start, cleanup)
     # Modules and settings live until exit. Exclude them from garbage collection, where they cost
@@ -83,6 +85,7 @@ async def run_peer(
     loop.add_signal_handler(signal.SIGINT, running.stop)
     loop.add_signal_handler(signal.SIGHUP, on_hangup)
     _log_start(start)
+    await cleanup.enter_async_context(looking_ahead(running.settings))
     start_tasks()
     try:
         return await running.run()

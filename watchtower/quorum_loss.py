@@ -15,11 +15,10 @@ import socket
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import aiohttp
 import msgspec
-from aiohttp.abc import AbstractResolver, ResolveResult
 from cryptography.fernet import Fernet, InvalidToken, MultiFernet
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
@@ -51,7 +50,7 @@ from watchtower.core.status import (
 )
 from watchtower.core.view import View
 from watchtower.notify.dispatcher import Dispatcher
-from watchtower.probes.net.connection import Resolver
+from watchtower.outbound.sessions import Resolver
 from watchtower.probes.votes import Vantage
 
 log = logging.getLogger(__name__)
@@ -330,9 +329,6 @@ class OtherPeers:
     peer, and have a status code that matches its body.
     """
 
-    def __init__(self) -> None:
-        self._resolver = Resolver()
-
     async def ask(self, settings: Settings) -> dict[str, QuorumDoc]:
         """The valid responses that arrive within TIMEOUT_S, by peer.
 
@@ -341,14 +337,14 @@ class OtherPeers:
         others = [peer for peer in settings.cluster.peers if peer.name != settings.me]
         if not others:
             return {}
-        async with self._session(_small_packet_socket) as session:
+        async with self._session(*others, sockets=_small_packet_socket) as session:
             answers = await asyncio.gather(*(_query(session, peer) for peer in others))
         return {peer.name: answer for peer, answer in zip(others, answers, strict=True) if answer is not None}
 
     async def unanswered_when_large(self, settings: Settings) -> frozenset[str]:
         """The peers that do not respond within TIMEOUT_S if request and response fill whole packets."""
         others = [peer for peer in settings.cluster.peers if peer.name != settings.me]
-        async with self._session() as session:
+        async with self._session(*others) as session:
             timed_out = await asyncio.gather(*(_times_out_when_large(session, peer) for peer in others))
         return frozenset(peer.name for peer, is_late in zip(others, timed_out, strict=True) if is_late)
 
@@ -357,7 +353,7 @@ class OtherPeers:
         url = peer.http_url.rstrip("/") + EXCHANGE_PATH
         try:
             async with (
-                self._session() as session,
+                self._session(peer) as session,
                 session.post(url, data=token, allow_redirects=False) as response,
             ):
                 is_reply = response.status == 200 and response.headers.get("X-Watchtower-Peer") == peer.name
@@ -365,9 +361,13 @@ class OtherPeers:
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError):
             return b""
 
-    def _session(self, sockets: aiohttp.SocketFactoryType | None = None) -> aiohttp.ClientSession:
-        resolver = _AiohttpResolver(self._resolver)
-        connector = aiohttp.TCPConnector(resolver=resolver, force_close=True, socket_factory=sockets)
+    def _session(
+        self, *peers: PeerSettings, sockets: aiohttp.SocketFactoryType | None = None
+    ) -> aiohttp.ClientSession:
+        resolver = Resolver(*(peer.http_url for peer in peers))
+        connector = aiohttp.TCPConnector(
+            resolver=resolver, use_dns_cache=False, force_close=True, socket_factory=sockets
+        )
         timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
         # Ignore proxy variables, as the probes of peers do.
         return aiohttp.ClientSession(
@@ -416,20 +416,3 @@ async def _body(response: aiohttp.ClientResponse) -> bytes:
         if len(body) > ANSWER_BYTES_MAX:
             raise ValueError("the answer is too long")
     return bytes(body)
-
-
-class _AiohttpResolver(AbstractResolver):
-    """Adapts Resolver to aiohttp, so that a hanging lookup does not block the default executor."""
-
-    def __init__(self, resolver: Resolver) -> None:
-        self._resolver = resolver
-
-    async def resolve(self, host: str, port: int = 0, family: Any = 0) -> list[ResolveResult]:
-        found = await self._resolver.lookup(host, port, family)
-        return [
-            ResolveResult(hostname=host, host=address[0], port=address[1], family=af, proto=proto, flags=0)
-            for af, _, proto, _, address in found
-        ]
-
-    async def close(self) -> None:
-        """OtherPeers owns the resolver."""

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 import logging
-import os
 import secrets
 import socket
 import ssl
@@ -32,6 +31,7 @@ from watchtower.cluster.frames import FRAME_BYTES_MAX, FrameError, Message
 from watchtower.cluster.trust import Trust
 from watchtower.core.settings import LAN, PeerSettings
 from watchtower.errors import ClusterError
+from watchtower.outbound.sessions import Resolver
 from watchtower.supervision import TaskSupervisor
 
 _log = logging.getLogger(__name__)
@@ -103,6 +103,7 @@ class Links:
         self._duplicates = Duplicates()
         own = next(peer for peer in peers if peer.name == me)
         self._listener = Listener(own.raft_host, own.raft_port, trust.server, self._answer, self._rejections)
+        self._resolver = Resolver(is_tls=True)
         self._session: aiohttp.ClientSession | None = None
         self._links: dict[str, _Link] = {}
         self._dialling: dict[str, asyncio.Task[None]] = {}
@@ -132,7 +133,9 @@ class Links:
         """Listen, and begin to dial. Raises ClusterError when this peer's address cannot be bound."""
         self._receiver = receiver
         await self._listener.start()
-        connector = aiohttp.TCPConnector(ssl=self._trust.client, force_close=True, ttl_dns_cache=5, limit=0)
+        connector = aiohttp.TCPConnector(
+            ssl=self._trust.client, resolver=self._resolver, force_close=True, ttl_dns_cache=5, limit=0
+        )
         self._session = aiohttp.ClientSession(connector=connector, trust_env=False)
         self._dial_all(self._session)
         self._tasks.restarted("looking for duplicate peers", partial(self._ask_who_is_linked, self._session))
@@ -269,8 +272,7 @@ class Links:
         except aiohttp.WSServerHandshakeError as error:
             return f"it refused the connection (HTTP {error.status}); its log says why"
         except (aiohttp.ClientError, OSError, TimeoutError, ValueError) as error:
-            number = getattr(error, "errno", None)
-            why = os.strerror(number).lower() if number else type(error).__name__
+            why = self._resolver.why(error, url.raw_host or "")
             return f"not reachable at {peer.raft_host}:{peer.raft_port} ({why})"
         return await self._serve_dialled(peer, answer)
 
