@@ -19,7 +19,7 @@ from yarl import URL
 from watchtower.clock import until_tick
 from watchtower.cluster.disk import WAIT_S, FolderDisk, reason
 from watchtower.core.settings import Settings
-from watchtower.notify import destinations
+from watchtower.notify import destinations, late
 from watchtower.outbound.names import NAMES
 from watchtower.outbound.sockets import keep_spare_descriptors
 from watchtower.outbound.threads import Threads
@@ -81,6 +81,7 @@ class _Lookahead:
         prepared_s = looked_s = saved_s = -math.inf
         while True:
             keep_spare_descriptors()
+            late.close_expired()
             settings, now_s = self._settings(), asyncio.get_running_loop().time()
             if settings is not prepared or now_s - prepared_s >= LOOK_EVERY_S:
                 hosts = await asyncio.wrap_future(_threads.submit(partial(_hosts, settings)))

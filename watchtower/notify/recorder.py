@@ -42,6 +42,7 @@ from msgspec.structs import replace
 from watchtower.core.formatting import clean
 from watchtower.core.model import Outcome
 from watchtower.errors import DeliveryError
+from watchtower.notify import late
 from watchtower.outbound import files
 from watchtower.outbound.blocking import Dialler, dialling
 from watchtower.outbound.failures import (
@@ -62,6 +63,8 @@ _AMBIGUOUS_STATUS: Final = (502, 504, 520, 524)
 """Gateway errors: the upstream server may have accepted the message."""
 _WAIT: Final = 429
 _PROXY_LOGIN: Final = 407
+_LATE_S: Final = 1.0
+"""A connection that took this long is named as the reason why the time to send ran out."""
 _DEFAULT_CA: Final = requests.utils.DEFAULT_CA_BUNDLE_PATH
 _TUNNEL_STATUS: Final = re.compile(r"Tunnel connection failed: ([0-9]{3})")
 """http.client reports the proxy's answer to CONNECT only in this text."""
@@ -145,10 +148,11 @@ class Exchange(Struct):
 
     `is_refusal`: the body reports a rejection, whatever the status. `is_unseen`: a placeholder for the
     traffic of a plugin that does not use HTTP; `refused` is the rejection that it received. `proxy` names
-    the proxy in between, if there is one.
+    the proxy in between, if there is one. `connect_s` is the time until TLS was set up.
     """
 
     proxy: str = ""
+    connect_s: float = 0.0
     has_left: bool = False
     is_fenced: bool = False
     status: int = 0
@@ -324,7 +328,9 @@ class Rehearsal(Recorder):
 def _negative(last: Exchange) -> Ending:
     """The result when the message was certainly not accepted."""
     if last.is_fenced:
-        return Ending(outcome=Outcome.NOT_SENT, detail="its time to send had run out", is_fenced=True)
+        through = f" through {last.proxy}" if last.proxy else ""
+        why = f": connecting{through} took {last.connect_s:.0f} s" if last.connect_s > _LATE_S else ""
+        return Ending(outcome=Outcome.NOT_SENT, detail=f"its time to send had run out{why}", is_fenced=True)
     if not last.status:
         return Ending(outcome=Outcome.NOT_SENT, detail=last.error or "the plugin sent nothing")
     if last.status == _PROXY_LOGIN and last.proxy:
@@ -385,6 +391,7 @@ def install() -> None:
         _assert_hook_points()
         _hook_adapter()
         _hook_connection()
+        _hook_tls()
         _hook_files()
         _hook_logger()
         _is_installed = True
@@ -493,7 +500,7 @@ def _hook_connection() -> None:
             if self.sock is None:
                 # Plain HTTP would connect only while sending; a refused connection must stay "not sent".
                 self.connect()
-            recorder.pass_fence(self.sock)
+            _pass_fence(self, recorder)
         try:
             original(self, *args, **kwargs)
         except ValueError as error:
@@ -505,36 +512,74 @@ def _hook_connection() -> None:
     urllib3.connection.HTTPConnection.request = request  # type: ignore[method-assign] # a hook is put in on purpose
 
 
-def _hook_files() -> None:
-    """Take certificate authorities and `~/.netrc` from outbound/files.py."""
-    cert_verify = requests.adapters.HTTPAdapter.cert_verify
-    connect = urllib3.connection.HTTPSConnection.connect
+def _pass_fence(connection: urllib3.connection.HTTPConnection, recorder: Recorder) -> None:
+    try:
+        recorder.pass_fence(connection.sock)
+    except Fenced:
+        if recorder.last.connect_s > _LATE_S and isinstance(connection.sock, ssl.SSLSocket):
+            late.note_slow(_route(connection))
+            late.keep(_route(connection), connection.sock)
+            connection.sock = None
+        raise
 
-    def kept() -> ssl.SSLContext | None:
-        return recorder.authorities if (recorder := _recorder.get()) else None
+
+def _route(connection: Any) -> tuple[object, ...]:
+    """Where a TLS connection leads, by which proxy, and whom it trusts."""
+    tunnel = connection._tunnel_host, connection._tunnel_port  # noqa: SLF001 - http.client has no public way
+    return connection.host, connection.port, tunnel, connection.ssl_context, connection.cert_file
+
+
+def _hook_tls() -> None:
+    """Connect with the authorities that are kept in memory, or use a connection that was late."""
+    original = urllib3.connection.HTTPSConnection.connect
+
+    def connect(self: urllib3.connection.HTTPSConnection) -> None:
+        recorder = _recorder.get()
+        if recorder is None or recorder.authorities is None or self.ssl_context is not None:
+            original(self)
+            return
+        _trust(self, recorder.authorities)
+        route, began_s = _route(self), time.monotonic()
+        if (kept := late.take(route)) is not None:
+            self.sock, self.is_verified, self._has_connected_to_proxy = kept, True, bool(self.proxy)
+            return
+        if late.is_slow(route):
+            self.timeout = late.PATIENT_S
+        try:
+            original(self)
+        except TimeoutError:
+            late.note_slow(route)
+            raise
+        recorder.last.connect_s = time.monotonic() - began_s
+
+    urllib3.connection.HTTPSConnection.connect = connect  # type: ignore[method-assign] # a hook is put in on purpose
+
+
+def _trust(connection: urllib3.connection.HTTPSConnection, context: ssl.SSLContext) -> None:
+    connection.ca_certs = connection.ca_cert_dir = None
+    if connection.cert_file:  # urllib3 would load the client's certificate into a context that others share
+        connection.ca_cert_data = b"".join(context.get_ca_certs(binary_form=True))
+    else:
+        connection.ssl_context = context
+    if connection.proxy_config is not None:
+        connection.proxy_config = connection.proxy_config._replace(ssl_context=context)
+
+
+def _hook_files() -> None:
+    """Keep requests from looking at the CA file and `~/.netrc`, which outbound/files.py reads."""
+    cert_verify = requests.adapters.HTTPAdapter.cert_verify
 
     def verify_by_file(
         self: requests.adapters.HTTPAdapter, conn: Any, url: str, verify: Any, cert: Any
     ) -> None:
-        if kept() is None or cert:
+        recorder = _recorder.get()
+        if recorder is None or recorder.authorities is None or cert:
             cert_verify(self, conn, url, verify, cert)
-
-    def connect_verified(self: urllib3.connection.HTTPSConnection) -> None:
-        if (context := kept()) is not None and self.ssl_context is None:
-            self.ca_certs = self.ca_cert_dir = None
-            if self.cert_file:  # urllib3 would load the client's certificate into a context that others share
-                self.ca_cert_data = b"".join(context.get_ca_certs(binary_form=True))
-            else:
-                self.ssl_context = context
-            if self.proxy_config is not None:
-                self.proxy_config = self.proxy_config._replace(ssl_context=context)
-        connect(self)
 
     def login(url: str) -> tuple[str, str] | None:
         return files.netrc_login(url) if _recorder.get() else requests.utils.get_netrc_auth(url)
 
     requests.adapters.HTTPAdapter.cert_verify = verify_by_file  # type: ignore[method-assign] # a hook is put in on purpose
-    urllib3.connection.HTTPSConnection.connect = connect_verified  # type: ignore[method-assign] # a hook is put in on purpose
     requests.sessions.get_netrc_auth = login  # type: ignore[attr-defined,assignment] # a hook is put in on purpose
 
 

@@ -32,7 +32,7 @@ from watchtower.clock import SystemClock
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel, WatchdogSettings
-from watchtower.notify import destinations, recorder, transport, watchdog
+from watchtower.notify import channels, destinations, recorder, transport, watchdog
 from watchtower.notify.recorder import Recorder
 from watchtower.outbound import sockets
 from watchtower.outbound.names import FAILS, NAMES, SLOW
@@ -319,6 +319,37 @@ def test_the_error_that_says_most_is_named(dns):
         with pytest.raises(TimeoutError):
             sockets.connect(["127.0.0.2"], port, 0.1)
     assert {send(f"json://hook.test:{port}/"), ping(f"http://hook.test:{port}/")} == {"connection refused"}
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_a_late_connection_serves_the_next_attempt(ca, monkeypatch, is_closed):
+    """Behind a proxy that is slower than the fence allows. One that was closed meanwhile is not used."""
+    monkeypatch.setattr(channels, "CONNECT_TIMEOUT_S", 1.0)
+    tunnels = []
+
+    async def slow(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        tunnels.append(writer.get_extra_info("socket"))
+        await asyncio.sleep(1.5)  # noqa: TID251 - this proxy is slow
+        onward_reader, onward_writer = await asyncio.open_connection("127.0.0.1", sink.port)
+        writer.write(b"HTTP/1.1 200 Connected\r\n\r\n")
+        with contextlib.closing(onward_writer):
+            await asyncio.gather(pump(reader, onward_writer), pump(onward_reader, writer))
+
+    def attempt():
+        count = len(tunnels)
+        return send("jsons://hook.test/", lambda: len(tunnels) == count)
+
+    with HttpSink(tls=ca.context) as sink, in_thread(Listener(slow)) as proxy:
+        monkeypatch.setenv("https_proxy", f"http://127.0.0.1:{proxy.port}")
+        through = f"through the proxy 127.0.0.1:{proxy.port}"
+        assert attempt() == f"no answer in time, {through}"
+        assert attempt().startswith(f"its time to send had run out: connecting {through} took ")
+        assert sink.received == []
+        if is_closed:
+            tunnels[-1].shutdown(socket.SHUT_RDWR)
+        assert (send("jsons://hook.test/") if is_closed else attempt()) == ""
+        assert (len(sink.received), len(tunnels)) == (1, 2 + is_closed)
 
 
 # SOCKS
