@@ -23,7 +23,7 @@ from msgspec import Meta, Struct
 
 from watchtower.clock import SystemClock
 from watchtower.core.status import Clock
-from watchtower.outbound.sockets import addresses_of
+from watchtower.outbound.sockets import addresses_of, has_route
 from watchtower.outbound.threads import Job, Jobs
 
 log = logging.getLogger(__name__)
@@ -173,6 +173,10 @@ class Names:
 
     def _ask(self, name: str) -> None:
         known = _Known(self._lookup(name)[:ADDRESSES_MAX], self._clock.now().boot)
+        old = self._known.get(_key(name))
+        # While the network is down, systemd-resolved can say of every name that it does not exist.
+        if not known.addresses and old and old.addresses and not any(map(has_route, old.addresses)):
+            raise ResolverError(FAILS)
         with self._lock:
             self._known[_key(name)] = known
             self._trim()

@@ -483,3 +483,24 @@ def test_a_process_at_its_limit_still_sends(ca, tmp_path, limit):
             check=False,
         )
     assert done.stdout.split() == ["accepted"] * 6, done.stderr
+
+
+OFFLINE = """
+from watchtower.clock import SystemClock
+from watchtower.outbound.names import Names
+
+answers = [("192.0.2.1",), ()]
+names = Names(SystemClock(), lambda name: answers.pop(0))
+print(*(names.resolve("hook.test", is_verified=True).addresses[0] for _ in range(2)))
+"""
+
+
+def test_a_host_without_a_network_keeps_its_addresses():
+    """Its resolver may say that no name exists. The addresses are needed if the network returns first."""
+    done = subprocess.run(
+        ["unshare", "--map-root-user", "--net", sys.executable, "-c", OFFLINE],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.stdout.split() == ["192.0.2.1"] * 2, done.stderr

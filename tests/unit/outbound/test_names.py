@@ -14,7 +14,7 @@ from support.notify.resolver import Nameserver
 from watchtower.core.model import Instant
 from watchtower.outbound.names import FAILS, NAMES_MAX, SLOW, UNVERIFIED_S, Answer, Names, ResolverError
 
-OLD, NEW = ("192.0.2.1",), ("192.0.2.2", "2001:db8::2")
+OLD, NEW = ("127.0.0.7",), ("192.0.2.2", "2001:db8::2")
 
 
 class Clock:
