@@ -1,7 +1,7 @@
 """Makes blocking libraries connect by the rules of this package: requests, boto3 and apprise's plugins.
 
-They have no setting for that, so hooks in urllib3 and socket do it. These act only within `dialling`, in that
-thread, so a probe in the same process is not affected.
+They have no setting for that, so importing this puts hooks into urllib3 and socket. These act only within
+`dialling`, in that thread, so a probe in the same process is not affected.
 """
 
 from __future__ import annotations
@@ -9,10 +9,8 @@ from __future__ import annotations
 import contextlib
 import socket
 import ssl
-import threading
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
-from functools import cache
 from typing import Any, Final
 
 import urllib3.connection
@@ -24,8 +22,6 @@ from watchtower.outbound.names import NAMES, Answer, is_address
 CONNECT_S: Final = 10.0
 """For a library that sets no timeout."""
 TRIAL_S: Final = 3.0
-
-_lock: Final = threading.Lock()
 
 
 class Dialler:
@@ -89,19 +85,11 @@ _dialler: ContextVar[Dialler | None] = ContextVar("watchtower_dialler", default=
 @contextlib.contextmanager
 def dialling(dialler: Dialler) -> Iterator[None]:
     """Within the block, in this thread, `dialler` makes the connections."""
-    with _lock:
-        _install()
     token = _dialler.set(dialler)
     try:
         yield
     finally:
         _dialler.reset(token)
-
-
-@cache
-def _install() -> None:
-    _hook_urllib3()
-    _hook_socket()
 
 
 def _hook_urllib3() -> None:
@@ -166,3 +154,7 @@ def _hook_socket() -> None:
 
     socket.gethostbyname, socket.getfqdn = gethostbyname, getfqdn
     socket.getaddrinfo, socket.create_connection = getaddrinfo, create_connection
+
+
+_hook_urllib3()
+_hook_socket()

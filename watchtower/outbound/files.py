@@ -25,7 +25,7 @@ from watchtower.outbound.threads import Jobs
 
 log = logging.getLogger(__name__)
 
-FIRST_READ_S: Final = 4.0
+FIRST_READ_S: Final = 10.0
 _SYSTEM_FILE: Final = ssl.get_default_verify_paths().openssl_cafile
 
 _T = TypeVar("_T")
