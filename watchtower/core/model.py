@@ -95,12 +95,23 @@ class ResultKind(StrEnum):
     PENDING = "pending"
 
 
+class Basis(StrEnum):
+    """What unmet conditions test: the content of the answer, a date in it, or how well it got here."""
+
+    CONTENT = "content"
+    DATE = "date"
+    TRANSPORT = "transport"
+
+
 class Result(Struct, frozen=True, kw_only=True):
     """Outcome of one probe from this peer; not replicated.
 
     `text`: one line of at most EVIDENCE_TEXT_MAX characters, without control characters or credentials.
     `phases_ms`: whichever of resolve, connect, tls, first_byte, transfer, login and query the probe has.
     `facts`: the values that conditions test, kept for metrics and the API.
+    `basis`: of a result of the kind CONDITION.
+    `without_lookup`: the result if a slow or unanswered lookup is not held against the service; None if that
+    changes nothing.
     """
 
     service: str
@@ -111,6 +122,8 @@ class Result(Struct, frozen=True, kw_only=True):
     duration_ms: float
     phases_ms: dict[str, float] = {}
     facts: dict[str, float | str] = {}
+    basis: Basis = Basis.CONTENT
+    without_lookup: Result | None = None
 
     @property
     def finding(self) -> str:

@@ -91,10 +91,14 @@ class ProbeStats(Struct, kw_only=True):
 
 
 class Trouble(Struct, frozen=True, kw_only=True):
-    """Why probe results cannot be trusted, or "". `is_stalled`: none arrive, so even successes are stale."""
+    """Why probe results cannot be trusted, or "".
+
+    `is_stalled`: none arrive, so even successes are stale. `is_late`: probes only run late.
+    """
 
     reason: str = ""
     is_stalled: bool = False
+    is_late: bool = False
 
 
 class BreakerView(Struct, frozen=True, kw_only=True):
@@ -261,7 +265,7 @@ class OwnVotes(Struct, frozen=True, kw_only=True):
 
     `down`: failures shown not to be due to its own network; with `is_cut_off`, no target answers at all.
     `up`: those of the requested services that are up.
-    `unhealthy_reason`: why its probes are inconclusive.
+    `unhealthy_reason`: why some of its probes are inconclusive. `down` has none of those.
     `probe_again`: what to probe early, to rule out its own network.
     """
 
