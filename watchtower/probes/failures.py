@@ -53,6 +53,7 @@ LOCAL_ERRORS: Final = {
     errno.ENFILE: "this peer's machine has no free file descriptor",
     errno.ENOBUFS: "this peer's machine has no socket buffers left",
     errno.ENOMEM: "this peer's machine has no memory left",
+    errno.EAGAIN: "this peer cannot start another thread",
     errno.EADDRNOTAVAIL: "this peer has no free local port",
 }
 _UNREACHABLE: Final = {

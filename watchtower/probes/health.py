@@ -1,26 +1,33 @@
-"""The health of this peer as a vantage point: its network, event loop lag, clock and agreement with others.
+"""The health of this peer as a vantage point: network, resolver, process, clock, agreement with others.
 
-An unhealthy peer votes unknown instead of down; its successful probes still count. It recovers after two
-successful reference checks, or some seconds after the lag or the clock step.
+An unhealthy peer votes unknown instead of down, but only on the failures that its trouble can explain. It
+recovers after two successful reference checks, or some seconds after the lag or the clock step.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import errno
+import socket
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from enum import Enum, auto
 from typing import Final
 from urllib.parse import urlsplit
 
-import aiohappyeyeballs
-
 from watchtower.clock import wait_event
-from watchtower.core.model import Instant
-from watchtower.core.settings import Settings
-from watchtower.core.status import Clock
-from watchtower.probes.net.connection import Resolver
+from watchtower.core.model import Basis, Instant, Opinion, Result, ResultKind
+from watchtower.core.settings import Service, Settings
+from watchtower.core.status import Clock, Trouble
+from watchtower.probes.failures import LocalError
+from watchtower.probes.lookups import Lookups
+from watchtower.probes.net.connection import NO_ANSWER, AddressInfo, Resolver, connect
+from watchtower.probes.probe import SLOW_LOOKUP_S
+from watchtower.supervision import TaskSupervisor
 
 LATE_S: Final = 1.0
 LATE_REMEMBERED_S: Final = 10.0
+PAUSED_S: Final = 5.0
 CLOCK_STEP_S: Final = 5.0
 STEP_REMEMBERED_S: Final = 30.0
 RECOVER_AFTER_CHECKS: Final = 2
@@ -32,9 +39,62 @@ EVERY_S: Final = 5.0
 AT_MOST_EVERY_S: Final = 0.5
 TIMEOUT_S: Final = 2.0
 _PORTS: Final = {"http": 80, "https": 443, "tcp": 0}
+_SHORTAGES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
-OnCheck = Callable[[bool, float, str], None]
+
+class Reach(Enum):
+    """The outcome of a reference check. UNRESOLVED: no target has an address to try."""
+
+    REACHED = auto()
+    UNREACHED = auto()
+    UNRESOLVED = auto()
+
+
+OnCheck = Callable[[Reach, float, str], None]
 """Called with the outcome of a check, its start time and its targets."""
+
+
+class Cause(Enum):
+    """The kinds of a peer's own trouble."""
+
+    PROCESS = auto()
+    """A worker has ended, or lacks descriptors, ports, threads or memory."""
+    LAG = auto()
+    PAUSE = auto()
+    """The peer did not run for seconds, so whatever it knows may be outdated."""
+    NETWORK = auto()
+    REFERENCE_NAMES = auto()
+    """The reference has no address, so the network may be gone."""
+    RESOLVER = auto()
+    CLOCK = auto()
+    DISSENT = auto()
+
+
+_ANY_FAILURE: Final = frozenset((Cause.PAUSE, Cause.DISSENT))
+_NO_NETWORK: Final = frozenset((Cause.NETWORK, Cause.REFERENCE_NAMES))
+_NO_CONNECTION: Final = _ANY_FAILURE | _NO_NETWORK | {Cause.PROCESS}
+_EXPLAINED_BY: Final[dict[ResultKind | Basis, frozenset[Cause]]] = {
+    ResultKind.STATUS: _ANY_FAILURE,
+    Basis.CONTENT: _ANY_FAILURE,
+    Basis.DATE: _ANY_FAILURE | {Cause.CLOCK},
+    Basis.TRANSPORT: _NO_CONNECTION | {Cause.LAG},
+    ResultKind.TIMEOUT: _NO_CONNECTION | {Cause.LAG},
+    ResultKind.RESET: _NO_CONNECTION | {Cause.LAG},  # servers hang up on slow clients
+    ResultKind.TLS: _NO_CONNECTION | {Cause.CLOCK},
+}
+"""Other failures are those of _NO_CONNECTION. For what the resolver explains, see Result.without_lookup."""
+
+
+def explanations(result: Result, service: Service) -> frozenset[Cause]:
+    """The kinds of own trouble that could have caused this failed result."""
+    if service.kind == "exec":
+        return frozenset(Cause)  # what a program relies on is not known
+    is_condition = result.kind is ResultKind.CONDITION
+    causes = _EXPLAINED_BY.get(result.basis if is_condition else result.kind, _NO_CONNECTION)
+    if service.target.is_proxied():
+        causes |= _NO_NETWORK  # a proxy without a way out answers with an error page
+    # A warning is an answer: the service is not among those that this peer alone sees down.
+    return causes - _ANY_FAILURE if is_condition and result.opinion is Opinion.DEGRADED else causes
 
 
 class Health:
@@ -42,41 +102,47 @@ class Health:
 
     def __init__(self, now: Instant) -> None:
         self._successes = RECOVER_AFTER_CHECKS
-        self._reference_bad = ""
+        self._reference_bad: dict[Cause, str] = {}
         self._checked_boot = 0.0
         self.reached_boot = float("-inf")
         """The start of the first successful reference check after a failed one."""
         self._late_until_boot = 0.0
         self._late_s = 0.0
+        self._paused_until_boot = 0.0
         self._stepped_until_boot = 0.0
         self._wall_minus_boot = now.wall - now.boot
         self._since_boot = 0.0
-        self.trouble = ""
+        self.lookups = Lookups()
+        self.trouble = Trouble()
         """A problem of the scheduler or the workers; set by Vantage."""
         self.dissent = ""
         """Set by Vantage when the other peers contradict most of our down votes."""
 
-    def note_reference(self, is_reachable: bool, began_boot: float, targets: str) -> None:  # noqa: FBT001 - used as callback
+    def note_reference(self, reach: Reach, began_boot: float, targets: str) -> None:
         """Record the outcome of a reference check that began at `began_boot`."""
         self._checked_boot = began_boot
-        if is_reachable and not self._successes:
+        if reach is Reach.REACHED and not self._successes:
             self.reached_boot = began_boot
-        self._successes = self._successes + 1 if is_reachable else 0
-        if not is_reachable:
-            self._reference_bad = (
-                f"its own network may be down: it reaches no address of cluster.reference ({targets})"
-            )
+        self._successes = self._successes + 1 if reach is Reach.REACHED else 0
+        if reach is Reach.UNREACHED:
+            reason = f"its own network may be down: it reaches no address of cluster.reference ({targets})"
+            self._reference_bad = {Cause.NETWORK: reason}
+        elif reach is Reach.UNRESOLVED:
+            reason = f"its resolver gives no address for cluster.reference ({targets})"
+            self._reference_bad = {Cause.REFERENCE_NAMES: reason}
         elif self._successes >= RECOVER_AFTER_CHECKS:
-            self._reference_bad = ""
+            self._reference_bad = {}
 
     def forget_reference(self) -> None:
         """Clear a failed reference check when no targets are left that could succeed."""
-        self._successes, self._reference_bad, self.reached_boot = RECOVER_AFTER_CHECKS, "", float("-inf")
+        self._successes, self._reference_bad, self.reached_boot = RECOVER_AFTER_CHECKS, {}, float("-inf")
 
     def note_loop_lag(self, lag_s: float, now: Instant) -> None:
         """Record the event loop lag, and check for a step of the wall clock."""
         if lag_s > LATE_S:
             self._late_until_boot, self._late_s = now.boot + LATE_REMEMBERED_S, lag_s
+        if lag_s > PAUSED_S:
+            self._paused_until_boot = now.boot + LATE_REMEMBERED_S
         difference = now.wall - now.boot
         if abs(difference - self._wall_minus_boot) > CLOCK_STEP_S:
             self._stepped_until_boot = now.boot + STEP_REMEMBERED_S
@@ -86,21 +152,24 @@ class Health:
         """Whether a reference check that began after `boot` has completed."""
         return self._checked_boot >= boot
 
+    def troubles(self, now: Instant) -> dict[Cause, str]:
+        """Every current trouble with its description, the one to name first."""
+        late = f"{_LATE}{self._late_s:.1f} s late" if now.boot < self._late_until_boot else ""
+        found = (
+            (Cause.LAG if self.trouble.is_late else Cause.PROCESS, self.trouble.reason),
+            (Cause.NETWORK, self._reference_bad.get(Cause.NETWORK)),
+            (Cause.RESOLVER, self.lookups.fault),
+            *self._reference_bad.items(),
+            (Cause.LAG, "" if self.trouble.is_late else late),
+            (Cause.PAUSE, late if now.boot < self._paused_until_boot else ""),
+            (Cause.CLOCK, "its wall clock was stepped" if now.boot < self._stepped_until_boot else ""),
+            (Cause.DISSENT, self.dissent),
+        )
+        return {cause: reason for cause, reason in found if reason}
+
     def reason(self, now: Instant) -> str:
         """Why this peer is unhealthy, or ""."""
-        if self.trouble or self._reference_bad:
-            return self.trouble or self._reference_bad
-        return self.local_trouble(now) or self.dissent
-
-    def local_trouble(self, now: Instant) -> str:
-        """As `reason`, but only for problems of this process or machine."""
-        if self.trouble:
-            return self.trouble
-        if now.boot < self._late_until_boot:
-            return f"{_LATE}{self._late_s:.1f} s late"
-        if now.boot < self._stepped_until_boot:
-            return "its wall clock was stepped"
-        return ""
+        return next(iter(self.troubles(now).values()), "")
 
     def lasting_reason(self, now: Instant) -> str:
         """The reason once it has lasted REPORT_AFTER_S; "" before that."""
@@ -118,6 +187,7 @@ class Reference:
     """Checks that this peer's network works: any one reference target must accept a TCP connection.
 
     Without configured targets the other peers are used. A single peer without targets is not checked.
+    While a lookup is slow or gets no answer, the previous addresses serve: the network is in question here.
     """
 
     def __init__(self, settings: Settings, clock: Clock, on_check: OnCheck) -> None:
@@ -125,11 +195,16 @@ class Reference:
         self._on_check = on_check
         self._wake = asyncio.Event()
         self._resolver = Resolver()
+        self._tasks = TaskSupervisor()
+        self._addresses: dict[tuple[str, int], list[AddressInfo]] = {}
+        self._lookups: dict[tuple[str, int], asyncio.Task[None]] = {}
         self.reload(settings)
 
     def reload(self, settings: Settings) -> None:
         """Apply new reference targets."""
         self._targets = targets(settings)
+        self._addresses = {one: known for one, known in self._addresses.items() if one in self._targets}
+        self._lookups = {one: task for one, task in self._lookups.items() if not task.done()}
         # A refusal from a peer proves that the network works; from a public target it suggests a firewall.
         self._are_peers = not settings.cluster.reference
         self._wake.set()
@@ -148,24 +223,64 @@ class Reference:
                 await wait_event(self._wake, EVERY_S)
                 self._wake.clear()
         finally:
+            await self._tasks.stop()
             await self._resolver.close()
 
     async def _check(self) -> None:
-        began_boot = self._clock.now().boot
-        attempts = [
-            asyncio.create_task(_connects(self._resolver, host, port, refusal_counts=self._are_peers))
-            for host, port in self._targets
-        ]
-        is_reachable = False
-        for attempt in asyncio.as_completed(attempts):
-            if await attempt:
-                is_reachable = True
-                break
-        for task in attempts:
+        began_boot, checked = self._clock.now().boot, self._targets
+        try:
+            is_reached = await _any([self._reaches(target) for target in checked])
+        except LocalError:
+            return  # it shows nothing about the network
+        has_address = any(self._addresses.get(target) for target in checked)
+        reach = Reach.REACHED if is_reached else Reach.UNREACHED if has_address else Reach.UNRESOLVED
+        self._on_check(reach, began_boot, ", ".join(f"{host}:{port}" for host, port in checked))
+
+    async def _reaches(self, target: tuple[str, int]) -> bool:
+        """Whether any address of `target` accepts. All are tried at once."""
+        lookup = self._lookups.get(target)
+        if lookup is None or lookup.done():
+            lookup = self._lookups[target] = self._tasks.once("a lookup", self._look_up(target))
+        await asyncio.wait([lookup], timeout=SLOW_LOOKUP_S if self._addresses.get(target) else TIMEOUT_S)
+        return await _any([self._connects(address) for address in self._addresses.get(target, ())])
+
+    async def _look_up(self, target: tuple[str, int]) -> None:
+        try:
+            self._addresses[target] = await self._resolver.lookup(*target)
+        except socket.gaierror as error:
+            if error.errno not in NO_ANSWER:
+                self._addresses.pop(target, None)
+        except (OSError, UnicodeError):
+            return
+
+    async def _connects(self, address: AddressInfo) -> bool:
+        """Whether a TCP connect succeeds, or is refused where that counts. Raises LocalError."""
+        try:
+            with socket.socket(*address[:3]) as sock:
+                async with asyncio.timeout(TIMEOUT_S):
+                    await connect(sock, address[4])
+        except ConnectionRefusedError:
+            return self._are_peers
+        except OSError as error:
+            if error.errno in _SHORTAGES:
+                raise LocalError from error
+            return False
+        return True
+
+
+async def _any(attempts: list[Coroutine[None, None, bool]]) -> bool:
+    """Run the attempts side by side until one succeeds. If none does, the first exception is raised."""
+    tasks = [asyncio.create_task(attempt) for attempt in attempts]
+    try:
+        for finished in asyncio.as_completed(tasks):
+            with suppress(LocalError):
+                if await finished:
+                    return True
+        return any(task.result() for task in tasks)
+    finally:
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(*attempts, return_exceptions=True)
-        shown = ", ".join(f"{host}:{port}" for host, port in self._targets)
-        self._on_check(is_reachable, began_boot, shown)
+        await asyncio.gather(*tasks, return_exceptions=True)
 
 
 def targets(settings: Settings) -> tuple[tuple[str, int], ...]:
@@ -176,16 +291,3 @@ def targets(settings: Settings) -> tuple[tuple[str, int], ...]:
     )
     parts = [urlsplit(url) for url in urls]
     return tuple((part.hostname or "", part.port or _PORTS.get(part.scheme, 0)) for part in parts)
-
-
-async def _connects(resolver: Resolver, host: str, port: int, *, refusal_counts: bool) -> bool:
-    """Whether a TCP connect succeeds, or is at least refused where that counts."""
-    try:
-        async with asyncio.timeout(TIMEOUT_S):
-            connected = await aiohappyeyeballs.start_connection(await resolver.lookup(host, port))
-        connected.close()
-    except ConnectionRefusedError:
-        return refusal_counts
-    except (OSError, UnicodeError):
-        return False
-    return True

@@ -22,7 +22,7 @@ from msgspec import Struct
 
 from watchtower.core.conditions import Clause, Condition, Unmet, judge
 from watchtower.core.formatting import clean
-from watchtower.core.model import Opinion, ResultKind
+from watchtower.core.model import Basis, Opinion, ResultKind
 from watchtower.core.status import Clock
 
 PHASES: Final = {
@@ -52,8 +52,8 @@ LIMIT_S: Final = 0.1
 """CPU time for all conditions of one probe together."""
 
 SHORTAGE_REMEMBERED_S: Final = 10.0
-NAMES_REMEMBERED_S: Final = 30.0
-NAMES_AT_LEAST: Final = 2
+SLOW_LOOKUP_S: Final = 0.5
+"""A working resolver seldom takes this long, and none gives up on a nameserver in less than a second."""
 
 
 class Failure(Struct, frozen=True):
@@ -63,6 +63,7 @@ class Failure(Struct, frozen=True):
     kind: ResultKind
     text: str
     unmet: str = ""
+    basis: Basis = Basis.CONTENT
 
 
 class Observation(Struct, frozen=True, kw_only=True):
@@ -106,6 +107,9 @@ class ProbeRun:
         """False if the local error cannot affect other kinds of probes."""
         self.overhead_s = 0.0
         """Time that counts towards the deadline but not towards the response time."""
+        self.lookup_s = 0.0
+        """Time spent waiting for this machine's resolver."""
+        self.is_lookup_unanswered = False
         self.address = ""
         self.by_proxy = False
         """The host being resolved and connected to is a proxy."""
@@ -292,34 +296,16 @@ def is_negative(clause: Clause) -> bool:
 
 
 class Resources:
-    """Tracks shortages in this process: descriptors, local ports, a working resolver.
-
-    Failed probes are inconclusive during a shortage. One name without a DNS response may be that name's
-    problem; several, with no response to any other, are the resolver's.
-    """
+    """Tracks shortages in this process: descriptors, local ports, memory, threads."""
 
     def __init__(self) -> None:
         self._shortage = ""
         self._shortage_boot = float("-inf")
-        self._unanswered: dict[str, float] = {}
 
     def note_shortage(self, what: str, now_boot: float) -> None:
         """Record a shortage; `what` is the message."""
         self._shortage, self._shortage_boot = what, now_boot
 
-    def note_resolved(self, name: str, now_boot: float, *, answered: bool) -> None:
-        """Record the outcome of a lookup. NXDOMAIN counts as answered."""
-        if answered:
-            self._unanswered.clear()
-        else:
-            self._unanswered[name] = now_boot
-
     def reason(self, now_boot: float) -> str:
         """The current shortage, or ""."""
-        if now_boot - self._shortage_boot < SHORTAGE_REMEMBERED_S:
-            return self._shortage
-        if not self._unanswered:
-            return ""
-        since_boot = now_boot - NAMES_REMEMBERED_S
-        self._unanswered = {name: boot for name, boot in self._unanswered.items() if boot > since_boot}
-        return "its resolver answers for no name" if len(self._unanswered) >= NAMES_AT_LEAST else ""
+        return self._shortage if now_boot - self._shortage_boot < SHORTAGE_REMEMBERED_S else ""

@@ -10,13 +10,15 @@ import asyncio
 import contextlib
 import importlib
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
-from typing import Final
+from typing import Any, Final
 
-from watchtower.core.conditions import Unmet
+from msgspec.structs import replace
+
+from watchtower.core.conditions import Clause, Condition, Unmet
 from watchtower.core.formatting import HIDDEN, clean
-from watchtower.core.model import EVIDENCE_TEXT_MAX, Opinion, Result, ResultKind
+from watchtower.core.model import EVIDENCE_TEXT_MAX, Basis, Opinion, Result, ResultKind
 from watchtower.core.response_status import fails_on_server_error
 from watchtower.core.settings import Service
 from watchtower.core.status import Clock
@@ -26,6 +28,7 @@ from watchtower.probes.failures import FAILURES, failure
 from watchtower.probes.kind import Probe
 from watchtower.probes.probe import (
     CURRENT,
+    SLOW_LOOKUP_S,
     ConditionTimeoutError,
     Failure,
     Observation,
@@ -40,6 +43,14 @@ _SHORTEST: Final = 6
 """Shorter strings are not masked, because that would garble responses."""
 _BETWEEN: Final = re.compile(r"[\s=;,&\"']+")
 _CUT: Final = "…"
+_NO_ADDRESS: Final = (
+    ResultKind.DNS,
+    ResultKind.REFUSED,
+    ResultKind.UNREACHABLE,
+    ResultKind.INCONCLUSIVE,
+)
+"""How a probe ends if its lookup got no answer. A `dns:` probe reports the errors of the nameserver."""
+_DATES: Final = ("cert.expires", "signatures.expires")
 
 FIND_S: Final = 1.0
 UNMET_MAX: Final = 2_000
@@ -116,7 +127,26 @@ async def run_probe(probe: Probe, service: Service, tools: Tools, deadline_boot:
     run.enter("")
     if run.local_error and run.is_shortage_shared:
         tools.resources.note_shortage(run.local_error, tools.clock.now().boot)
-    return _result(service, observed, run)
+    result = _result(service, observed, run)
+    if result.opinion is Opinion.UP or not (run.is_lookup_unanswered or run.lookup_s >= SLOW_LOOKUP_S):
+        return result
+    return replace(result, without_lookup=_without_lookup(service, observed, run, result))
+
+
+def _without_lookup(service: Service, observed: Observation, run: ProbeRun, result: Result) -> Result | None:
+    """What the probe shows apart from its slow or unanswered lookup; None if that is the same."""
+    has_no_address = run.is_lookup_unanswered and result.kind in _NO_ADDRESS
+    if has_no_address or result.kind is ResultKind.TIMEOUT:
+        return replace(result, opinion=Opinion.UNKNOWN, kind=ResultKind.INCONCLUSIVE)
+    if result.kind is not ResultKind.CONDITION:
+        return None
+    times = {
+        field: max(0.0, observed.facts[field] - run.lookup_s)
+        for field in ("time", "time.dns")
+        if field in observed.facts
+    }
+    other = _result(service, replace(observed, facts={**observed.facts, **times}), run)
+    return None if other.opinion is result.opinion else other
 
 
 def _result(service: Service, observed: Observation, run: ProbeRun) -> Result:
@@ -140,6 +170,7 @@ def _result(service: Service, observed: Observation, run: ProbeRun) -> Result:
         duration_ms=round(run.elapsed_s() * 1000, 3),
         phases_ms=run.phases_ms(),
         facts={name: hidden(fact, secrets) if isinstance(fact, str) else fact for name, fact in kept.items()},
+        basis=reason.basis,
     )
 
 
@@ -155,15 +186,32 @@ def _evaluate(service: Service, observed: Observation, now_wall: float) -> Failu
     facts = {"now": now_wall, **observed.facts}
     failed = unmet(service.expect, facts)
     if not failed:
-        return _condition_failure(
-            [*map(Unmet, observed.warnings), *unmet(service.warn, facts)], Opinion.DEGRADED
-        )
+        failed = [*map(Unmet, observed.warnings), *unmet(service.warn, facts)]
+        return _condition_failure(failed, Opinion.DEGRADED, _basis(failed, service.warn, facts))
+    basis = _basis(failed, service.expect, facts)
     with contextlib.suppress(ConditionTimeoutError):  # warnings no longer change the result
         failed += unmet(service.warn, facts) if any(one.is_certain for one in failed) else []
-    return _condition_failure(failed, Opinion.DOWN)
+    return _condition_failure(failed, Opinion.DOWN, basis)
 
 
-def _condition_failure(failed: Sequence[Unmet], opinion: Opinion) -> Failure | None:
+def _basis(failed: Sequence[Unmet], conditions: Sequence[Condition], facts: Mapping[str, Any]) -> Basis:
+    """What the `failed` ones among `conditions` test. One on content outweighs all others."""
+    left = {one for one in failed if one.is_certain}
+    for basis in (Basis.TRANSPORT, Basis.DATE) if left else ():
+        alike = [one for one in conditions if basis in map(_basis_of, one.clauses)]
+        left.difference_update(unmet(alike, facts))
+        if not left:
+            return basis
+    return Basis.CONTENT
+
+
+def _basis_of(clause: Clause) -> Basis:
+    if clause.field.partition(".")[0] in ("time", "lost"):
+        return Basis.TRANSPORT
+    return Basis.DATE if clause.op in ("newer", "older") or clause.field in _DATES else Basis.CONTENT
+
+
+def _condition_failure(failed: Sequence[Unmet], opinion: Opinion, basis: Basis) -> Failure | None:
     """The failure for unmet conditions. Uncertain ones count only if no other fails."""
     if not failed:
         return None
@@ -172,7 +220,7 @@ def _condition_failure(failed: Sequence[Unmet], opinion: Opinion) -> Failure | N
     every = "\n".join(texts)[:UNMET_MAX] if len(texts) > 1 else ""
     if not certain:
         return Failure(Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, _as_many_as_fit(texts), every)
-    return Failure(opinion, ResultKind.CONDITION, _as_many_as_fit(texts), every)
+    return Failure(opinion, ResultKind.CONDITION, _as_many_as_fit(texts), every, basis)
 
 
 def _as_many_as_fit(texts: Sequence[str]) -> str:

@@ -111,7 +111,11 @@ class Workers:
         """The first problem of any worker. `is_stalled` is set only if none of them sends results."""
         troubles = [supervisor.trouble() for supervisor in self._supervisors]
         reason = next((one.reason for one in troubles if one.reason), "")
-        return Trouble(reason=reason, is_stalled=all(one.is_stalled for one in troubles))
+        return Trouble(
+            reason=reason,
+            is_stalled=all(one.is_stalled for one in troubles),
+            is_late=bool(reason) and all(one.is_late for one in troubles if one.reason),
+        )
 
     def reload(self, settings: Settings) -> None:
         """Apply new settings, except for the number of workers."""
@@ -173,9 +177,8 @@ class Supervisor:
         self._process: _Process | None = None
         self._before = ProbeStats()
         self._dropped_before = 0
-        self._trouble = ""
+        self._trouble = Trouble()
         self._trouble_until_boot = float("-inf")
-        self._is_unresponsive = False
         self._restarts_total = 0
 
     def reload(self, share: Settings) -> None:
@@ -186,7 +189,7 @@ class Supervisor:
     def trouble(self) -> Trouble:
         """Why this worker's results cannot be trusted now."""
         if self._clock.now().boot < self._trouble_until_boot:
-            return Trouble(reason=self._trouble, is_stalled=self._is_unresponsive)
+            return self._trouble
         return Trouble(reason=self._latest.trouble)
 
     @property
@@ -220,7 +223,7 @@ class Supervisor:
             begun_boot = self._clock.now().boot
             reason = await self._run_process()
             self._restarts_total += 1
-            self._set_trouble(f"its probe worker {reason}", is_unresponsive=True)
+            self._set_trouble(Trouble(reason=f"its probe worker {reason}", is_stalled=True))
             was_stable = self._clock.now().boot - begun_boot > STABLE_AFTER_S
             backoff_s = BACKOFF_S_MIN if was_stable else min(2 * backoff_s, BACKOFF_S_MAX)
             log.error("probe worker %d %s; another one starts in %.1f s", self._number, reason, backoff_s)
@@ -263,11 +266,11 @@ class Supervisor:
 
     def _on_batch(self, batch: Batch) -> None:
         late_s = self._clock.now().boot - batch.sent_boot
-        if self._is_unresponsive:  # the first batch of a new process
-            self._set_trouble(self._trouble, is_unresponsive=False)
+        if self._trouble.is_stalled:  # the first batch of a new process
+            self._set_trouble(Trouble(reason=self._trouble.reason))
         if late_s > LATE_S or batch.lag_s > LATE_S:
             what = "results come" if late_s > batch.lag_s else "worker was"
-            self._set_trouble(f"its probe {what} more than {LATE_S:.0f} s late", is_unresponsive=False)
+            self._set_trouble(Trouble(reason=f"its probe {what} more than {LATE_S:.0f} s late", is_late=True))
         for entry in batch.logs:
             _forward_log(entry)
         if batch.config_hash != self._share.config_hash:
@@ -277,10 +280,10 @@ class Supervisor:
         for result in batch.results:
             self._on_result(result)
 
-    def _set_trouble(self, trouble: str, *, is_unresponsive: bool) -> None:
+    def _set_trouble(self, trouble: Trouble) -> None:
         """Record a problem. It lasts while the worker is unresponsive and for REMEMBERED_S afterwards."""
-        self._trouble, self._is_unresponsive = trouble, is_unresponsive
-        self._trouble_until_boot = float("inf") if is_unresponsive else self._clock.now().boot + REMEMBERED_S
+        self._trouble = trouble
+        self._trouble_until_boot = math.inf if trouble.is_stalled else self._clock.now().boot + REMEMBERED_S
 
     def send(self, request: Request) -> None:
         """Send a request, or drop it during a restart: a new process probes failing services first."""

@@ -43,9 +43,7 @@ class Tools:
         self.link_up = link_up
         self.user_agent = f"watchtower/{__version__} (peer={me})"
         self.resources = Resources()
-        self.resolver = Resolver(
-            lambda name, answered: self.resources.note_resolved(name, clock.now().boot, answered=answered)
-        )
+        self.resolver = Resolver()
         # Load now: OpenSSL silently skips a bundle that it cannot open, so a context created while
         # descriptors are exhausted would reject every certificate from then on.
         self._verified = trust(verify=True)

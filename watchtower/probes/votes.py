@@ -33,7 +33,7 @@ from watchtower.core.model import (
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import OwnVotes, Recheck, Trouble
 from watchtower.core.targets import PeerTarget
-from watchtower.probes.health import Health
+from watchtower.probes.health import Cause, Health, Reach, explanations
 
 STALE_AFTER_INTERVALS: Final = 3
 STALE_AFTER_AT_LEAST_S: Final = 30.0
@@ -56,8 +56,14 @@ VOTES_BYTES_MAX: Final = 48_000
 _VOTE_BYTES_MAX: Final = 6 * EVIDENCE_TEXT_MAX + 300
 """No vote is larger: JSON spends at most six bytes on a character, and the rest is names and numbers."""
 
+_UNKNOWN_ALONE: Final = (Cause.NETWORK, Cause.REFERENCE_NAMES, Cause.DISSENT)
+"""Without a quorum the other peers are no measure, so Proof judges the network instead."""
+
 COMPARED_MAX: Final = 200
 """DNS services whose answers are reported. Each explicit vote costs time in every evaluation."""
+
+REASON_MAX: Final = 200
+"""The ledger keeps no more. A longer reason would differ from the row for ever."""
 
 REPORT_EVERY_S: Final = 5.0
 STALE_CHECK_EVERY_S: Final = 5.0
@@ -104,6 +110,10 @@ class Track:
         """The start of the streak that settled the current opinion."""
         self._settled_wall = 0.0
         self._probed_boot = self.latest_began_boot = now_boot
+        self.voided = ""
+        """Why the latest probe shows nothing, if the resolver was at fault."""
+        self.slow_lookup_boot = math.inf
+        """The start of the first of the latest probes that would not have failed but for their lookups."""
         self._last: Result | None = None
         self._evidence: Result | None = None
         self._inconclusive = ""
@@ -129,7 +139,15 @@ class Track:
     @property
     def is_plain(self) -> bool:
         """Whether the service is up and not suspect."""
-        return self.opinion is Opinion.UP and not self.is_failing and not self._unanswered
+        return self.opinion is Opinion.UP and not (self.is_failing or self._unanswered or self.voided)
+
+    @property
+    def explanations(self) -> frozenset[Cause]:
+        """The kinds of own trouble that could have caused the failure that the vote shows."""
+        seen = self._shown()
+        if seen is None or seen.opinion is Opinion.UP:  # an overdue probe
+            return frozenset(Cause)
+        return explanations(seen, self.service)
 
     @property
     def down_since_boot(self) -> float:
@@ -155,7 +173,7 @@ class Track:
             return None
         is_same = self._last is not None and self._last.finding == result.finding
         self._same_findings = self._same_findings + 1 if is_same else 1
-        self._last, self._probed_boot, self._inconclusive = result, now_boot, ""
+        self._last, self._probed_boot, self._inconclusive, self.voided = result, now_boot, "", ""
         self.latest_began_boot = now_boot - result.duration_ms / 1000
         for streak, continues in (
             (self._good, seen is Opinion.UP),
@@ -214,7 +232,7 @@ class Track:
         last = self._last
         is_worse = last is not None and _BADNESS[last.opinion] > _BADNESS[self.opinion]
         is_better = last is not None and _BADNESS[last.opinion] < _BADNESS[self.opinion]
-        seen = last if is_worse else self._evidence
+        seen = self._shown()
         if seen is None:
             # Pending votes are not reported, but a known reason should be.
             kind = ResultKind.INCONCLUSIVE if self._inconclusive else ResultKind.PENDING
@@ -228,6 +246,10 @@ class Track:
             suspect=is_worse or is_better or bool(self._unanswered),
             finding=seen.finding if seen.finding and _BADNESS[self.opinion] else msgspec.UNSET,
         )
+
+    def _shown(self) -> Result | None:
+        last = self._last
+        return last if last and _BADNESS[last.opinion] > _BADNESS[self.opinion] else self._evidence
 
     def steady_answer(self) -> Vote | None:
         """An explicit up vote with the DNS answer that the latest probes have all seen, if there is one."""
@@ -258,11 +280,13 @@ class Vantage:
         self._known_suspects: set[tuple[str, str, bool]] = set()
         self._others_votes: dict[str, dict[str, Vote]] = {}
         self._probed_boot: list[float] = []
-        self._is_stalled = False
         # Services that failed while no reference target was reachable.
         self._unproven: dict[str, None] = {}
+        # Services whose probes the resolver has voided.
+        self._voided: dict[str, None] = {}
         self._proof = Proof()
         self.note_loop_lag = self._health.note_loop_lag
+        self.lookups = self._health.lookups
         self.reload(settings, now)
 
     def reload(self, settings: Settings, now: Instant) -> None:
@@ -271,6 +295,7 @@ class Vantage:
         self._has_reference = bool(settings.cluster.reference) or len(settings.cluster.peers) > 1
         if not self._has_reference:
             self._health.forget_reference()
+        self.lookups.reload(settings)
         old = self._tracks
         self._tracks = {
             service.name: old[service.name]
@@ -300,28 +325,48 @@ class Vantage:
         if track.opinion is Opinion.DOWN and _is_unready_peer(track.service, result):
             # It is alive again. A vote that stood until it is ready would then be held against it.
             track = self._tracks[result.service] = Track(track.service, now.boot)
+        result, is_open = self._judge_lookup(result, track, now)
         in_s = track.take(result, now.boot)
+        in_s = track.service.confirm.recheck_s if is_open else in_s
         self._proof.take(result, track, now.boot)
         if not track.is_plain:
             self._notable[result.service] = None
         return None if in_s is None else Recheck(service=result.service, in_s=in_s)
 
+    def _judge_lookup(self, result: Result, track: Track, now: Instant) -> tuple[Result, bool]:
+        """The result that counts, and whether to probe again because the resolver has yet to be checked."""
+        self.lookups.take(result)
+        other, began_boot = result.without_lookup, now.boot - result.duration_ms / 1000
+        if other is None:
+            track.slow_lookup_boot = math.inf
+            return result, False
+        if self.lookups.was_faulty_since(began_boot):
+            track.slow_lookup_boot = math.inf
+            if other.opinion is Opinion.UNKNOWN:
+                track.voided = self.lookups.fault or "its resolver was slow"
+                self._voided[result.service] = None
+            return other, False
+        track.slow_lookup_boot = min(track.slow_lookup_boot, began_boot)
+        if self.lookups.has_worked_since(track.slow_lookup_boot):
+            return result, False
+        return replace(result, opinion=Opinion.UNKNOWN, kind=ResultKind.INCONCLUSIVE), True
+
     def may_report(self, service: str) -> bool:
         """False if the service is up and that is already reported."""
         return service in self._notable
 
-    def note_reference(self, holds: bool, began_boot: float, targets: str) -> None:  # noqa: FBT001 - used as callback
+    def note_reference(self, reach: Reach, began_boot: float, targets: str) -> None:
         """Record the outcome of a reference check that began at `began_boot`."""
         before_boot = self._health.reached_boot
-        self._health.note_reference(holds, began_boot, targets)
+        self._health.note_reference(reach, began_boot, targets)
         if self._health.reached_boot != before_boot:
             self._unproven = dict.fromkeys(self.failing())
-        if holds and self._settings.cluster.reference:
+        if reach is Reach.REACHED and self._settings.cluster.reference:
             self._proof.note_answer(began_boot)
 
     def note_trouble(self, trouble: Trouble) -> None:
         """Record the health of the scheduler or the workers."""
-        self._health.trouble, self._is_stalled = trouble.reason, trouble.is_stalled
+        self._health.trouble = trouble
 
     def failing(self) -> tuple[str, ...]:
         """Services whose latest probe failed or is overdue."""
@@ -333,11 +378,18 @@ class Vantage:
 
     def own_votes(self, asked: Iterable[str], now: Instant) -> OwnVotes:
         """The votes to alert on without a quorum; for `asked` see OwnVotes."""
-        unhealthy_reason = self._health.local_trouble(now)
-        if unhealthy_reason or self._is_stalled:
+        troubles = {one: why for one, why in self._health.troubles(now).items() if one not in _UNKNOWN_ALONE}
+        unhealthy_reason = next(iter(troubles.values()), "")
+        if self._health.trouble.is_stalled or Cause.PAUSE in troubles:
             return OwnVotes(unhealthy_reason=unhealthy_reason)
         self._note_stale(now)
-        return self._proof.votes(self._tracks, self._notable, asked, now.boot)
+        counted = (
+            name
+            for name in self._notable
+            if not self._tracks[name].voided and self._tracks[name].explanations.isdisjoint(troubles)
+        )
+        own = self._proof.votes(self._tracks, counted, asked, now.boot)
+        return replace(own, unhealthy_reason=unhealthy_reason)
 
     def report(
         self, state: State, now: Instant, boot_id: str, blocked: Mapping[str, str], revision: int = 0
@@ -356,7 +408,7 @@ class Vantage:
         default, votes = self._desired_row(state, row, now)
         if state.gate < FINDINGS_SINCE:
             votes = {name: replace(vote, finding=msgspec.UNSET) for name, vote in votes.items()}
-        unhealthy = self._health.lasting_reason(now)
+        unhealthy = self._health.lasting_reason(now)[:REASON_MAX]
         is_full = row.report_seq == 0 or row.config_hash != config_hash or row.default is not default
         changes = _truncate(votes if is_full else _difference(row.votes, votes))
         # A membership change waits for every peer's confirmation, and blocks the next change.
@@ -382,6 +434,7 @@ class Vantage:
     def note_unanswered(self, name: str, waited_s: float) -> bool:
         """Record that a probe has been running for `waited_s`; True if the service is now suspect."""
         track = self._tracks.get(name)
+        self.lookups.note_overdue(name)
         if track is not None:
             track.note_unanswered(waited_s)
             self._notable[name] = None
@@ -411,7 +464,9 @@ class Vantage:
         return self._rate_limited(contrary, now)
 
     def unproven(self, now: Instant) -> tuple[str, ...]:
-        """Services to probe now because they failed during an outage of our network that has ended."""
+        """Services to probe now because they failed during an outage of our network or resolver."""
+        if self._voided and not self.lookups.fault:
+            self._unproven, self._voided = self._unproven | self._voided, {}
         if not self._unproven:
             return ()
         names = self._rate_limited([*self._unproven], now)
@@ -427,7 +482,7 @@ class Vantage:
 
     def _desired_row(self, state: State, row: PeerRow, now: Instant) -> tuple[Opinion, dict[str, Vote]]:
         """What our row should be: the default, and every vote that differs from it."""
-        if self._is_stalled:  # no results are arriving, so the good ones are stale too
+        if self._health.trouble.is_stalled:  # no results are arriving, so the good ones are stale too
             return Opinion.UNKNOWN, {}
         exceptions = self._exceptions(now)
         # A full row must fit one entry; until then everything not named is unknown, which is always safe.
@@ -471,24 +526,21 @@ class Vantage:
             )
 
     def _vote(self, track: Track, now: Instant) -> Vote:
-        """The track's vote, adjusted for this peer's health. A success always counts."""
+        """The track's vote, unless this peer's own trouble can explain it. A success always counts."""
         vote = track.vote(now.boot)
-        is_answer = vote.opinion is Opinion.DEGRADED and vote.kind is ResultKind.CONDITION
-        is_failure = vote.opinion in (Opinion.DOWN, Opinion.DEGRADED) and not is_answer
-        unhealthy_reason = self._health.reason(now)
-        if unhealthy_reason and is_failure:
-            text = f"unhealthy: {unhealthy_reason}"[:EVIDENCE_TEXT_MAX]
-            return replace(
-                vote, opinion=Opinion.UNKNOWN, kind=ResultKind.INCONCLUSIVE, text=text, suspect=False
-            )
-        if is_failure and track.latest_began_boot < self._health.reached_boot:
-            text = f"not probed since this peer reaches others again: {vote.text}"[:EVIDENCE_TEXT_MAX]
-            return replace(
-                vote, opinion=Opinion.UNKNOWN, kind=ResultKind.INCONCLUSIVE, text=text, suspect=False
-            )
-        if unhealthy_reason and vote.suspect:
-            return replace(vote, suspect=False)
-        if is_failure and track.got_worse and self._is_unchecked(track.failing_since_boot, now):
+        if track.voided:
+            return _unknown(vote, f"unhealthy: {track.voided}")
+        is_failure = vote.opinion in (Opinion.DOWN, Opinion.DEGRADED)
+        causes = track.explanations if is_failure or vote.suspect else frozenset()
+        if self._proof.is_proven(track.service.name) and vote.kind is not ResultKind.DNS:
+            causes -= {Cause.REFERENCE_NAMES}
+        if reason := next((why for one, why in self._health.troubles(now).items() if one in causes), ""):
+            return _unknown(vote, f"unhealthy: {reason}") if is_failure else replace(vote, suspect=False)
+        if not is_failure or Cause.NETWORK not in causes:
+            return vote
+        if track.latest_began_boot < self._health.reached_boot:
+            return _unknown(vote, f"not probed since this peer reaches others again: {vote.text}")
+        if track.got_worse and self._is_unchecked(track.failing_since_boot, now):
             return replace(vote, opinion=track.before, suspect=True)
         return vote
 
@@ -528,6 +580,11 @@ class Vantage:
         if len(alone) < half:
             return ""
         return f"it alone sees {len(alone)} of {len(self._tracks)} services down"
+
+
+def _unknown(vote: Vote, why: str) -> Vote:
+    text = why[:EVIDENCE_TEXT_MAX]
+    return replace(vote, opinion=Opinion.UNKNOWN, kind=ResultKind.INCONCLUSIVE, text=text, suspect=False)
 
 
 def _are_same(votes_of: dict[str, dict[str, Vote]], before: dict[str, dict[str, Vote]]) -> bool:
@@ -619,6 +676,10 @@ class Proof:
     def note_answer(self, boot: float) -> None:
         """Record that the network worked at `boot`."""
         self._answered_boot = max(boot, self._answered_boot)
+
+    def is_proven(self, service: str) -> bool:
+        """Whether something else has responded while `service` was failing."""
+        return service in self._proven
 
     def take(self, result: Result, track: Track, now_boot: float) -> None:
         """Record a result that `track` has already taken."""

@@ -211,7 +211,7 @@ def notices(status: StatusDoc) -> list[str]:
     if status.ready_reason:
         texts.append(f"This peer is not ready: {status.ready_reason}.")
     if status.doubt:
-        texts.append(f"This peer is unhealthy, so its failed probes are not counted: {status.doubt}.")
+        texts.append(f"This peer is unhealthy, so some failed probes are not counted: {status.doubt}.")
     if status.disk_warning:
         texts.append(f"On this peer {status.disk_warning}.")
     if status.config.reload_error:

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
+import threading
 import time
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -18,7 +21,7 @@ from support.servers.targets import Listener, full_backlog, hang
 from watchtower.clock import SystemClock
 from watchtower.core.settings import Settings
 from watchtower.probes import health
-from watchtower.probes.health import Reference, targets
+from watchtower.probes.health import Reach, Reference, targets
 
 
 def with_reference(*reference: str) -> Settings:
@@ -38,16 +41,20 @@ def with_peers(*urls: str) -> Settings:
 
 
 async def notes(
-    wanted: Settings, enough: Callable[[list[bool]], bool], *, ask: bool = False, within_s: float = PATIENCE_S
-) -> list[bool]:
+    wanted: Settings,
+    enough: Callable[[list[Reach]], bool],
+    *,
+    ask: bool = False,
+    within_s: float = PATIENCE_S,
+) -> list[Reach]:
     """What the probes found until it is enough; with `ask`, a probe is asked for after each."""
-    found: list[bool] = []
+    found: list[Reach] = []
     news = asyncio.Event()
 
-    def note(holds: bool, began_boot: float, shown: str) -> None:
+    def note(reach: Reach, began_boot: float, shown: str) -> None:
         assert began_boot <= SystemClock().now().boot
         assert shown
-        found.append(holds)
+        found.append(reach)
         news.set()
         if ask:
             reference.check_soon()
@@ -65,7 +72,7 @@ async def notes(
     return found
 
 
-def first(found: list[bool]) -> bool:
+def first(found: list[Reach]) -> bool:
     """One probe is enough."""
     return bool(found)
 
@@ -74,46 +81,94 @@ def test_one_target_that_answers_is_enough(monkeypatch: pytest.MonkeyPatch) -> N
     """It holds as soon as any one target accepts, however long the others would take."""
     monkeypatch.setattr(health, "TIMEOUT_S", 600.0)
 
-    async def run() -> list[bool]:
+    async def run() -> list[Reach]:
         with full_backlog() as silent:
             async with Listener(hang) as server:
                 wanted = with_reference(f"tcp://127.0.0.1:{silent}", f"tcp://127.0.0.1:{server.port}")
                 return await notes(wanted, first)
 
-    assert asyncio.run(run()) == [True]
+    assert asyncio.run(run()) == [Reach.REACHED]
 
 
 def test_no_target_that_answers() -> None:
     """Refused and silent targets together do not hold, and that is not said before two seconds."""
 
-    async def run() -> tuple[list[bool], float]:
+    async def run() -> tuple[list[Reach], float]:
         with full_backlog() as silent:
             wanted = with_reference(f"tcp://127.0.0.1:{silent}", f"tcp://127.0.0.1:{free_port()}")
             begun = time.monotonic()
             return await notes(wanted, first), time.monotonic() - begun
 
     found, took_s = asyncio.run(run())
-    assert found == [False]
+    assert found == [Reach.UNREACHED]
     assert took_s > 1.9
 
 
 @pytest.mark.usefixtures("invalid_names")
 def test_names_that_do_not_resolve_do_not_hold() -> None:
-    """An unknown or invalid name counts as unreachable."""
+    """An unknown or invalid name says nothing about the network."""
     wanted = with_reference("https://no-such-host.invalid", f"tcp://{'x' * 70}.invalid:53")
-    assert asyncio.run(notes(wanted, first)) == [False]
+    assert asyncio.run(notes(wanted, first)) == [Reach.UNRESOLVED]
+
+
+def address(port: int) -> tuple[Any, ...]:
+    """A port of loopback, as getaddrinfo gives it."""
+    return socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", ("127.0.0.1", port)
+
+
+def test_all_addresses_of_a_name_are_tried_side_by_side(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Silent addresses do not use up the time of the last one."""
+    monkeypatch.setattr(health, "TIMEOUT_S", 600.0)
+
+    async def run() -> list[Reach]:
+        with full_backlog() as silent:
+            async with Listener(hang) as server:
+                found = [*[address(silent)] * 7, address(server.port)]
+                monkeypatch.setattr(socket, "getaddrinfo", lambda *_: found)
+                return await notes(with_reference("tcp://many.example:1"), first)
+
+    assert asyncio.run(run()) == [Reach.REACHED]
+
+
+@pytest.mark.parametrize(
+    ("code", "reach"),
+    [(socket.EAI_AGAIN, Reach.REACHED), (None, Reach.REACHED), (socket.EAI_NONAME, Reach.UNRESOLVED)],
+)
+def test_the_previous_address_serves_unless_the_name_is_gone(
+    monkeypatch: pytest.MonkeyPatch, code: int | None, reach: Reach
+) -> None:
+    """A lookup that fails or hangs is no sign that the network is down."""
+    released, ports = threading.Event(), list[int]()
+
+    def ask(*_: object) -> list[tuple[Any, ...]]:
+        if ports:
+            return [address(ports.pop())]
+        if code is None:
+            released.wait(PATIENCE_S)
+        raise socket.gaierror(code or socket.EAI_AGAIN, "no address")
+
+    async def run() -> list[Reach]:
+        async with Listener(hang) as server:
+            ports.append(server.port)
+            monkeypatch.setattr(socket, "getaddrinfo", ask)
+            return await notes(with_reference("tcp://one.example:1"), lambda all_: len(all_) == 2, ask=True)
+
+    try:
+        assert asyncio.run(run()) == [Reach.REACHED, reach]
+    finally:
+        released.set()
 
 
 def test_without_targets_the_other_peers_serve() -> None:
     """A peer that answers, or whose machine at least refuses, proves our network; silence does not."""
 
-    async def run() -> list[bool]:
+    async def run() -> list[Reach]:
         with full_backlog() as silent:
             deaf = f"http://127.0.0.1:{silent}"
             refused = await notes(with_peers(deaf, f"http://127.0.0.1:{free_port()}"), first)
             return refused + await notes(with_peers(deaf, deaf), first)
 
-    assert asyncio.run(run()) == [True, False]
+    assert asyncio.run(run()) == [Reach.REACHED, Reach.UNREACHED]
 
 
 def test_a_failure_triggers_a_check_at_once(monkeypatch: pytest.MonkeyPatch) -> None:

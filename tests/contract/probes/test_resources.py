@@ -1,4 +1,4 @@
-"""What this process lacks, noticed by real probes: descriptors, and a resolver that answers."""
+"""What this process lacks, noticed by real probes: descriptors."""
 
 from __future__ import annotations
 
@@ -32,24 +32,6 @@ def few_descriptors() -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_NOFILE, before)
 
 
-def probes(*targets: HttpTarget | TcpTarget) -> tuple[list[Result], str]:
-    """A probe of each by one prober, and what that lacks afterwards."""
-
-    async def run() -> tuple[list[Result], str]:
-        clock = SystemClock()
-        prober = Prober(clock, "a", lambda _peer: False)
-        try:
-            found = [
-                await prober.probe(service(f"s{number}", target, timeout_s=30.0), clock.now().boot + 30.0)
-                for number, target in enumerate(targets)
-            ]
-            return found, prober.resources.reason(clock.now().boot)
-        finally:
-            await prober.close()
-
-    return asyncio.run(run())
-
-
 @pytest.mark.parametrize("kind", ["http", "tcp"])
 def test_a_probe_without_a_descriptor_is_noted(kind: str) -> None:
     """The result is unknown for any target, and the peer becomes unhealthy."""
@@ -74,25 +56,3 @@ def test_a_probe_without_a_descriptor_is_noted(kind: str) -> None:
     found, reason = asyncio.run(run())
     assert found.opinion is Opinion.UNKNOWN
     assert reason == "this peer has no free file descriptor"
-
-
-def test_a_dead_resolver_is_distinguished_from_one_unanswered_name(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """One silent name is its own trouble, two are the resolver's; any answer clears it, even "none such"."""
-    errors = {
-        "silent.example": socket.gaierror(socket.EAI_AGAIN, "try again"),
-        "dumb.example": socket.gaierror(socket.EAI_FAIL, "failed"),
-        "missing.example": socket.gaierror(socket.EAI_NONAME, "no such name"),
-    }
-
-    def ask(host: str, *rest: Any) -> Any:
-        raise errors[host]
-
-    monkeypatch.setattr(socket, "getaddrinfo", ask)
-    silent, dumb, missing = (HttpTarget(url=f"http://{name}/") for name in errors)
-    found, reason = probes(silent, silent)
-    assert {one.opinion for one in found} == {Opinion.DOWN}
-    assert reason == ""
-    assert probes(silent, dumb)[1] == "its resolver answers for no name"
-    assert probes(silent, dumb, missing)[1] == ""

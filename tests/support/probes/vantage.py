@@ -15,6 +15,7 @@ from watchtower.core import commands as c
 from watchtower.core.model import Instant, Opinion, Result, ResultKind, Vote
 from watchtower.core.settings import ClusterSettings, PeerSettings, Service, Settings
 from watchtower.core.status import Recheck
+from watchtower.probes.health import Reach
 from watchtower.probes.votes import Vantage
 
 UP, DEGRADED, DOWN, UNKNOWN = Opinion.UP, Opinion.DEGRADED, Opinion.DOWN, Opinion.UNKNOWN
@@ -104,7 +105,9 @@ class Watch:
 
     def checked(self, *, holds: bool = True) -> None:
         """A probe of the reference targets begins and ends now."""
-        self.vantage.note_reference(holds, self.boot, "tcp://192.0.2.1:53")
+        self.vantage.note_reference(
+            Reach.REACHED if holds else Reach.UNREACHED, self.boot, "tcp://192.0.2.1:53"
+        )
 
     def report(self, revision: int = 0) -> c.Report | None:
         """The report that is due now; the log takes it."""

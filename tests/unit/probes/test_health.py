@@ -23,12 +23,12 @@ def failing(*names: str) -> Watch:
 
 
 def see_down(watch: Watch, *names: str) -> None:
-    """All of `names` fail, before and after a reference probe that holds."""
+    """All of `names` time out, before and after a reference probe that holds."""
     for name in names:
-        watch.see(name, DOWN)
+        watch.see(name, DOWN, kind=ResultKind.TIMEOUT)
     watch.checked()
     for name in names:
-        watch.see(name, DOWN)
+        watch.see(name, DOWN, kind=ResultKind.TIMEOUT)
     watch.settle()
 
 

@@ -10,6 +10,7 @@ from support.probes.vantage import DOWN, UP, Watch, result
 
 from watchtower.core.model import ResultKind
 from watchtower.core.status import OwnVotes, Trouble
+from watchtower.probes.health import Reach
 
 
 class Alone(Watch):
@@ -70,7 +71,7 @@ def test_a_reference_proves_the_network_and_the_other_peers_do_not(
     cluster = replace(watch.settings.cluster, reference=reference)
     watch.vantage.reload(replace(watch.settings, cluster=cluster), watch.now)
     watch.fails("web", times=1)
-    watch.vantage.note_reference(True, watch.boot + 0.5, "targets")
+    watch.vantage.note_reference(Reach.REACHED, watch.boot + 0.5, "targets")
     watch.fails("web", times=1)
     assert list(watch.own().down) == reported
 
@@ -107,9 +108,11 @@ def test_after_a_cut_nothing_is_reported_that_was_not_probed_again() -> None:
     assert list(watch.own().down) == ["mail"]
 
 
-def test_an_unhealthy_peer_alerts_on_nothing() -> None:
+def test_an_unhealthy_peer_alerts_on_nothing_that_its_trouble_explains() -> None:
     """Its failures may be its own."""
     watch = all_up("web", "db")
     watch.fails("web", "db")
     watch.vantage.note_trouble(Trouble(reason="the probe worker is gone"))
     assert watch.own("web") == OwnVotes(unhealthy_reason="the probe worker is gone")
+    watch.vantage.take(result("db", DOWN, kind=ResultKind.STATUS), watch.now)
+    assert list(watch.own().down) == ["db"]

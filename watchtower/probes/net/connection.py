@@ -13,8 +13,8 @@ import os
 import socket
 import ssl
 from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
-from errno import EINPROGRESS
+from concurrent.futures import Future, ThreadPoolExecutor
+from errno import EAGAIN, EINPROGRESS
 from functools import lru_cache, partial
 from typing import Any, Final, TypeVar
 
@@ -44,10 +44,8 @@ _CACHE_SIZE: Final = 4_096
 AddressInfo = tuple[int, int, int, str, tuple[Any, ...]]
 """Family, type, protocol, canonical name and socket address, as getaddrinfo gives them."""
 
-OnLookup = Callable[[str, bool], None]
-"""Called with a name and whether the resolver responded. NXDOMAIN is a response."""
-
-_NO_ANSWER: Final = (socket.EAI_AGAIN, socket.EAI_FAIL)
+NO_ANSWER: Final = (socket.EAI_AGAIN, socket.EAI_FAIL)
+"""The errors of a lookup that got no response, or SERVFAIL."""
 
 NEXT_ADDRESS_AFTER_S: Final = 0.25
 """The delay before the next address of a host is tried (RFC 8305)."""
@@ -302,9 +300,8 @@ class Resolver:
     inconclusive. Names are not cached, so a DNS failover is seen at once.
     """
 
-    def __init__(self, on_lookup: OnLookup = lambda _name, _answered: None) -> None:
+    def __init__(self) -> None:
         self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="resolve")
-        self._on_lookup = on_lookup
 
     async def lookup(self, host: str, port: int, family: int = socket.AF_UNSPEC) -> list[AddressInfo]:
         """Up to ADDRESSES_MAX addresses of `host`, best first. Timed as the phase `resolve`.
@@ -316,23 +313,31 @@ class Resolver:
             parse = _getaddrinfo if "%" in host else _getaddrinfo_cached
             return parse(host, port, family, socket.AI_NUMERICHOST).copy()
         run = CURRENT.get()
-        if run is not None:
-            run.enter("resolve")
-        future = self._threads.submit(_getaddrinfo, host, port, family)
+        if run is None:
+            return (await asyncio.wrap_future(self._submit(host, port, family)))[:ADDRESSES_MAX]
+        run.enter("resolve")
+        began_s, future = run.elapsed_s(), self._submit(host, port, family)
         try:
             found = await asyncio.wrap_future(future)
         except asyncio.CancelledError:
-            if future.cancel() and run is not None:  # it was still waiting for a thread
+            if future.cancel():  # it was still waiting for a thread
                 run.local_error = f"all {THREADS} resolver threads of this peer are busy"
-            self._on_lookup(host, False)
+                run.is_shortage_shared = False
+            run.is_lookup_unanswered = True
             raise
         except socket.gaierror as error:
-            self._on_lookup(host, error.errno not in _NO_ANSWER)
+            run.is_lookup_unanswered = error.errno in NO_ANSWER
             raise
-        self._on_lookup(host, True)
-        if run is not None:
-            run.enter("")
+        finally:
+            run.lookup_s += run.elapsed_s() - began_s
+        run.enter("")
         return found[:ADDRESSES_MAX]
+
+    def _submit(self, host: str, port: int, family: int) -> Future[list[AddressInfo]]:
+        try:
+            return self._threads.submit(_getaddrinfo, host, port, family)
+        except RuntimeError:  # how Python reports that no thread can be started
+            raise OSError(EAGAIN, os.strerror(EAGAIN)) from None
 
     async def close(self) -> None:
         """Shut down without waiting for hanging lookups."""
@@ -373,14 +378,15 @@ async def dial(info: AddressInfo, run: ProbeRun) -> socket.socket:
     family, kind, proto, _, address = info
     sock = run.open_socket(family, kind, proto, address)
     try:
-        await _connect(sock, address)
+        await connect(sock, address)
     except BaseException:  # including cancellation
         sock.close()
         raise
     return sock
 
 
-async def _connect(sock: socket.socket, address: tuple[Any, ...]) -> None:
+async def connect(sock: socket.socket, address: tuple[Any, ...]) -> None:
+    """Make `sock` non-blocking and connect it. Raises OSError."""
     sock.setblocking(False)
     code = sock.connect_ex(address)
     if code == EINPROGRESS:

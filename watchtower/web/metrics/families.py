@@ -483,7 +483,7 @@ PROCESS: Final[list[Family[Snapshot]]] = [
     Family("watchtower_loop_lag_seconds", "How late the app loop wakes up.", lambda snap: snap.loop_lag_s),
     Family(
         "watchtower_self_doubt",
-        "1 when this peer is unhealthy and its failed probes are not counted.",
+        "1 when this peer is unhealthy: failed probes that its trouble can explain are not counted.",
         lambda snap: bool(snap.unhealthy_reason),
     ),
     Family(

@@ -77,6 +77,11 @@ async def probe(target: DnsTarget, tools: Tools, run: ProbeRun) -> Observation:
     servers = [host_and_port(server) for server in target.servers] or system_servers()
     reply = await _query(query, servers, tools, run)
     run.enter("")
+    if not target.servers:  # the whole probe is a lookup at this machine's nameservers
+        run.lookup_s = run.elapsed_s()
+        run.is_lookup_unanswered = isinstance(reply, Failure) or not (
+            reply.answer.rcode in CONCLUSIVE or reply.bogus
+        )
     if isinstance(reply, Failure):
         return Observation(text=reply.text, failure=reply)
     observed = _observation(reply, target.type, run)

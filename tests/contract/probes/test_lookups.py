@@ -1,0 +1,116 @@
+"""Real probes and the check of the resolver, with a getaddrinfo that is slow or fails."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import threading
+from functools import partial
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+from support.core.builders import service
+from support.probes.probing import PATIENCE_S
+from support.probes.vantage import result, watching
+from support.servers.targets import Listener
+
+from watchtower.clock import SystemClock
+from watchtower.core.conditions import Clause, Condition
+from watchtower.core.model import Basis, Opinion, Result
+from watchtower.probes.kinds.http import HttpTarget
+from watchtower.probes.lookups import SILENT, SLOW, Lookups, ResolverCheck, responds
+from watchtower.probes.net.connection import Resolver
+from watchtower.probes.prober import Prober
+
+QUICK = Condition(text="time < 1s", clauses=(Clause(field="time", op="<", value=1.0),))
+CONTENT = Condition(text="body contains ok", clauses=(Clause(field="body", op="contains", value="ok"),))
+
+
+@pytest.fixture(autouse=True)
+def resolver(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first label says what a lookup does. `hosts` is in /etc/hosts, and slow at the nameserver."""
+    real = socket.getaddrinfo
+
+    def ask(host: str, *rest: Any) -> Any:
+        label = host.partition(".")[0]
+        if label == "slow" or (label == "hosts" and host.endswith(".")):
+            threading.Event().wait(1.2)
+        if code := {"failing": socket.EAI_AGAIN, "missing": socket.EAI_NONAME}.get(label):
+            raise socket.gaierror(code, "no address")
+        return real("127.0.0.1", *rest)
+
+    monkeypatch.setattr(socket, "getaddrinfo", ask)
+
+
+def probe(host: str, status: int, expect: tuple[Condition, ...], timeout_s: float) -> Result:
+    """One probe of a server that answers `status` without a body."""
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 %d X\r\nContent-Length: 0\r\n\r\n" % status)
+        await writer.drain()
+
+    async def run() -> Result:
+        clock = SystemClock()
+        prober = Prober(clock, "a", lambda _peer: False)
+        try:
+            async with Listener(answer) as server:
+                web = service("web", HttpTarget(url=f"http://{host}.example:{server.port}/"), expect=expect)
+                return await prober.probe(web, clock.now().boot + timeout_s)
+        finally:
+            await prober.close()
+
+    return asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    ("host", "status", "expect", "timeout_s", "without_lookup"),
+    [
+        ("slow", 200, (QUICK,), PATIENCE_S, Opinion.UP),
+        ("slow", 200, (), 0.3, Opinion.UNKNOWN),
+        ("failing", 200, (), PATIENCE_S, Opinion.UNKNOWN),
+        ("slow", 503, (QUICK,), PATIENCE_S, None),
+        ("slow", 200, (QUICK, CONTENT), PATIENCE_S, None),
+        ("missing", 200, (), PATIENCE_S, None),
+    ],
+)
+def test_what_a_lookup_explains(
+    host: str, status: int, expect: tuple[Condition, ...], timeout_s: float, without_lookup: Opinion | None
+) -> None:
+    """The result is what a client sees; beside it is what remains without the lookup."""
+    found = probe(host, status, expect, timeout_s)
+    assert found.opinion is Opinion.DOWN
+    assert (found.without_lookup and found.without_lookup.opinion) is without_lookup
+    assert (found.basis is Basis.TRANSPORT) is (without_lookup is Opinion.UP)
+
+
+@pytest.mark.parametrize(
+    ("other", "slow", "fault"),
+    [
+        ("slow", "slow", SLOW),
+        ("hosts", "slow", SLOW),
+        ("failing", "failing", SILENT),
+        ("quick", "slow", ""),
+        ("missing", "failing", ""),
+    ],
+)
+def test_the_check_tells_a_name_from_the_resolver(other: str, slow: str, fault: str) -> None:
+    """Any quick response of a nameserver speaks for the resolver, even that there is no such name."""
+    lookups = Lookups()
+    hosts = {"web": f"{slow}.one.example", "db": f"{other}.two.example"}
+    lookups.reload(watching(*(service(name, HttpTarget(url=f"http://{at}/")) for name, at in hosts.items())))
+    lookups.take(replace(result("web", Opinion.UP), phases_ms={"resolve": 1200.0}))
+
+    async def run() -> None:
+        check = ResolverCheck(lookups, SystemClock(), partial(responds, Resolver()))
+        task = asyncio.create_task(check.run())
+        check.check_if_due()
+        async with asyncio.timeout(PATIENCE_S):
+            while not (lookups.fault or lookups.has_worked_since(0.0)):  # noqa: ASYNC110 - it has no event
+                await asyncio.sleep(0.02)  # noqa: TID251 - polls
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+
+    asyncio.run(run())
+    assert lookups.fault == fault

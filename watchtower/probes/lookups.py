@@ -1,0 +1,171 @@
+"""Tells a slow name from a slow resolver.
+
+One slow name is the fault of its service. So when a lookup is slow or gets no answer, the peer looks up a few
+other names. Only if all of them fail too is the resolver at fault.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import socket
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from watchtower.clock import wait_event
+from watchtower.core.model import Result
+from watchtower.core.settings import Service, Settings
+from watchtower.core.status import Clock
+from watchtower.probes.net.connection import NO_ANSWER, Resolver, is_address
+from watchtower.probes.probe import SLOW_LOOKUP_S
+from watchtower.proxies import is_loopback
+from watchtower.supervision import TaskSupervisor
+
+SAMPLE_MAX: Final = 4
+SAMPLE_AT_LEAST: Final = 2
+ROOT: Final = "."
+"""Every resolver knows it, so it serves where the configuration has no second name."""
+PAUSE_S: Final = 0.5
+AGAIN_AFTER_S: Final = 2.0
+
+SILENT: Final = "its resolver answers for no name"
+SLOW: Final = f"its resolver is slow or silent: no name is looked up within {SLOW_LOOKUP_S:g} s"
+
+Ask = Callable[[str], Awaitable[bool]]
+"""Looks up a name; True if the resolver responded. NXDOMAIN is a response."""
+
+
+class Lookups:
+    """What this peer knows about its resolver. Pure."""
+
+    def __init__(self) -> None:
+        self.fault = ""
+        """What is wrong with the resolver, or ""."""
+        self.is_check_due = False
+        self._has_hindered = False
+        self._faulty_boot = self._working_boot = -math.inf
+        self._name_of: dict[str, str] = {}
+        # The name that most recently had a quick answer comes last.
+        self._names: dict[str, None] = {}
+
+    def reload(self, settings: Settings) -> None:
+        """Take the names of the services that this peer probes."""
+        self._name_of = {one.name: name for one in settings.probed_by(settings.me) if (name := _name(one))}
+        names = dict.fromkeys(self._name_of.values())
+        if names.keys() != self._names.keys():  # the new names may need no nameserver
+            self._names, self.fault = names, ""
+
+    def take(self, result: Result) -> None:
+        """Note how the lookup of a probe went."""
+        name = self._name_of.get(result.service)
+        is_slow = name and result.phases_ms.get("resolve", 0.0) >= SLOW_LOOKUP_S * 1000
+        if result.without_lookup is not None or is_slow:
+            self._has_hindered = True
+            self.is_check_due |= not self.fault
+        elif name:
+            self._names[name] = self._names.pop(name)
+
+    def note_overdue(self, service: str) -> None:
+        """A probe takes long. If its lookup is the reason, the check is done before its result arrives."""
+        self.is_check_due |= service in self._name_of and not self.fault
+
+    def begin_check(self) -> tuple[str, ...]:
+        """The names to look up: those most likely to be quick, from as many domains as possible."""
+        self.is_check_due = False
+        # A name without a dot says little, as Docker answers for containers without asking a nameserver.
+        dotted = [name for name in reversed(self._names) if "." in name]
+        by_domain: dict[tuple[str, ...], str] = {}
+        for name in dotted:
+            by_domain.setdefault(tuple(name.split(".")[-2:]), name)
+        sample = [*dict.fromkeys((*by_domain.values(), *dotted))] or [*reversed(self._names)]
+        return (*sample[:SAMPLE_MAX], *([ROOT] if len(dotted) < SAMPLE_AT_LEAST else []))
+
+    def note_check(self, fault: str, began_boot: float) -> None:
+        """Record the outcome of a check that began at `began_boot`."""
+        if fault and not (self.fault or self._has_hindered):
+            return  # no probe has missed it: all names may be in /etc/hosts
+        if fault or self.fault:  # it may have lasted until this check
+            self._faulty_boot = began_boot
+        if not fault:
+            self._working_boot, self._has_hindered = began_boot, self.is_check_due
+        self.fault = fault
+
+    def was_faulty_since(self, boot: float) -> bool:
+        """Whether the resolver was at fault at some time after `boot`."""
+        return bool(self.fault) or self._faulty_boot > boot
+
+    def has_worked_since(self, boot: float) -> bool:
+        """Whether a check that began after `boot` has found a quick name."""
+        return self._working_boot >= boot
+
+
+def _name(service: Service) -> str:
+    """The name that this machine's resolver looks up for a probe, or ""."""
+    host, _ = service.target.endpoint() or ("", 0)
+    is_needless = service.target.is_resolved_elsewhere() or is_address(host) or is_loopback(host)
+    return "" if is_needless else host.lower().rstrip(".")
+
+
+class ResolverCheck:
+    """Looks up the sample of `lookups` on request, and regularly while the resolver is at fault."""
+
+    def __init__(self, lookups: Lookups, clock: Clock, ask: Ask) -> None:
+        self._lookups = lookups
+        self._clock = clock
+        self._ask = ask
+        self._wake = asyncio.Event()
+        self._tasks = TaskSupervisor()
+        self._running: dict[str, asyncio.Task[None]] = {}
+        self._answered: set[str] = set()
+
+    def check_if_due(self) -> None:
+        """Check now if a probe has given a reason."""
+        if self._lookups.is_check_due:
+            self._wake.set()
+
+    async def run(self) -> None:
+        """Check until cancelled."""
+        try:
+            while True:
+                await (wait_event(self._wake, AGAIN_AFTER_S) if self._lookups.fault else self._wake.wait())
+                self._wake.clear()
+                began_boot = self._clock.now().boot
+                self._lookups.note_check(await self._fault(self._lookups.begin_check()), began_boot)
+                await asyncio.sleep(PAUSE_S)  # noqa: TID251 - rate limit when many services fail
+        finally:
+            await self._tasks.stop()
+
+    async def _fault(self, names: tuple[str, ...]) -> str:
+        # A lookup cannot be interrupted. One that still hangs is not repeated, so it takes one thread only.
+        hanging = {form: task for form, task in self._running.items() if not task.done()}
+        forms = [form for name in names for form in _forms(name)]
+        started = {
+            form: self._tasks.once("a lookup", self._look_up(form)) for form in forms if form not in hanging
+        }
+        self._running, self._answered = hanging | started, set()
+        if started:
+            await asyncio.wait(started.values(), timeout=SLOW_LOOKUP_S)
+        quick = self._answered & started.keys()
+        if any(quick.issuperset(_forms(name)) for name in names):
+            return ""
+        return SILENT if all(form in started and started[form].done() for form in forms) else SLOW
+
+    async def _look_up(self, name: str) -> None:
+        if await self._ask(name):
+            self._answered.add(name)
+
+
+def _forms(name: str) -> tuple[str, ...]:
+    """The name as probes ask for it, and with a final dot, which /etc/hosts does not answer."""
+    return (name, f"{name}.") if "." in name.rstrip(".") else (name,)
+
+
+async def responds(resolver: Resolver, name: str) -> bool:
+    """An `Ask` for the system's resolver. A lookup that this process cannot start is not held against it."""
+    try:
+        await resolver.lookup(name, 0)
+    except socket.gaierror as error:
+        return error.errno not in NO_ANSWER
+    except (OSError, UnicodeError):
+        return True
+    return True
