@@ -44,6 +44,8 @@ from watchtower.notify.watchdog import RETRY_S as PING_RETRY_S
 from watchtower.notify.watchdog import Watchdog
 from watchtower.peer import Parts, Peer, ProbeScheduler
 from watchtower.probes.health import Reference
+from watchtower.probes.lookups import ResolverCheck, responds
+from watchtower.probes.net.connection import Resolver
 from watchtower.probes.scheduler import Scheduler
 from watchtower.probes.supervisor import Workers
 from watchtower.probes.votes import Vantage
@@ -172,6 +174,7 @@ def build(
             vantage=vantage,
             scheduler=scheduler,
             reference=Reference(settings, clock, vantage.note_reference),
+            resolver=_resolver_check(vantage, clock, cleanup),
             history=history,
             dispatcher=dispatcher,
             web=WebServer(settings, snapshot, control, history),
@@ -212,6 +215,12 @@ def build(
 
     cleanup.push_async_callback(tasks.stop)
     return peer, start_tasks, on_hangup
+
+
+def _resolver_check(vantage: Vantage, clock: Clock, cleanup: AsyncExitStack) -> ResolverCheck:
+    resolver = Resolver()
+    cleanup.push_async_callback(resolver.close)
+    return ResolverCheck(vantage.lookups, clock, partial(responds, resolver))
 
 
 def _calls(raft: RaftThread) -> Calls:

@@ -45,6 +45,7 @@ from watchtower.errors import ClusterError, ConfigError
 from watchtower.event_log import log_changes
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.probes.health import Reference
+from watchtower.probes.lookups import ResolverCheck
 from watchtower.probes.votes import Vantage
 from watchtower.quorum_loss import OtherPeers, QuorumLossNotices
 from watchtower.shutdown import Shutdown
@@ -125,6 +126,7 @@ class Parts:
     vantage: Vantage
     scheduler: ProbeScheduler
     reference: Reference
+    resolver: ResolverCheck
     history: ResultStore
     dispatcher: Dispatcher
     web: WebServer
@@ -241,6 +243,7 @@ class Peer:
             self._parts.scheduler.probe_now((recheck.service,), recheck.in_s)
         if result.opinion in (Opinion.DOWN, Opinion.DEGRADED) and result.kind is not ResultKind.CONDITION:
             self._parts.reference.check_soon()
+        self._parts.resolver.check_if_due()
         if self._parts.vantage.may_report(result.service):
             self._wake_report.set()
 
@@ -261,6 +264,7 @@ class Peer:
         """Handle a probe that has been running for UNANSWERED_AFTER_S."""
         if self._parts.vantage.note_unanswered(name, UNANSWERED_AFTER_S):
             self._dependencies.changed(self._settings, {name: True}, self._results, self._clock.now())
+        self._parts.resolver.check_if_due()
         self._wake_report.set()
 
     def failing(self) -> tuple[str, ...]:
@@ -391,6 +395,7 @@ class Peer:
         parts = self._parts
         self._tasks.essential("probing", parts.scheduler.run())
         self._tasks.essential("the check of the reference", parts.reference.run())
+        self._tasks.essential("the check of the resolver", parts.resolver.run())
         self._tasks.essential("delivery", parts.dispatcher.run())
         self._tasks.essential("reporting", self._report_loop())
         self._tasks.essential("evaluation", self._pass_loop())

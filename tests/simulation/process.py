@@ -44,6 +44,7 @@ from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.message import Message
 from watchtower.notify.watchdog import Watchdog
 from watchtower.peer import Parts, Peer
+from watchtower.probes.lookups import ResolverCheck
 from watchtower.probes.scheduler import Scheduler
 from watchtower.probes.votes import Vantage
 from watchtower.revisions import RevisionFollower, Start
@@ -200,6 +201,7 @@ class Process:
                     on_unanswered=self.peer.on_unanswered,
                 ),
                 reference=SimReference(clock, lambda: world.has_reference(self.name), vantage.note_reference),
+                resolver=ResolverCheck(vantage.lookups, clock, partial(world.targets.look_up, self.name)),
                 history=NoHistory(),
                 dispatcher=self.dispatcher,
                 web=NoWeb(),

@@ -17,6 +17,7 @@ from watchtower.core.model import Instant, State
 from watchtower.core.settings import Settings
 from watchtower.core.status import QuorumDoc, Snapshot
 from watchtower.core.view import HeldVerdict
+from watchtower.probes.health import OnCheck, Reach
 
 
 class WatchedLease(Lease):
@@ -43,9 +44,7 @@ class WatchedLease(Lease):
 class SimReference:
     """The probes of reference targets: every five seconds, and soon after something failed."""
 
-    def __init__(
-        self, clock: HostClock, holds: Callable[[], bool], note: Callable[[bool, float, str], None]
-    ) -> None:
+    def __init__(self, clock: HostClock, holds: Callable[[], bool], note: OnCheck) -> None:
         self._clock = clock
         self._holds = holds
         self._note = note
@@ -63,7 +62,7 @@ class SimReference:
         while True:
             began_boot = self._clock.now().boot
             await asyncio.sleep(0.05)  # noqa: TID251 - a probe takes its time
-            self._note(self._holds(), began_boot, "the reference")
+            self._note(Reach.REACHED if self._holds() else Reach.UNREACHED, began_boot, "the reference")
             await asyncio.sleep(0.5)  # noqa: TID251 - as the real one paces itself
             try:
                 async with asyncio.timeout(5.0):

@@ -42,6 +42,8 @@ class Targets:
         self._seen: dict[tuple[str, str], str] = {}
         self.history: list[tuple[float, str, str]] = [(0.0, name, "well") for name in services]
         self._misled: dict[tuple[str, str], float] = {}
+        self.lookup_s: dict[str, float] = {}
+        """By peer: how long each of its lookups takes."""
         self.misled: list[tuple[str, str, float, float]] = []
 
     def become(self, service: str, condition: str) -> None:
@@ -75,6 +77,11 @@ class Targets:
     def names(self) -> tuple[str, ...]:
         """All services."""
         return tuple(self._true)
+
+    async def look_up(self, me: str, _name: str) -> bool:
+        """One lookup of `me`."""
+        await asyncio.sleep(self.lookup_s.get(me, 0.0))  # noqa: TID251 - a lookup takes its time
+        return True
 
     async def look(self, me: str, clock: Clock, service: Service, deadline_boot: float) -> Result:
         """One probe of `me`."""
