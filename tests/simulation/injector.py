@@ -92,6 +92,7 @@ class Injector:
         for host in world.hosts.values():
             host.slow_s, host.reference_holds = 0.0, True
             host.disk.full = host.disk.sync_error = False
+            self._set_lookups(host.name, 0.0)
             self._right_clock(host)
             if host.process is not None and host.process.is_paused:
                 self._resume(host)
@@ -795,6 +796,18 @@ class Injector:
         host.reference_holds = True
         for service in self._world.targets.names:
             self._world.targets.mislead(host.name, service, "")
+
+    def slow_lookups(self, fault: Fault, who: tuple[str, ...]) -> str:
+        """Every lookup takes `much` seconds: of one peer, or of all if none is named."""
+        for peer in who or self._world.peers:
+            self._set_lookups(peer, fault.much)
+            self._later(fault, self._set_lookups, peer, 0.0)
+        return ""
+
+    def _set_lookups(self, peer: str, lookup_s: float) -> None:
+        history = self._world.history
+        self._world.targets.lookup_s[peer] = lookup_s
+        (history.begin if lookup_s else history.end)("slow lookups", peer)
 
     def no_beat(self, fault: Fault, who: tuple[str, ...]) -> str:
         """The heartbeat stops."""

@@ -234,7 +234,7 @@ KINDS: Final[dict[str, Callable[[Draw], Fault]]] = {
     "no-beat": lambda d: _on((), d.span(5, 30)),
 }
 """Every kind of fault, and how one of it is drawn. `upgrade` comes with a peer of an older release alone,
-revisions by `with_revisions`, and what else people do by together.py."""
+revisions by `with_revisions`, `slow-lookups` by itself, and what else people do by together.py."""
 
 HOST_KINDS: Final[dict[str, Callable[[Draw], Fault]]] = {
     "slow-disk": lambda d: _on((d.role(),), much=d.span(0.3, 8)),
@@ -251,6 +251,8 @@ FAR_APART: Final = 0.08
 """The shares of plans with a witness among the peers, and with the timing of peers far apart."""
 STORMS: Final = 0.15
 """The share of plans in which fault follows upon fault."""
+SLOW_LOOKUPS: Final = 0.25
+"""The share of plans with a slow resolver."""
 TARGET_KINDS: Final = ("fail", "degrade", "worsen", "flap", "sick")
 DELIVERY_KINDS: Final = ("refuse", "hang", "swallow", "lose-answer", "rate-limit", "forbid", "no-way-out")
 ALERTER_KINDS: Final = ("crash", "isolate", "pause", "restart", "crash-in-write", "mute", "deaf", "full-disk")
@@ -298,6 +300,7 @@ def usual_plan(seed: int, peers: int, level: str = "raft") -> Plan:
         witness=draw.peers[-1] if random.random() < WITNESSES else "",
         profile="wan" if random.random() < FAR_APART else "lan",
     )
+    faults += _slow_lookups(Draw(Random(f"lookups {seed}"), draw.peers), faults_s)  # noqa: S311 - as above
     ordered = tuple(sorted(faults, key=lambda one: one.at))
     return Plan(seed=seed, peers=peers, faults=ordered, shape=shape, level=level)
 
@@ -338,6 +341,15 @@ def with_revisions(plan: Plan) -> Plan:
         for kind in ("revise", "revise", "revise", "revise", "release", "lack")
     ]
     return replace(plan, faults=tuple(sorted((*plan.faults, *added), key=lambda one: one.at)))
+
+
+def _slow_lookups(draw: Draw, faults_s: float) -> list[Fault]:
+    """The resolver of one peer or of all is slow. Its own random numbers leave the other faults alone."""
+    random = draw.random
+    if random.random() >= SLOW_LOOKUPS:
+        return []
+    fault = _on(random.choice(((), (draw.role(),))), draw.span(3, 40), random.choice((0.7, 5, 5)))
+    return [replace(fault, at=round(random.uniform(FIRST_S, faults_s * 0.75), 2), kind="slow-lookups")]
 
 
 def _blow(draw: Draw, random: Random, faults_s: float) -> list[Fault]:

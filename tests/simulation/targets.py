@@ -11,14 +11,19 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from msgspec.structs import replace
 from simulation.clocks import TrueTime
 
-from watchtower.core.model import Opinion, Result, ResultKind
+from watchtower.core.model import Basis, Opinion, Result, ResultKind
 from watchtower.core.settings import Service
 from watchtower.core.status import Clock
 from watchtower.core.targets import PeerTarget
 
 POLL_S: Final = 0.02
+NAMED: Final = ("web", "cache")
+"""Probes of these, and of the peers, begin with a lookup. The other services are given by address."""
+TIME_LIMIT_S: Final = 0.5
+"""The named services have a condition on time, which a slower lookup fails."""
 
 CONDITIONS: Final = {
     "well": (Opinion.UP, ResultKind.OK, "answers"),
@@ -85,6 +90,23 @@ class Targets:
 
     async def look(self, me: str, clock: Clock, service: Service, deadline_boot: float) -> Result:
         """One probe of `me`."""
+        is_peer = isinstance(service.target, PeerTarget)
+        lookup_s = self.lookup_s.get(me, 0.0) if is_peer or service.name in NAMED else 0.0
+        if not lookup_s:
+            return await self._ask(me, clock, service, deadline_boot)
+        began = clock.now()
+        await asyncio.sleep(min(lookup_s, deadline_boot - began.boot))  # noqa: TID251 - a lookup takes its time
+        found = await self._ask(me, clock, service, deadline_boot)
+        found = replace(found, at_wall=began.wall, duration_ms=(clock.now().boot - began.boot) * 1000)
+        if began.boot + lookup_s >= deadline_boot or found.kind is ResultKind.TIMEOUT:
+            unknown = replace(found, opinion=Opinion.UNKNOWN, kind=ResultKind.INCONCLUSIVE, facts={})
+            return replace(unknown, opinion=Opinion.DOWN, kind=ResultKind.TIMEOUT, without_lookup=unknown)
+        if is_peer or found.opinion is Opinion.DOWN or lookup_s < TIME_LIMIT_S:
+            return found
+        slow = replace(found, opinion=Opinion.DOWN, kind=ResultKind.CONDITION, basis=Basis.TRANSPORT)
+        return replace(slow, without_lookup=found)
+
+    async def _ask(self, me: str, clock: Clock, service: Service, deadline_boot: float) -> Result:
         began = clock.now()
         await asyncio.sleep(POLL_S)  # noqa: TID251 - a probe takes its time
         condition = self._condition(me, service)

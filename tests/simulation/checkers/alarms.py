@@ -96,9 +96,11 @@ def _was_away(history: History, opened: Opened) -> bool:
 
 
 def _distrusts_itself(history: History, opened: Opened) -> bool:
-    """Whether its peer's wall clock has just jumped or its probes have failed, which it may say itself."""
+    """Whether its peer's wall clock has just jumped, or its probes or lookups have failed: it may say so."""
     misled = (ended for peer, _, began, ended in history.misled if peer == opened.by and began < opened.at)
     if any(opened.at < ended + UNHEALTHY_S for ended in misled):
+        return True
+    if any(one.since < opened.at < one.until + UNHEALTHY_S for one in history.of("slow lookups", opened.by)):
         return True
     jumps = (at for spell in history.of("clock", opened.by) for at in (spell.since, spell.until))
     return any(0 <= opened.at - at <= STEP_REMEMBERED_S + UNHEALTHY_S for at in jumps)
