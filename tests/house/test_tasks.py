@@ -26,6 +26,7 @@ UNSUPERVISED = (
     ("cluster/raft.py", "thread: an essential task watches it"),
     ("history/store.py", "thread: a failed pass is logged, shown as trouble, and followed by the next"),
     ("outbound/threads.py", "thread: its result or exception goes to the caller"),
+    ("log_output.py", "thread: counts what it cannot write"),
     ("process.py", "thread: only waits for the end of the parent process"),
 )
 

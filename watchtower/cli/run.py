@@ -18,6 +18,7 @@ from typing import Final
 
 import click
 
+from watchtower import log_output
 from watchtower.cli.options import config_option, peer_option
 from watchtower.core.formatting import clean, redact
 from watchtower.process import end_with
@@ -93,6 +94,7 @@ def raise_open_files_limit() -> None:
 
 def log_to_stderr(level: str, style: str) -> None:
     """Send the log of this process to stderr. `style` is `text`, `logfmt` or `auto`."""
+    log_output.install()
     if style == "auto":
         style = "text" if sys.stderr.isatty() else "logfmt"
     handler = logging.StreamHandler(sys.stderr)

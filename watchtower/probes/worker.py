@@ -40,6 +40,8 @@ from watchtower.supervision import TaskSupervisor
 if TYPE_CHECKING:
     from watchtower.probes.prober import Prober
 
+log = logging.getLogger("watchtower.probes.worker")
+
 FRAME_BYTES_MAX: Final = 256 * 1024 * 1024
 """Far more than the settings of ten thousand services need."""
 _LENGTH_BYTES: Final = 4
@@ -74,6 +76,9 @@ def main() -> None:
         Path("/proc/self/oom_score_adj").write_text("500")
     logs: list[LogEntry] = []
     logging.basicConfig(handlers=[_LogForwarder(logs)], level=logging.INFO)
+    # Standard error is the peer's log, which may block.
+    logging.captureWarnings(True)
+    sys.unraisablehook = lambda ignored: log.error("ignored an exception", exc_info=ignored.exc_value)
     sock = socket.socket(fileno=os.dup(0))
     asyncio.run(Worker(sock, logs, Prober).run())
 

@@ -21,6 +21,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.status import Snapshot, WorkerStats
 from watchtower.core.verdicts.route53 import reading_of
+from watchtower.log_output import dropped_lines
 from watchtower.web.api.cluster import ineligibility
 from watchtower.web.api.incidents import open_incidents
 from watchtower.web.api.silences import is_active
@@ -481,6 +482,11 @@ PROCESS: Final[list[Family[Snapshot]]] = [
     _worker("resident_memory_bytes", "Memory that the worker holds.", lambda one: one.rss_bytes),
     _worker("open_fds", "Descriptors that the worker holds open.", lambda one: one.open_files),
     Family("watchtower_loop_lag_seconds", "How late the app loop wakes up.", lambda snap: snap.loop_lag_s),
+    Family(
+        "watchtower_log_lines_dropped_total",
+        "Log lines that were dropped because standard error could not be written.",
+        lambda _snap: dropped_lines(),
+    ),
     Family(
         "watchtower_self_doubt",
         "1 when this peer is unhealthy: failed probes that its trouble can explain are not counted.",
