@@ -46,6 +46,8 @@ from watchtower.core.view import STILL_S, HeldVerdict, View
 
 _DIFFERS: Final = "the state of peers "
 """The prefix by which the incident about diverged ledgers is recognized."""
+FOREIGN_DATA: Final = "its volume holds another peer's data: "
+"""The prefix of a reason that a peer reports although its probes are sound."""
 JOIN_GRACE_S: Final = 120.0
 SINGLE_VOTE_ALERT_AFTER_S: Final = 120.0
 COMING_S: Final = 10.0
@@ -510,9 +512,13 @@ def _crashes(peer: str, view: View, now: Instant) -> str:
     return f"keeps crashing: started {starts} times within {STARTS_WITHIN_S / 60:.0f} minutes"
 
 
+def _distrusts_probes(row: PeerRow) -> bool:
+    return bool(row.unhealthy_reason) and not row.unhealthy_reason.startswith(FOREIGN_DATA)
+
+
 def _unhealthy(peer: str, row: PeerRow, view: View) -> str:
     if row.unhealthy_reason:
-        return f"unhealthy: {row.unhealthy_reason}"
+        return f"unhealthy: {row.unhealthy_reason}" if _distrusts_probes(row) else row.unhealthy_reason
     if quorum.is_clock_off(peer, view):
         return f"its clock is {quorum.clock_error_s(peer, view):+.1f} s off"
     return ""
@@ -549,7 +555,7 @@ def _cluster_verdict(
     if quorum.is_resuming(view, now):
         return Verdict(level=None, reason=quorum.RESUMING)
     voters = settings.cluster.voter_names
-    unhealthy = [name for name in voters if state.row(name).unhealthy_reason]
+    unhealthy = [name for name in voters if _distrusts_probes(state.row(name))]
     problem = state.row(unhealthy[0]).unhealthy_reason if unhealthy else ""
     is_alone = len(settings.cluster.peers) == 1
     if len(unhealthy) > len(voters) // 2 and len(voters) > 1:

@@ -171,6 +171,14 @@ def test_a_cluster_that_can_judge_is_up() -> None:
     assert look(book)["cluster"].level is Level.UP
 
 
+def test_foreign_data_on_all_peers_leaves_the_cluster_up() -> None:
+    """Their probes are sound. Each peer has an incident of its own."""
+    book = Book()
+    for peer in "abc":
+        book.report(peer, unhealthy_reason=f"{evaluate.FOREIGN_DATA}/data/x")
+    assert look(book)["cluster"].level is Level.UP
+
+
 def test_an_unhealthy_majority_is_down() -> None:
     """When most peers are unhealthy nobody watches: that is the cluster's own incident."""
     book = Book()
