@@ -26,6 +26,7 @@ from watchtower.chaos.own_faults import OwnFaults
 from watchtower.clock import SteadyClock, SystemClock
 from watchtower.cluster.calls import Calls
 from watchtower.cluster.disk import AlertFile
+from watchtower.cluster.foreign_data import ForeignData
 from watchtower.cluster.lease import Lease
 from watchtower.cluster.raft import Cluster, RaftThread
 from watchtower.cluster.replica import Replica
@@ -113,7 +114,7 @@ def _log_start(start: Start) -> None:
 
 def build(
     file: HostFile, start: Start, cleanup: AsyncExitStack
-) -> tuple[Peer, Callable[[], None], Callable[[], None]]:
+) -> tuple[Peer, Callable[[], None], Callable[[], object]]:
     """Wire a peer, the start of what runs beside it, and its reload. Close `cleanup` after the run."""
     settings = start.settings
     clock = SteadyClock(SystemClock())
@@ -206,15 +207,15 @@ def build(
         tasks.restarted("reading from AWS", poller.run)
         tasks.restarted("the scheduled audit", audits, AUDIT_RETRY_S)
         tasks.restarted("the supervision of experiments", experiments)
+        tasks.restarted(
+            "the watch on foreign data", partial(ForeignData(settings).watch, vantage.note_foreign_data)
+        )
         tasks.restarted("trimming the heap", _trim_heap)
         if shared:
             tasks.restarted("the uptime history", shared.run)
 
-    def on_hangup() -> None:
-        tasks.once("a reload", reload(), is_essential=True)
-
     cleanup.push_async_callback(tasks.stop)
-    return peer, start_tasks, on_hangup
+    return peer, start_tasks, lambda: tasks.once("a reload", reload(), is_essential=True)
 
 
 def _resolver_check(vantage: Vantage, clock: Clock, cleanup: AsyncExitStack) -> ResolverCheck:
