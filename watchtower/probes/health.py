@@ -43,11 +43,15 @@ _SHORTAGES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 
 class Reach(Enum):
-    """The outcome of a reference check. UNRESOLVED: no target has an address to try."""
+    """The outcome of a reference check.
+
+    UNRESOLVED: no target has an address to try. NO_SOCKET: this process cannot try.
+    """
 
     REACHED = auto()
     UNREACHED = auto()
     UNRESOLVED = auto()
+    NO_SOCKET = auto()
 
 
 OnCheck = Callable[[Reach, float, str], None]
@@ -58,7 +62,7 @@ class Cause(Enum):
     """The kinds of a peer's own trouble."""
 
     PROCESS = auto()
-    """A worker has ended, or lacks descriptors, ports, threads or memory."""
+    """A worker has ended, or a process lacks descriptors, ports, threads or memory."""
     LAG = auto()
     PAUSE = auto()
     """The peer did not run for seconds, so whatever it knows may be outdated."""
@@ -130,6 +134,8 @@ class Health:
         elif reach is Reach.UNRESOLVED:
             reason = f"its resolver gives no address for cluster.reference ({targets})"
             self._reference_bad = {Cause.REFERENCE_NAMES: reason}
+        elif reach is Reach.NO_SOCKET:
+            self._reference_bad = {Cause.PROCESS: "it has no free file descriptor or memory for a connection"}
         elif self._successes >= RECOVER_AFTER_CHECKS:
             self._reference_bad = {}
 
@@ -229,11 +235,12 @@ class Reference:
     async def _check(self) -> None:
         began_boot, checked = self._clock.now().boot, self._targets
         try:
-            is_reached = await _any([self._reaches(target) for target in checked])
+            if await _any([self._reaches(target) for target in checked]):
+                reach = Reach.REACHED
+            else:
+                reach = Reach.UNREACHED if any(map(self._addresses.get, checked)) else Reach.UNRESOLVED
         except LocalError:
-            return  # it shows nothing about the network
-        has_address = any(self._addresses.get(target) for target in checked)
-        reach = Reach.REACHED if is_reached else Reach.UNREACHED if has_address else Reach.UNRESOLVED
+            reach = Reach.NO_SOCKET
         self._on_check(reach, began_boot, ", ".join(f"{host}:{port}" for host, port in checked))
 
     async def _reaches(self, target: tuple[str, int]) -> bool:

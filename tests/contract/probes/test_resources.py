@@ -10,11 +10,13 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from support.core.builders import service
+from msgspec.structs import replace
+from support.core.builders import service, settings
 from support.ports import free_port
 
 from watchtower.clock import SystemClock
 from watchtower.core.model import Opinion, Result
+from watchtower.probes.health import Reach, Reference
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.tcp import TcpTarget
 from watchtower.probes.prober import Prober
@@ -56,3 +58,21 @@ def test_a_probe_without_a_descriptor_is_noted(kind: str) -> None:
     found, reason = asyncio.run(run())
     assert found.opinion is Opinion.UNKNOWN
     assert reason == "this peer has no free file descriptor"
+
+
+def test_a_reference_check_without_a_descriptor_does_not_blame_the_network() -> None:
+    """It says that it could not try."""
+    made = settings()
+    made = replace(made, cluster=replace(made.cluster, reference=(f"tcp://127.0.0.1:{free_port()}",)))
+
+    async def run() -> Reach:
+        found = asyncio.Queue[Reach]()
+        reference = Reference(made, SystemClock(), lambda reach, *_: found.put_nowait(reach))
+        with few_descriptors():
+            task = asyncio.create_task(reference.run())
+            reach = await found.get()
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+        return reach
+
+    assert asyncio.run(run()) is Reach.NO_SOCKET
