@@ -18,6 +18,7 @@ from watchtower.core.formatting import clean, rfc3339
 from watchtower.core.model import Result
 from watchtower.core.parts import Part
 from watchtower.core.settings import Service, Settings
+from watchtower.core.uplinks import Uplinks
 
 QUARTER_DAYS: Final = 92
 """The longest quarter, so that a review on the same day of each quarter is never late."""
@@ -53,6 +54,7 @@ class Evidence(Struct, frozen=True, kw_only=True, dict=True):
     """The map, and what else is known on the day `today`. `settings` is None for a map file alone.
 
     `results` are those of probes. `lost` says of services that have lost their redundancy what the peers see.
+    `uplinks` are those of the peers that have reported them.
     """
 
     map: DependencyMap
@@ -61,6 +63,7 @@ class Evidence(Struct, frozen=True, kw_only=True, dict=True):
     results: Mapping[str, Result] = {}
     lost: Mapping[str, str] = {}
     proofs: Mapping[str, Proof] = {}
+    uplinks: Mapping[str, Uplinks] = {}
 
     def service(self, name: str) -> Service | None:
         """The probed service of that name, if there is one."""

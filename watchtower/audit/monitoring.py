@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
 from typing import Final
+
+from msgspec.structs import replace
 
 from watchtower.audit.evidence import NAMES_MAX
 from watchtower.audit.findings import Finding, Gap, Outcomes, Passed
 from watchtower.core import oncall
 from watchtower.core.alerting import routing
 from watchtower.core.channels import read_by_people
-from watchtower.core.formatting import listed
+from watchtower.core.formatting import clean, listed
 from watchtower.core.model import Severity
 from watchtower.core.settings import Channel, ClusterSettings, Settings
+from watchtower.core.uplinks import Uplinks
 
 SELF: Final = "watchtower"
 _TOPIC: Final = "monitoring"
@@ -52,14 +58,72 @@ def _peers(cluster: ClusterSettings) -> Outcomes:
     for (key, where), names in shared.items():
         if _survives(cluster, names):
             continue
-        everyone = f"{_ALL.get(len(peers), 'all')} peers"
-        who = everyone if len(names) == len(peers) else f"{len(names)} of {len(peers)} peers"
+        who = _who(cluster, names)
         fix = f"spread the peers so that a majority survives the loss of any {key}"
         yield _finding(f"peers-share-{key}", f"{who} {where}", fix, f"peers {', '.join(names)}")
     if unplaced := [peer.name for peer in peers if not peer.zone]:
         yield Gap(SELF, f"peers without a zone: {', '.join(unplaced)}", "add `zone:` to each peer", _TOPIC)
     else:
         yield Passed(SELF, f"peers in {', '.join(sorted({peer.zone for peer in peers}))}", _TOPIC)
+
+
+def shared_uplinks(cluster: ClusterSettings, reported: Mapping[str, Uplinks]) -> Outcomes:
+    """The nameservers and proxies that several peers report."""
+    asking: dict[str, list[str]] = defaultdict(list)
+    sending: dict[str, list[str]] = defaultdict(list)
+    for peer, uplinks in reported.items():
+        for server in dict.fromkeys(uplinks.nameservers[:NAMES_MAX]):
+            asking[server].append(peer)
+        for proxy in dict.fromkeys(uplinks.proxies[:NAMES_MAX]):
+            sending[proxy].append(peer)
+    if shared := {one: names for one, names in asking.items() if len(names) > 1 and not _is_local(one)}:
+        yield _shared_nameservers(cluster, reported, shared)
+    for proxy, names in sending.items():
+        if len(names) > 1 and not _is_local(re.sub(r":\d+$", "", proxy)):
+            summary = f"{_who(cluster, names)} send through the proxy {clean(proxy)}"
+            fix = "give one peer another way out, or a channel a `fallback` that needs no proxy"
+            found = _finding("peers-share-proxy", summary, fix, f"peers {', '.join(names)}")
+            # One peer with a way out is enough to deliver.
+            yield found if len(names) == len(cluster.peers) else replace(found, severity=Severity.INFO)
+    if stubs := [peer for peer, one in reported.items() if all(map(_is_local, one.nameservers))]:
+        reason = f"peers that ask a resolver on their own host: {', '.join(stubs)}"
+        yield Gap(SELF, reason, "compare the nameservers that those resolvers ask")
+    if reported and (silent := [peer for peer in cluster.peer_names if peer not in reported]):
+        yield Gap(SELF, f"peers that have not reported their nameservers and proxies: {', '.join(silent)}")
+
+
+def _shared_nameservers(
+    cluster: ClusterSettings, reported: Mapping[str, Uplinks], shared: Mapping[str, list[str]]
+) -> Finding:
+    """It is a note if a majority has another nameserver, whichever fails."""
+    groups: dict[tuple[str, ...], list[str]] = defaultdict(list)
+    for server, names in shared.items():
+        groups[tuple(names)].append(clean(server))
+    summary = "; ".join(
+        f"{_who(cluster, names)} ask the nameserver{'s' * (len(servers) > 1)} {', '.join(servers)}"
+        for names, servers in groups.items()
+    )
+    fix = "give each peer two nameservers, and not the same one first"
+    peers = sorted({name for names in groups for name in names})
+    found = _finding("peers-share-nameserver", summary, fix, f"peers {', '.join(peers)}")
+    is_survived = all(
+        _survives(cluster, [name for name in names if set(reported[name].nameservers) == {server}])
+        for server, names in shared.items()
+    )
+    return replace(found, severity=Severity.INFO) if is_survived else found
+
+
+def _is_local(host: str) -> bool:
+    """Whether the same address means another machine on each host."""
+    with suppress(ValueError):
+        address = ip_address(host.strip("[]"))
+        return address.is_loopback or address.is_link_local or address.is_unspecified
+    return host == "localhost"
+
+
+def _who(cluster: ClusterSettings, names: Sequence[str]) -> str:
+    count = len(cluster.peers)
+    return f"{_ALL.get(count, 'all')} peers" if len(names) == count else f"{len(names)} of {count} peers"
 
 
 def _survives(cluster: ClusterSettings, lost: list[str]) -> bool:

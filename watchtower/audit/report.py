@@ -13,7 +13,7 @@ from watchtower.audit import failures, practices
 from watchtower.audit.checklist import Line, checklist
 from watchtower.audit.evidence import NAMES_MAX, Evidence
 from watchtower.audit.findings import Acceptance, Finding, Gap, Outcome, Outcomes, Proof
-from watchtower.audit.monitoring import monitoring
+from watchtower.audit.monitoring import monitoring, shared_uplinks
 from watchtower.audit.replicas import redundancy
 from watchtower.core.dependency_map import map_of
 from watchtower.core.formatting import listed, plural, rfc3339
@@ -78,6 +78,7 @@ def judge(evidence: Evidence, now_wall: float) -> Outcomes:
     yield from redundancy(evidence)
     if evidence.settings:
         yield from monitoring(evidence.settings, now_wall)
+        yield from shared_uplinks(evidence.settings.cluster, evidence.uplinks)
     yield from practices.breakers(evidence)
     yield from practices.people(evidence)
     yield from practices.pipelines(evidence)

@@ -8,6 +8,7 @@ import json
 import os
 import time
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -28,7 +29,7 @@ from watchtower.audit.practices import is_about_breaker
 from watchtower.audit.replicas import REPLICATED_PROBES
 from watchtower.audit.report import EXIT_CODES, Report, compared, day_of, judge, report_of
 from watchtower.aws.client import ACTIONS, iam_policy
-from watchtower.cli.client import Client, NoAnswerError, failure_text
+from watchtower.cli.client import Client, NoAnswerError, Peers, RefusedError, failure_text, peer_url
 from watchtower.cli.options import FILE, config_option, json_option, read_settings
 from watchtower.cli.output import print_json, write_private
 from watchtower.cli.route53 import from_plan_file
@@ -43,6 +44,7 @@ from watchtower.core.formatting import clean, shown_key, suggestion
 from watchtower.core.keys import InvalidValue
 from watchtower.core.model import Result
 from watchtower.core.settings import Service, Settings
+from watchtower.core.uplinks import Uplinks
 from watchtower.errors import ConfigError
 from watchtower.notify.message import escaped
 from watchtower.probes.kinds.aws import read_region
@@ -134,11 +136,17 @@ def audit(
     now_wall = time.time()
     outcomes: list[Outcome] = from_plan_file(terraform, judge_plan) if terraform else []
     outcomes += asyncio.run(judge_account(SystemClock(), regions)) if with_aws else ()
+    uplinks = _uplinks(settings, config_path) if settings and len(settings.cluster.peers) > 1 else {}
     if graph is not None:
         results = asyncio.run(_probe(settings)) if may_probe and settings else {}
         proofs = proofs_of(_runs(settings, config_path), settings) if settings and settings.chaos else {}
         evidence = Evidence(
-            map=graph, settings=settings, today=day_of(now_wall), results=results, proofs=proofs
+            map=graph,
+            settings=settings,
+            today=day_of(now_wall),
+            results=results,
+            proofs=proofs,
+            uplinks=uplinks,
         )
         outcomes += judge(evidence, now_wall)
         outcomes += () if only_checklist else double_failures(evidence, find_pairs(graph))
@@ -146,7 +154,9 @@ def audit(
     if only_checklist:
         _print_checklist(report, form, is_complete=is_complete)
         raise click.exceptions.Exit(EXIT_CODES[report.checklist_result])
-    earlier = earlier or _remember(report, [*sources, settings and str(config_path.resolve()), may_probe])
+    # What only running peers report must not look resolved while none answers.
+    inputs = [*sources, settings and str(config_path.resolve()), may_probe, *(["peers"] if uplinks else [])]
+    earlier = earlier or _remember(report, inputs)
     report = compared(report, earlier) if earlier else report
     # Names from other inputs are of any length, which does not suit a column.
     _print(report, form, is_aligned=not sources, is_complete=is_complete)
@@ -240,6 +250,34 @@ def _to_probe(service: Service) -> Service | None:
     return replace(service, expect=breakers, warn=()) if breakers else None
 
 
+# What the peers report
+
+
+def _peers(settings: Settings, config_path: Path) -> Peers:
+    client = Client((), config_path, os.environ.get("WATCHTOWER_TOKEN", ""))
+    client.settings = settings
+    return client.peers("read", "write", "admin")
+
+
+def _uplinks(settings: Settings, config_path: Path) -> dict[str, Uplinks]:
+    """The uplinks of the peers that answer. No peer has to run, so only a refusal is mentioned."""
+    peers, names = _peers(settings, config_path), settings.cluster.peer_names
+
+    def ask(name: str) -> Uplinks | None:
+        try:
+            return msgspec.convert(
+                peers.only(peer_url(settings, name)).get("/api/v1/cluster/uplinks"), Uplinks
+            )
+        except RefusedError as error:
+            click.echo(f"Peer {name} does not report its nameservers and proxies: {error}", err=True)
+        except (NoAnswerError, msgspec.ValidationError):
+            pass
+        return None
+
+    with ThreadPoolExecutor(len(names)) as threads:
+        return {name: found for name, found in zip(names, threads.map(ask, names), strict=True) if found}
+
+
 # Runs of experiments
 
 
@@ -253,7 +291,7 @@ def remember_run(settings: Settings, *runs: Run) -> None:
 def _runs(settings: Settings, config_path: Path) -> list[Run]:
     """The runs that this machine remembers, and those in the ledger."""
     runs: list[Run] = []
-    peers = Client((), config_path, os.environ.get("WATCHTOWER_TOKEN", "")).peers("read", "write", "admin")
+    peers = _peers(settings, config_path)
     try:
         runs = msgspec.convert(peers.get("/api/v1/chaos/runs")["runs"], list[Run])
     except (NoAnswerError, msgspec.ValidationError, KeyError, TypeError) as error:

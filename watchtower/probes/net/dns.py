@@ -11,7 +11,6 @@ import secrets
 import socket
 from collections.abc import Sequence
 from functools import lru_cache
-from pathlib import Path
 from typing import Final, Literal
 
 import dns.asyncquery
@@ -34,12 +33,13 @@ from watchtower.core.formatting import clean
 from watchtower.probes.failures import LOCAL_ERRORS, ProtocolError
 from watchtower.probes.net.connection import ADDRESSES_MAX, AddressInfo, Resolver, is_address, readable
 from watchtower.probes.probe import ProbeRun
+from watchtower.uplinks import RESOLV_CONF, nameservers_in
 
 PAYLOAD_BYTES: Final = 1_232
 """The EDNS buffer size that passes everywhere without fragments (DNS flag day 2020)."""
 CONCLUSIVE: Final = ("NOERROR", "NXDOMAIN")
 """The response codes that show which records exist."""
-_RESOLV_CONF: Final = Path("/etc/resolv.conf")
+
 _SHOWN_MAX: Final = 64
 """Records displayed. Conditions see all of them, which may be thousands."""
 _WITHOUT_EDNS: Final = ("FORMERR", "NOTIMP", "BADVERS")
@@ -100,7 +100,7 @@ def name_text(name: dns.name.Name) -> str:
 def system_servers() -> Sequence[tuple[str, int]]:
     """The system's name servers, read again when resolv.conf changes."""
     try:
-        found = _RESOLV_CONF.stat()
+        found = RESOLV_CONF.stat()
     except OSError:
         return _configured(0, 0, 0)
     return _configured(found.st_mtime_ns, found.st_size, found.st_ino)
@@ -108,11 +108,7 @@ def system_servers() -> Sequence[tuple[str, int]]:
 
 @lru_cache(1)
 def _configured(*_stamp: int) -> tuple[tuple[str, int], ...]:
-    try:
-        configured = dns.resolver.Resolver()
-    except dns.resolver.NoResolverConfiguration:
-        return ()
-    return tuple((server, configured.port) for server in configured.nameservers if isinstance(server, str))
+    return tuple((server, 53) for server in nameservers_in(RESOLV_CONF))
 
 
 def host_and_port(server: str, default_port: int = 53) -> tuple[str, int]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection
 from datetime import datetime
 
@@ -15,8 +16,10 @@ from watchtower.core.formatting import to_datetime
 from watchtower.core.keys import InvalidValue
 from watchtower.core.model import COMMAND_VERSION, State
 from watchtower.core.status import Snapshot
+from watchtower.core.uplinks import Uplinks
 from watchtower.core.values import parse_duration
 from watchtower.core.verdicts.quorum import FRESH_S, ineligible
+from watchtower.uplinks import read_uplinks
 from watchtower.web.auth import Scope
 from watchtower.web.routes import (
     PROPOSE_S,
@@ -188,6 +191,11 @@ class ClusterApi(Resource):
     async def cluster(self, _request: web.Request) -> ClusterDoc:
         """The members, and the Raft state of this peer."""
         return _cluster_doc(self._snapshot())
+
+    @route("GET", "/api/v1/cluster/uplinks", Scope.READ)
+    async def uplinks(self, _request: web.Request) -> Uplinks:
+        """The nameservers and proxies of this peer, which `watchtower audit` compares."""
+        return await asyncio.to_thread(read_uplinks)
 
     @route("GET", "/api/v1/cluster/backup", Scope.ADMIN, "application/octet-stream")
     async def backup(self, _request: web.Request) -> web.Response:

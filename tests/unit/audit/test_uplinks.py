@@ -1,0 +1,60 @@
+"""What the peers report about their nameservers and proxies, and what the audit makes of it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from support.core.builders import settings
+
+from watchtower.audit.findings import Finding, Gap
+from watchtower.audit.monitoring import shared_uplinks
+from watchtower.core.uplinks import Uplinks
+from watchtower.uplinks import read_uplinks
+
+ONE, TWO, THREE, PROXY = "192.0.2.1", "192.0.2.2", "192.0.2.3", "proxy.example:3128"
+
+
+@pytest.mark.parametrize(
+    ("nameservers", "proxies", "expected"),
+    [
+        ([ONE] * 3, "", [f"warning: all three peers ask the nameserver {ONE}"]),
+        ([ONE, ONE, TWO], "", [f"warning: 2 of 3 peers ask the nameserver {ONE}"]),
+        ([f"{ONE} {TWO}"] * 3, "", [f"info: all three peers ask the nameservers {ONE}, {TWO}"]),
+        ([ONE, TWO, THREE], "", []),
+        (
+            ["127.0.0.53", "127.0.0.53", "fe80::1%eth0"],
+            "",
+            ["peers that ask a resolver on their own host: a, b, c"],
+        ),
+        ([ONE, TWO], "", ["peers that have not reported their nameservers and proxies: c"]),
+        ([], "", []),
+        ([ONE, TWO, THREE], f"{PROXY} " * 3, [f"warning: all three peers send through the proxy {PROXY}"]),
+        ([ONE, TWO, THREE], f"{PROXY} " * 2, [f"info: 2 of 3 peers send through the proxy {PROXY}"]),
+        ([ONE, TWO, THREE], "localhost:3128 " * 3, []),
+        ([ONE, TWO, THREE], "[::1] " * 3, []),
+    ],
+)
+def test_what_is_shared(nameservers: list[str], proxies: str, expected: list[str]) -> None:
+    """It is a warning if its loss stops the alerts, and an address of the own host is never shared."""
+    reported = {
+        "abc"[at]: Uplinks(nameservers=tuple(own.split()), proxies=tuple(proxies.split()[at : at + 1]))
+        for at, own in enumerate(nameservers)
+    }
+    outcomes = list(shared_uplinks(settings().cluster, reported))
+    findings = [f"{one.severity}: {one.summary}" for one in outcomes if isinstance(one, Finding)]
+    assert findings + [one.reason for one in outcomes if isinstance(one, Gap)] == expected
+
+
+def test_a_peer_reports_valid_nameservers_and_no_login(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One bad line does not hide the others."""
+    file = tmp_path / "resolv.conf"
+    file.write_bytes(
+        b"# \xff\n\nnameserver\nnameserver localhost\nnameserver 192.0.2.1 # x\nnameserver fe80::1%eth0"
+    )
+    for name in ("http_proxy", "https_proxy"):
+        monkeypatch.setenv(name, f"http://jane:pass/w@rd@{PROXY}/")
+    monkeypatch.setenv("no_proxy", "localhost")
+    assert read_uplinks(file) == Uplinks(nameservers=(ONE, "fe80::1%eth0"), proxies=(PROXY,))
