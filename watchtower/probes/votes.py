@@ -109,9 +109,9 @@ class Track:
         self.failing_since_boot = 0.0
         """The start of the streak that settled the current opinion."""
         self._settled_wall = 0.0
-        self._probed_boot = self.latest_began_boot = now_boot
+        self._probed_boot = self.failure_began_boot = now_boot
         self.voided = ""
-        """Why the latest probe shows nothing, if the resolver was at fault."""
+        """The fault of the resolver, from when it voids a probe until the opinion is confirmed again."""
         self.slow_lookup_boot = math.inf
         """The start of the first of the latest probes that would not have failed but for their lookups."""
         self._last: Result | None = None
@@ -173,8 +173,9 @@ class Track:
             return None
         is_same = self._last is not None and self._last.finding == result.finding
         self._same_findings = self._same_findings + 1 if is_same else 1
-        self._last, self._probed_boot, self._inconclusive, self.voided = result, now_boot, "", ""
-        self.latest_began_boot = now_boot - result.duration_ms / 1000
+        self._last, self._probed_boot, self._inconclusive = result, now_boot, ""
+        if seen is not Opinion.UP:
+            self.failure_began_boot = now_boot - result.duration_ms / 1000
         for streak, continues in (
             (self._good, seen is Opinion.UP),
             (self._not_down, seen is not Opinion.DOWN),
@@ -183,6 +184,8 @@ class Track:
         ):
             streak.take(result, now_boot, continues=continues)
         self._settle(result)
+        if _BADNESS[seen] >= _BADNESS[self.opinion]:  # a first success does not revive an old failure
+            self.voided = ""
         if seen is self.opinion:
             return self.service.confirm.recheck_s if self._is_other_finding(result) else None
         is_worse = _BADNESS[seen] > _BADNESS[self.opinion]
@@ -543,7 +546,7 @@ class Vantage:
             return _unknown(vote, f"unhealthy: {reason}") if is_failure else replace(vote, suspect=False)
         if not is_failure or Cause.NETWORK not in causes:
             return vote
-        if track.latest_began_boot < self._health.reached_boot:
+        if track.failure_began_boot < self._health.reached_boot:
             return _unknown(vote, f"not probed since this peer reaches others again: {vote.text}")
         if track.got_worse and self._is_unchecked(track.failing_since_boot, now):
             return replace(vote, opinion=track.before, suspect=True)

@@ -132,6 +132,25 @@ def test_slow_lookups_of_all_names_make_no_service_down(failure: Result, meanwhi
     assert watch.vote("web").opinion is UP
 
 
+@pytest.mark.parametrize("is_resolver", [True, False])
+def test_a_first_success_does_not_revive_a_voided_failure(is_resolver: bool) -> None:
+    """The service has recovered while this peer could not see it. The old vote would be a partial outage."""
+    watch = all_up()
+    take(watch, FAILED, FAILED)
+    if is_resolver:
+        slow_resolver(watch)
+        take(watch, UNRESOLVED)
+        check(watch, "")
+    else:
+        watch.checked(holds=False)
+        watch.pass_s(1.0)
+        watch.checked()
+    take(watch, result("web", UP))
+    assert watch.vote("web").opinion is UNKNOWN
+    take(watch, result("web", UP))
+    assert watch.vote("web").opinion is UP
+
+
 @pytest.mark.parametrize("opinion", [DOWN, DEGRADED])
 def test_one_slow_name_is_the_fault_of_its_service(opinion: Opinion) -> None:
     """Its failures count once another name has been quick."""
