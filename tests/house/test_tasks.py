@@ -27,6 +27,7 @@ UNSUPERVISED = (
     ("history/store.py", "thread: a failed pass is logged, shown as trouble, and followed by the next"),
     ("outbound/threads.py", "thread: its result or exception goes to the caller"),
     ("log_output.py", "thread: counts what it cannot write"),
+    ("probes/tools.py", "thread: probes that need the CA file say that it has not been read"),
     ("process.py", "thread: only waits for the end of the parent process"),
 )
 

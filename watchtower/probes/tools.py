@@ -6,6 +6,7 @@ The engine and the session are created on first use because they belong to the r
 from __future__ import annotations
 
 import socket
+import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -16,7 +17,7 @@ from watchtower.core.settings import DnsSettings
 from watchtower.core.status import Clock
 from watchtower.core.targets import Target
 from watchtower.probes.failures import LocalError
-from watchtower.probes.net.certificates import NO_PEMS, Pems, Trust, roots, trust
+from watchtower.probes.net.certificates import NO_PEMS, PEMS_KEPT_S, Pems, Roots, Trust, roots, trust
 from watchtower.probes.net.connection import NEXT_ADDRESS_AFTER_S, Resolver, dial
 from watchtower.probes.net.curl import Engine
 from watchtower.probes.net.http import Tokens
@@ -30,8 +31,9 @@ if TYPE_CHECKING:
     from watchtower.aws.region import Region
     from watchtower.probes.net.nameservers import Finder
 
-PEMS_KEPT_S: Final = 600.0
-"""How long a service's PEM files are cached. libcurl uses the same time for HTTP."""
+ROOTS_WAIT_S: Final = 5.0
+"""Probes then begin without the system's roots, so that a hung disk stops only those that verify."""
+_NO_ROOTS: Final = "this peer cannot read the system's CA file: it does not respond"
 _Memory = TypeVar("_Memory")
 
 
@@ -46,11 +48,12 @@ class Tools:
         self.resolver = Resolver()
         # Load now: OpenSSL silently skips a bundle that it cannot open, so a context created while
         # descriptors are exhausted would reject every certificate from then on.
-        self._verified = trust(verify=True)
+        self._verified: Trust | None = None
+        self.roots = Roots()
+        self._load_roots()
         self._unverified = trust(verify=False)
         self._contexts: dict[tuple[bool, Pems], tuple[Trust, float]] = {}
         self.pinger = Pinger(clock)
-        self.roots = roots()
         self.tokens = Tokens(clock)
         self.without_edns: set[tuple[str, int]] = set()
         """DNS servers that only answer queries without EDNS."""
@@ -61,10 +64,33 @@ class Tools:
         self.children = Children()
         self._session: aiohttp.ClientSession | None = None
 
+    def _load_roots(self) -> None:
+        def load() -> None:
+            verified = trust(verify=True)
+            self.roots = roots()
+            self._verified = verified
+
+        thread = threading.Thread(target=load, name="roots", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError:  # no thread is to be had
+            load()
+        else:
+            thread.join(ROOTS_WAIT_S)
+
+    def system_trust(self) -> Trust:
+        """The context with the system's roots. Raises LocalError until they have been read."""
+        if self._verified is None:
+            self.resources.note_shortage(_NO_ROOTS, self.clock.now().boot)
+            raise LocalError(_NO_ROOTS)
+        return self._verified
+
     def trust(self, *, verify: bool, pems: Pems = NO_PEMS) -> Trust:
         """The shared TLS context for these settings. Raises LocalError if a PEM file is unusable."""
         if pems == NO_PEMS:
-            return self._verified if verify else self._unverified
+            return self.system_trust() if verify else self._unverified
+        if verify and not pems.ca:
+            self.system_trust()
         now_boot = self.clock.now().boot
         context, read_boot = self._contexts.get((verify, pems), (None, 0.0))
         if context is None or now_boot - read_boot > PEMS_KEPT_S:

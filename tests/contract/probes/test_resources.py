@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import resource
 import socket
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,6 +18,7 @@ from support.ports import free_port
 
 from watchtower.clock import SystemClock
 from watchtower.core.model import Opinion, Result
+from watchtower.probes import tools
 from watchtower.probes.health import Reach, Reference
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.tcp import TcpTarget
@@ -76,3 +79,30 @@ def test_a_reference_check_without_a_descriptor_does_not_blame_the_network() -> 
         return reach
 
     assert asyncio.run(run()) is Reach.NO_SOCKET
+
+
+def test_a_ca_file_that_hangs_stops_only_what_verifies(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Opening a named pipe waits for a writer, as a hung disk would."""
+    os.mkfifo(tmp_path / "ca.pem")
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
+    monkeypatch.setattr(tools, "ROOTS_WAIT_S", 0.1)
+    address = f"127.0.0.1:{free_port()}"
+
+    async def run() -> tuple[list[Opinion], str]:
+        clock = SystemClock()
+        prober = Prober(clock, "a", lambda _peer: False)
+        try:
+            services = (
+                service("web", HttpTarget(url=f"{scheme}://{address}/")) for scheme in ("http", "https")
+            )
+            found = [(await prober.probe(one, clock.now().boot + 30.0)).opinion for one in services]
+            return found, prober.resources.reason(clock.now().boot)
+        finally:
+            await prober.close()
+            (tmp_path / "ca.pem").write_bytes(b"")
+
+    found, reason = asyncio.run(run())
+    assert found == [Opinion.DOWN, Opinion.UNKNOWN]
+    assert "CA file" in reason

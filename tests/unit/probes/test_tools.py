@@ -11,8 +11,8 @@ from support.history.builders import SetClock
 from support.servers.targets import Authority
 
 from watchtower.probes.failures import LocalError
-from watchtower.probes.net.certificates import Pems
-from watchtower.probes.tools import PEMS_KEPT_S, Tools
+from watchtower.probes.net.certificates import PEMS_KEPT_S, Pems
+from watchtower.probes.tools import Tools
 
 
 @pytest.fixture

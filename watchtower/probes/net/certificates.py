@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import ssl
+import time
 import warnings
 from collections.abc import Iterable
 from functools import lru_cache
@@ -58,6 +59,8 @@ _BUNDLES: Final = (
     "/etc/ssl/cert.pem",  # BSD, macOS
 )
 
+PEMS_KEPT_S: Final = 600.0
+"""How long PEM files are cached. libcurl uses the same time for HTTP."""
 _FILES_MAX: Final = 2_000
 _PEM: Final = re.compile(
     rb"-----BEGIN (?:TRUSTED )?CERTIFICATE-----.+?-----END (?:TRUSTED )?CERTIFICATE-----", re.DOTALL
@@ -327,14 +330,20 @@ def authorities(ca_file: str, roots: Roots) -> Authorities:
     """The certificates in `ca_file`, or else the system's roots; {} if they cannot be read."""
     path = ca_file or roots.file or roots.folder
     try:
-        found = Path(path).stat()
+        return _load_authorities(path, *_stamp(path, time.monotonic() // PEMS_KEPT_S)) if path else {}
     except OSError:
         return {}
-    return _load_authorities(path, found.st_mtime_ns, found.st_size)
 
 
 @lru_cache(64)
-def _load_authorities(path: str, *_stamp: int) -> Authorities:
+def _stamp(path: str, _period: float) -> tuple[int, int]:
+    """Not read at each probe, which would then wait for the disk."""
+    found = Path(path).stat()
+    return found.st_mtime_ns, found.st_size
+
+
+@lru_cache(64)
+def _load_authorities(path: str, *_stamped: int) -> Authorities:
     found: dict[str, tuple[Certificate, ...]] = {}
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # some old roots have invalid serial numbers

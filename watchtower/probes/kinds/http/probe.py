@@ -173,6 +173,8 @@ async def fetch(target: HttpTarget, tools: Tools, run: ProbeRun) -> Answer:
     hops: list[str] = []
     cookies, shown = Cookies(), None
     for _ in range(target.follow_redirects + 1):
+        if request.is_tls and target.verify and not target.ca:
+            tools.system_trust()
         easy = tools.engine().take(request.next_options())
         easy.response.body_max = JUDGED_BYTES_MAX if _needs_body(run) else BODY_BYTES_MAX
         try:
