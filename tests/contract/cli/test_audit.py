@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import time
 from pathlib import Path
 
@@ -40,6 +41,8 @@ services:
   login: {url: "http://login.invalid", needs: [redis]}
   api: {url: "http://api.invalid", needs: [redis]}
 """
+# The audit asks the peers, of which none runs.
+SHOP = re.sub(r"http://[abc]\.invalid", lambda _: f"http://127.0.0.1:{free_port()}", SHOP)
 MITIGATED = SHOP.replace("zone: z", "mitigation: 'a | <img src=x> [b](c)'")
 
 

@@ -108,7 +108,7 @@ def test_the_check_tells_a_name_from_the_resolver(other: str, slow: str, fault: 
         check.check_if_due()
         async with asyncio.timeout(PATIENCE_S):
             while not (lookups.fault or lookups.has_worked_since(0.0)):  # noqa: ASYNC110 - it has no event
-                await asyncio.sleep(0.02)  # noqa: TID251 - polls
+                await asyncio.sleep(0.02)  # noqa: TID251 - waits for the condition above
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
 
