@@ -321,6 +321,7 @@ class Peer:
             probes=parts.scheduler.stats,
             delivery=parts.dispatcher.stats,
             reload_error=self._reload_error,
+            foreign_data=parts.vantage.foreign_data,
             waits_for_start=waits_for_start(self._started, self._settings),
             mismatch=peers.mismatch(state, self._settings.cluster),
             drained_until_wall=self._shutdown.until_wall,

@@ -31,7 +31,7 @@ from watchtower.cluster.disk import AlertFile
 from watchtower.cluster.raft import Cluster
 from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Retract
-from watchtower.core.formatting import listed
+from watchtower.core.formatting import clean, listed
 from watchtower.core.model import Outcome
 from watchtower.core.quorum_loss import QuorumLoss
 from watchtower.core.settings import ClusterSettings, PeerSettings, Settings
@@ -201,6 +201,7 @@ class QuorumLossNotices:
                 can_notify=doc.can_notify,
                 alerts=self._seal.decrypt(doc.alerts),
                 sync_s=doc.sync_s,
+                foreign_data=clean(doc.foreign_data),
                 loses_large_packets=peer in before & self._only_small,
             )
             for peer, doc in answers.items()

@@ -272,6 +272,7 @@ class QuorumLoss:
             small_packets=tuple(sorted(peer for peer, one in answers.items() if one.loses_large_packets)),
             disk_trouble=status.trouble,
             slow_disks={peer: seconds for peer, seconds in sync_s.items() if seconds >= SLOW_SYNC_S},
+            foreign_data={peer: one.foreign_data for peer, one in answers.items() if one.foreign_data},
             stall=status.stall.reason if status.stall and (status.can_write or not missing) else "",
         )
 

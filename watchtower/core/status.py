@@ -349,12 +349,14 @@ class Obstacles(Struct, frozen=True, kw_only=True):
     `missing`: the peers without a link. `small_packets`: the peers that only small packets reach.
     `disk_trouble`: its own disk error. `slow_disks`: by peer, how long a slow disk takes for a sync.
     `stall`: the reason of the Stall, unless missing links explain it.
+    `foreign_data`: by peer, its finding that it runs on the volume of another.
     """
 
     missing: tuple[str, ...] = ()
     small_packets: tuple[str, ...] = ()
     disk_trouble: str = ""
     slow_disks: Mapping[str, float] = {}
+    foreign_data: Mapping[str, str] = {}
     stall: str = ""
 
 
@@ -395,6 +397,7 @@ class QuorumDoc(Struct, frozen=True, kw_only=True):
     can_notify: bool = field(default=False, name="can_speak")
     alerts: str = ""
     sync_s: Annotated[float, Meta(ge=0, le=1e9)] = 0.0
+    foreign_data: str = ""
 
 
 class PeerAnswer(Struct, frozen=True, kw_only=True):
@@ -408,6 +411,7 @@ class PeerAnswer(Struct, frozen=True, kw_only=True):
     alerts: tuple[Alert, ...] = ()
     sync_s: float = 0.0
     loses_large_packets: bool = False
+    foreign_data: str = ""
 
 
 # The whole peer
@@ -533,6 +537,7 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     probes: ProbeStats
     delivery: DeliveryStats
     reload_error: str = ""
+    foreign_data: str = ""
     revision: RunningRevision = RunningRevision()
     waits_for_start: tuple[str, ...] = ()
     mismatch: str = ""

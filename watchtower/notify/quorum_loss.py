@@ -116,6 +116,12 @@ def _named_causes(outgoing: Outgoing, settings: Settings) -> Iterator[_Cause]:
             f"The {whose} too slow to confirm what is down: a sync takes {times}.",
             "check the storage under the data folder. A sync should take a few milliseconds.",
         )
+    if foreign := {} if outgoing.elsewhere else obstacles.foreign_data:
+        yield _Cause(
+            f"the data of another peer is on the volume of {_listed(sorted(foreign))}",
+            " ".join(f"Peer {peer}: {foreign[peer].partition('. ')[0]}." for peer in sorted(foreign)),
+            "stop these peers, give each its own volume again, and start them.",
+        )
     if small := _listed(obstacles.small_packets):
         yield _Cause(
             f"peer {me} reaches {small} only with small packets",

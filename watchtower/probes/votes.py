@@ -288,7 +288,7 @@ class Vantage:
         # Services whose probes the resolver has voided.
         self._voided: dict[str, None] = {}
         self._proof = Proof()
-        self._foreign_data = ""
+        self.foreign_data = ""
         self.note_loop_lag = self._health.note_loop_lag
         self.lookups = self._health.lookups
         self.reload(settings, now)
@@ -374,7 +374,7 @@ class Vantage:
 
     def note_foreign_data(self, finding: str) -> None:
         """Report that this peer runs on another peer's volume, or "". It voids no result."""
-        self._foreign_data = finding
+        self.foreign_data = finding
 
     def failing(self) -> tuple[str, ...]:
         """Services whose latest probe failed or is overdue."""
@@ -416,7 +416,7 @@ class Vantage:
         default, votes = self._desired_row(state, row, now)
         if state.gate < FINDINGS_SINCE:
             votes = {name: replace(vote, finding=msgspec.UNSET) for name, vote in votes.items()}
-        unhealthy = (self._health.lasting_reason(now) or self._foreign_data)[:REASON_MAX]
+        unhealthy = (self._health.lasting_reason(now) or self.foreign_data)[:REASON_MAX]
         is_full = row.report_seq == 0 or row.config_hash != config_hash or row.default is not default
         changes = _truncate(votes if is_full else _difference(row.votes, votes))
         # A membership change waits for every peer's confirmation, and blocks the next change.

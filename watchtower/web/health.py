@@ -48,7 +48,7 @@ class Health:
         cluster = snap.cluster
         quorum = _check("pass" if cluster.has_quorum else "warn", "", cluster.leader)
         undeliverable = nobody_reached(snap)
-        folders = snap.settings.storage_warning
+        folders = snap.foreign_data or snap.settings.storage_warning
         warning = (
             snap.unhealthy_reason
             or (f"no alert can be delivered: {undeliverable}" if undeliverable else "")
@@ -97,6 +97,8 @@ class Health:
         more = {"alerts": snap.alerts} if "alerts" in request.query else {}
         # They also try whether large packets pass.
         more |= {"padding": " " * PADDING_BYTES} if "padding" in request.query else {}
+        # A peer on the wrong volume has no ledger, so another one must name the folder.
+        more |= {"foreign_data": snap.foreign_data} if snap.foreign_data else {}
         cluster = snap.cluster
         what = f"in a quorum: {cluster.stall_reason}" if cluster.stall_reason else "in a quorum"
         sync_s = round(cluster.sync_s, 3)

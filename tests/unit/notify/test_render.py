@@ -295,6 +295,7 @@ SLOW = "its writes are not confirmed within 2 s"
         (Obstacles(stall=SLOW), (), f": no progress at peer a, {SLOW}"),
         (Obstacles(stall=SLOW, slow_disks={"b": 0.3}), (), f": no progress at peer a, {SLOW}"),
         (Obstacles(stall=SLOW, missing=("c",)), ("b",), f" on peer a: no progress at peer a, {SLOW}"),
+        (Obstacles(foreign_data={"b": "x"}), (), ": the data of another peer is on the volume of b"),
         (Obstacles(), (), ": no majority at peer a"),
     ],
 )
