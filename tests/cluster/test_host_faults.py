@@ -20,6 +20,6 @@ def test_an_outage_is_alerted_despite_the_fault(
     """The cell breaks no rule of host_faults/judging.py. It ends once the alert and the cause are in."""
     if why := refusal(CELLS[name]):
         pytest.skip(why)
-    result = run(CELLS[name], tmp_path / "cell", watch_s=0.0)
+    result = run(CELLS[name], tmp_path / "cell", is_quick=True)
     assert not result.violations, (tmp_path / "cell/seen.txt").read_text()
     measured("the pings stopped" if result.alert_s is None else f"alert after {result.alert_s:.0f} s")

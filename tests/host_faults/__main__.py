@@ -13,7 +13,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from host_faults.cell import refusal, run
-from host_faults.judging import WATCH_S, Result
+from host_faults.judging import Result
 from host_faults.table import CELLS, FAILS, HANGS, MEANINGLESS, ROWS, SLOW, Cell
 
 CAUSE_CHARACTERS_MAX = 140
@@ -25,7 +25,7 @@ def main() -> int:
     parser.add_argument("cells", nargs="*", default=["*"], help="such as disk, disk/hangs or '*/all'")
     parser.add_argument("--list", action="store_true", help="only name the cells")
     parser.add_argument("--jobs", type=int, default=4, help="how many cells run side by side")
-    parser.add_argument("--watch", type=float, default=WATCH_S, help="seconds before a cell may pass")
+    parser.add_argument("--quick", action="store_true", help="end a cell once the alert and the cause are in")
     parser.add_argument("--keep", type=Path, help="a new folder for the logs and messages of each cell")
     options = parser.parse_args()
     if unknown := [pattern for pattern in options.cells if not _matching(pattern)]:
@@ -38,7 +38,7 @@ def main() -> int:
         parser.error(f"{options.keep} exists")
     with tempfile.TemporaryDirectory() as scratch, ThreadPoolExecutor(options.jobs) as pool:
         folder = options.keep or Path(scratch)
-        results = list(pool.map(lambda cell: _run(cell, folder.resolve(), options.watch), cells))
+        results = list(pool.map(lambda cell: _run(cell, folder.resolve(), is_quick=options.quick), cells))
     sys.stdout.writelines(f"{line}\n" for line in _markdown(dict(zip(cells, results, strict=True))))
     return int(any(result.violations for result in results))
 
@@ -47,12 +47,12 @@ def _matching(pattern: str) -> list[str]:
     return [name for name in CELLS if fnmatch(name, pattern) or fnmatch(name, f"{pattern}/*")]
 
 
-def _run(cell: Cell, parent: Path, watch_s: float) -> Result:
+def _run(cell: Cell, parent: Path, *, is_quick: bool) -> Result:
     """Run a cell and report it at once, since a run may be killed."""
     if why := refusal(cell):
         return Result(violations=[why])
     folder = parent / cell.name.replace("/", "_")
-    result = run(cell, folder, watch_s)
+    result = run(cell, folder, is_quick=is_quick)
     seen = (folder / "seen.txt").read_text() if result.violations else ""
     sys.stderr.write(f"{cell.name}: {_alert(result)}; {_verdict(result)}\n{seen}")
     return result

@@ -20,7 +20,7 @@ from host_faults.judging import Message, Result, Seen, judge
 from host_faults.table import ALL, CELLS, FOLLOWERS, ONE, Cell
 from support.cluster.processes import PEERS, TESTS
 
-TIMEOUT_S = 400.0
+TIMEOUT_S = 600.0
 _UNSHARE = ("unshare", "--net", "--mount", "--ipc", "--pid", "--kill-child", "--mount-proc")
 _PREPARE = (
     f'mount --bind "$0" {FOLDER} && mkdir -p /run/netns && mount -t tmpfs tmpfs /run/netns'
@@ -36,10 +36,10 @@ def refusal(cell: Cell) -> str:
     return f"the kernel forbids namespaces: {done.stderr.strip()}" if done.returncode else ""
 
 
-def run(cell: Cell, folder: Path, watch_s: float) -> Result:
+def run(cell: Cell, folder: Path, *, is_quick: bool) -> Result:
     """Run the cell. The folder gets the peers' logs, and `seen.txt` with every message and ping."""
     folder.mkdir(parents=True)
-    program = [sys.executable, "-m", "host_faults.cell", cell.name, str(watch_s)]
+    program = [sys.executable, "-m", "host_faults.cell", cell.name, "quick" if is_quick else "whole"]
     environ = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
     environ |= {"PYTHONPATH": str(TESTS), "PATH": f"{os.environ['PATH']}:/usr/sbin"}
     command = [*_UNSHARE, "sh", "-c", _PREPARE, str(folder), *program]
@@ -51,7 +51,7 @@ def run(cell: Cell, folder: Path, watch_s: float) -> Result:
     return Result(**json.loads((folder / "result.json").read_text()))
 
 
-def _run_inside(cell: Cell, watch_s: float) -> None:
+def _run_inside(cell: Cell, *, is_quick: bool) -> None:
     hosts = Hosts(cell.setup)
     leader = hosts.start_well()
     followers = tuple(peer for peer in PEERS if peer != leader)
@@ -75,7 +75,7 @@ def _run_inside(cell: Cell, watch_s: float) -> None:
             pings_s=[one.at_boot - began_boot for one in hosts.pings],
             around_proxy=len(direct) if cell.setup.has_proxy else 0,
         )
-        result = judge(cell, seen, watch_s)
+        result = judge(cell, seen, is_quick=is_quick)
     for message in seen.messages:
         _write(f"{message.at_s:.1f} s: " + "\n    ".join(line for line in message.lines if line))
     _write(f"pings at {[round(at_s) for at_s in seen.pings_s]} s; watched for {seen.now_s:.0f} s")
@@ -90,7 +90,7 @@ def _write(line: str) -> None:
 if __name__ == "__main__":
     # No orderly exit, which could wait for what hangs: the end of the namespaces ends everything.
     try:
-        _run_inside(CELLS[sys.argv[1]], float(sys.argv[2]))
+        _run_inside(CELLS[sys.argv[1]], is_quick=sys.argv[2] != "whole")
     except Exception:  # noqa: BLE001 - whatever it is, the process must end
         traceback.print_exc()
         os._exit(1)

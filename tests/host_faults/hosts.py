@@ -243,7 +243,8 @@ class Hosts(Cluster):
 
     def _enter(self, peer: str) -> list[str]:
         """What stands before the peer's command. `ip netns exec` also makes a mount namespace."""
-        command = [*self.networks.prefix()[peer], "sh", "-c", _OWN_FILES, str(FOLDER / peer)]
+        # A session of its own, as under systemd: the kernel shares the CPU among sessions.
+        command = ["setsid", *self.networks.prefix()[peer], "sh", "-c", _OWN_FILES, str(FOLDER / peer)]
         if self.setup.is_unprivileged:
             # It may still read Python and the source, wherever they are.
             reading = ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]
@@ -308,7 +309,7 @@ class Hosts(Cluster):
         for service in (*HEALTHY, *self.failing, *(f"peer/{peer}" for peer in PEERS)):
             self.wait_verdict(service, "up")
         wait_for(lambda: self.pings, 2 * PING_EVERY_S, "a ping")
-        return wait_for(self._leading_alerter, 20, "the leader to be the alerter")
+        return wait_for(self._leading_alerter, 20, "healthy peers whose leader is the alerter")
 
     def _leading_alerter(self) -> str:
         """The alerter if it leads. If not, the leader is asked to hand over to it."""
@@ -317,7 +318,13 @@ class Hosts(Cluster):
         if leader and leader != alerter:
             with contextlib.suppress(OSError):
                 self.act(leader, "/api/v1/cluster/transfer", {"to": alerter})
-        return alerter if leader == alerter and all(self.is_true(one, "/readyz") for one in PEERS) else ""
+        return alerter if leader == alerter and self._is_well(alerter) else ""
+
+    def _is_well(self, asked: str) -> bool:
+        """Whether the fault will be the only trouble."""
+        peers = self.get(asked, "/api/v1/peers", token=ADMIN_TOKEN)["peers"]
+        incidents = self.get(asked, "/api/v1/incidents?state=open", token=ADMIN_TOKEN)["incidents"]
+        return not incidents and all(one["config_in_force"] and not one["doubt"] for one in peers)
 
     def pids(self, peer: str) -> list[int]:
         """The peer's process, then its workers."""

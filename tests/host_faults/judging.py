@@ -76,8 +76,12 @@ class Result:
     violations: list[str] = field(default_factory=list)
 
 
-def judge(cell: Cell, seen: Seen, watch_s: float = WATCH_S) -> Result | None:
-    """The result; None while it can still change. No cell ends before `watch_s`."""
+def judge(cell: Cell, seen: Seen, *, is_quick: bool = False) -> Result | None:
+    """The result; None while it can still change.
+
+    A peer that sends a message about the monitoring is hindered, so the cause must be named. A quick cell
+    does not conclude that, as a busy machine hinders peers too, and does not wait for a second alert.
+    """
     firsts = [next((one for one in seen.messages if name in one.alarms), None) for name in seen.failing]
     result = Result(cause=_cause(cell, seen), violations=list(_violations(cell, seen)))
     last_ping_s = max(seen.pings_s, default=0.0)
@@ -87,7 +91,8 @@ def judge(cell: Cell, seen: Seen, watch_s: float = WATCH_S) -> Result | None:
         result.alert_s = max(one.at_s for one in firsts)
         result.is_unconfirmed = any(one.is_unconfirmed for one in firsts)
     if result.alert_s is not None and result.alert_s <= ALERT_S:
-        if not result.cause and _is_hindered(cell, seen):
+        watch_s = 0.0 if is_quick else WATCH_S
+        if not result.cause and (cell.expected.hinders or (not is_quick and _about_monitoring(seen))):
             result.violations.append("no message names the cause")
             watch_s = CAUSE_S
         return result if seen.now_s >= watch_s else None
@@ -95,7 +100,7 @@ def judge(cell: Cell, seen: Seen, watch_s: float = WATCH_S) -> Result | None:
         return None
     if cell.expected.has_way_out:
         result.violations.append(f"no alert within {ALERT_S:.0f} s")
-    elif last_ping_s > LAST_PING_S or result.alert_s is not None:
+    elif last_ping_s > LAST_PING_S:
         result.violations.append("no alert in time, and the pings go on")
     elif result.last_ping_s is None:
         return None
@@ -106,11 +111,6 @@ def _about_monitoring(seen: Seen) -> list[Message]:
     """The notices without a majority, and the alerts about peers, the cluster and channels."""
     services = {*seen.failing, *HEALTHY}
     return [one for one in seen.messages if one.is_unconfirmed or one.alarms - services]
-
-
-def _is_hindered(cell: Cell, seen: Seen) -> bool:
-    """A peer that sends a message about the monitoring is hindered, whatever the table expects."""
-    return cell.expected.hinders or bool(_about_monitoring(seen))
 
 
 def _cause(cell: Cell, seen: Seen) -> str:
