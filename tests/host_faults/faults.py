@@ -11,7 +11,6 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
-from datetime import datetime
 from pathlib import Path
 
 import dns.rcode
@@ -254,12 +253,6 @@ def throttled(*, run_s: float, period_s: float) -> Fault:
     return on_each(inject)
 
 
-def wall_clock(setting: str) -> Fault:
-    """A setting of libfaketime, in which `{now}` is the time of day. The clocks for durations stay true."""
-
-    def inject(hosts: Hosts, peer: str) -> None:
-        new = hosts.clock_file(peer).with_suffix(".new")
-        new.write_text(setting.format(now=f"{datetime.now().astimezone():%Y-%m-%d %H:%M:%S}"))
-        new.replace(hosts.clock_file(peer))
-
-    return on_each(inject)
+def wall_clock(*, step_s: float = 0, speed: float = 1) -> Fault:
+    """The time of day goes wrong. The clocks for durations stay true."""
+    return on_each(lambda hosts, peer: hosts.clocks[peer].set(step_s=step_s, speed=speed))

@@ -15,6 +15,7 @@ import shutil
 import socket
 import socketserver
 import ssl
+import struct
 import subprocess
 import threading
 import time
@@ -40,6 +41,7 @@ RESTART_S = 2.0
 NOBODY = 65_534
 AS_NOBODY = ("setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups")
 _PAGE_BYTES = 4096
+_CLOCK_SOURCE = Path(__file__).with_name("wall_clock.c")
 
 _CONFIGURATION = """\
 cluster:
@@ -74,7 +76,7 @@ class Setup:
     mount: str = ""
     """The folder of each peer that is a faulty mount: `data`, `ca` or `secrets`."""
     has_proxy: bool = False
-    has_faketime: bool = False
+    has_own_clock: bool = False
     is_unprivileged: bool = False
 
 
@@ -189,6 +191,21 @@ class FaultyMount:
         assert self._process.stdout.readline(), "the faulty mount has ended"
 
 
+class WallClock:
+    """The wall clock of the processes that have `environ`: wall_clock.c."""
+
+    def __init__(self, folder: Path) -> None:
+        library, self._file = folder / "wall_clock.so", folder / "wall_clock"
+        subprocess.run(["gcc", "-shared", "-fPIC", "-o", library, _CLOCK_SOURCE], check=True)
+        self._file.write_bytes(struct.pack("3d", 0, 0, 0))
+        self.environ = {"LD_PRELOAD": str(library), "WALL_CLOCK_FILE": str(self._file)}
+
+    def set(self, *, step_s: float, speed: float) -> None:
+        """Step from the true time, and go on at this speed."""
+        with self._file.open("r+b") as file:
+            file.write(struct.pack("3d", time.time(), step_s, 1 - speed))
+
+
 class Hosts(Cluster):
     """Peers that know each other, the channel and the watchdog by name."""
 
@@ -220,6 +237,7 @@ class Hosts(Cluster):
         self.output = {peer: pipe.write_end for peer, pipe in self.logs.items()}
         self.proxies: dict[str, Proxy] = {}
         self.mounts: dict[str, FaultyMount] = {}
+        self.clocks: dict[str, WallClock] = {}
         _SECRETS.mkdir()
         for peer in PEERS:
             self._install(peer, authority.ca_file)
@@ -249,10 +267,6 @@ class Hosts(Cluster):
             # It may still read Python and the source, wherever they are.
             reading = ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]
             command += [*AS_NOBODY, *reading]
-        if self.setup.has_faketime:
-            library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
-            command += ["env", f"LD_PRELOAD={library}", f"FAKETIME_TIMESTAMP_FILE={self.clock_file(peer)}"]
-            command += ["FAKETIME_CACHE_DURATION=1", "FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"]
         return command
 
     def _install(self, peer: str, ca_file: Path) -> None:
@@ -265,7 +279,9 @@ class Hosts(Cluster):
         shutil.copy(FOLDER / "secret", home / "secrets/cluster")
         trusted = str(shutil.copy(ca_file, home / "ca"))
         self.environ[peer] = {"REQUESTS_CA_BUNDLE": trusted, "SSL_CERT_FILE": trusted, "HOME": str(home)}
-        self.clock_file(peer).write_text("+0")
+        if self.setup.has_own_clock:
+            self.clocks[peer] = WallClock(home)
+            self.environ[peer] |= self.clocks[peer].environ
         if self.setup.is_unprivileged:
             os.chown(self.disk(peer), NOBODY, NOBODY)
         if self.setup.mount:
@@ -297,10 +313,6 @@ class Hosts(Cluster):
     def disk(self, peer: str) -> Path:
         """Where the peer stores."""
         return FOLDER / peer / "data"
-
-    def clock_file(self, peer: str) -> Path:
-        """What libfaketime reads."""
-        return FOLDER / peer / "faketime"
 
     def start_well(self) -> str:
         """Start all, and wait until everything is up and a ping has come. Returns the leader and alerter."""

@@ -214,12 +214,12 @@ row.add(HANGS, "none", "the processes never run", f.stopped, one=_named(PEER), a
 row.add(SLOW, "quota", "they run for 10 ms of every 100 ms", f.throttled(run_s=0.01, period_s=0.1),
         one=_or_peer(STALLS), all=STALLS)
 
-row = _Row("clock", Setup(has_faketime=True))
-row.add(FAILS, "hour-back", "it steps back an hour", f.wall_clock("-1h"), one=CLOCK, all=CLOCK)
-row.add(FAILS, "year-ahead", "it steps ahead a year, so certificates have expired", f.wall_clock("+1y"),
-        one=CLOCK, all=_cut_off(CLOCK))
-row.add(HANGS, "stands", "it stands still", f.wall_clock("{now}"), one=CLOCK, all=CLOCK)
-row.add(SLOW, "half-speed", "it runs at half speed", f.wall_clock("+0 x0.5"), one=CLOCK, all=CLOCK)
+row = _Row("clock", Setup(has_own_clock=True))
+row.add(FAILS, "hour-back", "it steps back an hour", f.wall_clock(step_s=-3600), one=CLOCK, all=CLOCK)
+row.add(FAILS, "year-ahead", "it steps ahead a year, so certificates have expired",
+        f.wall_clock(step_s=365 * 86_400), one=CLOCK, all=_cut_off(CLOCK))
+row.add(HANGS, "stands", "it stands still", f.wall_clock(speed=0), one=CLOCK, all=CLOCK)
+row.add(SLOW, "half-speed", "it runs at half speed", f.wall_clock(speed=0.5), one=CLOCK, all=CLOCK)
 # fmt: on
 
 ROWS = tuple(dict.fromkeys(cell.row for cell in CELLS.values()))
