@@ -82,9 +82,12 @@ def _markdown(results: dict[Cell, Result]) -> Iterator[str]:
 
 
 def _alert(result: Result) -> str:
-    if result.alert_s is not None:
-        return f"{result.alert_s:.0f} s{', unconfirmed' if result.is_unconfirmed else ''}"
-    return "none" if result.last_ping_s is None else f"none, no ping after {result.last_ping_s:.0f} s"
+    parts = ["none" if result.alert_s is None else f"{result.alert_s:.0f} s"]
+    if result.is_unconfirmed:
+        parts.append("unconfirmed")
+    if result.last_ping_s is not None:
+        parts.append(f"no ping after {result.last_ping_s:.0f} s")
+    return ", ".join(parts)
 
 
 def _verdict(result: Result) -> str:

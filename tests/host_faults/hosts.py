@@ -190,6 +190,11 @@ class FaultyMount:
         self._process.stdin.write(f"{fault}\n".encode())
         assert self._process.stdout.readline(), "the faulty mount has ended"
 
+    def close(self) -> None:
+        """Unmount."""
+        self._process.terminate()
+        self._process.communicate(timeout=30)
+
 
 class WallClock:
     """The wall clock of the processes that have `environ`: wall_clock.c."""

@@ -116,7 +116,7 @@ def _about_monitoring(seen: Seen) -> list[Message]:
 def _cause(cell: Cell, seen: Seen) -> str:
     """The first line that names the fault. The alert of a healthy service names none truly."""
     pattern = cell.expected.cause.format(leader=seen.leader, far=seen.far)
-    lines = (line for one in _about_monitoring(seen) for line in one.lines if "sent by peer" not in line)
+    lines = (line for one in _about_monitoring(seen) for line in one.lines)
     return next((line.strip() for line in lines if re.search(pattern, line, re.IGNORECASE)), "")
 
 

@@ -90,10 +90,10 @@ def _or_peer(expected: Expected) -> Expected:
     return replace(expected, cause=f"{expected.cause}|{PEER.cause}")
 
 
-PEER = Expected(r"\bpeer[ /]{leader}\b")
+PEER = Expected(r"\bpeer {leader}( \(| is\b| cannot\b|: it is\b)")
 RESOLVER = Expected(r"resolver|nameserver|\bDNS\b|lookups?\b")
-DISK = Expected(r"\bdisk\b")
-SYNC_TIME = Expected(r"\bdisk\b.*\d ?m?s\b|\d ?m?s\b.*\bdisk\b")
+DISK = Expected(r"\bdisks?\b")
+SYNC_TIME = Expected(r"\bdisks?\b.*\d ?m?s\b|\d ?m?s\b.*\bdisks?\b")
 LOG = Expected(r"\blog (output|lines)\b")
 LINKS = Expected(r"cannot reach|cut off|\blinks?\b")
 SLOW_LINKS = Expected(r"\blinks?\b|\bcommits?\b|round trip")
@@ -102,7 +102,7 @@ FAR_LINK = Expected(
 )
 CHANNEL = Expected(r"\bchannel\b")
 PACKETS = Expected(r"(small|large) packets")
-ADDRESS = Expected(r"\baddress|IPv6")
+ADDRESS = Expected(r"IPv6|\bfirst address")
 PROXY = Expected(r"\bproxy\b")
 FILE = Expected(r"\bfile\b|authorit")
 DESCRIPTORS = Expected(r"descriptor|open files")
