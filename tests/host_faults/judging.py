@@ -132,8 +132,8 @@ def _violations(cell: Cell, seen: Seen) -> Iterator[str]:
 
 
 def _has_second_alert(cell: Cell, seen: Seen) -> bool:
-    """With a healthy majority none is allowed. Else a marked repeat is, and a later confirmation."""
-    is_strict = cell.where == ONE
+    """With a healthy majority none is allowed. Else a marked repeat is, and one unconfirmed."""
+    is_strict = cell.where == ONE and not cell.expected.is_isolated
     counts = Counter(
         (name, is_strict or one.is_unconfirmed)
         for one in seen.messages

@@ -23,6 +23,8 @@ class Expected:
     """The cause must be named, even if the peers see no reason to send a message about themselves."""
     has_way_out: bool = True
     """If not, it is enough that the pings stop."""
+    is_isolated: bool = False
+    """The one peer reaches no other. It cannot know that they are alive, so it alerts too, unconfirmed."""
 
 
 @dataclass(frozen=True)
@@ -91,6 +93,7 @@ def _or_peer(expected: Expected) -> Expected:
 
 
 PEER = Expected(r"\bpeer {leader}( \(| is\b| cannot\b|: it is\b)")
+ISOLATED = Expected(PEER.cause, hinders=True, is_isolated=True)
 RESOLVER = Expected(r"resolver|nameserver|\bDNS\b|lookups?\b")
 DISK = Expected(r"\bdisks?\b")
 SYNC_TIME = Expected(r"\bdisks?\b.*\d ?m?s\b|\d ?m?s\b.*\bdisks?\b")
@@ -139,8 +142,8 @@ row.add(HANGS, "blocked", "the pipe is full", f.blocked_log, one=LOG, all=LOG)
 row.add(SLOW, "slow", "the pipe takes lines every 3 s", f.slow_log, one=LOG, all=LOG)
 
 row = _Row("peer-links")
-row.add(FAILS, "reset", "connections are reset", f.between(f.RESET), one=_named(PEER), all=_named(LINKS))
-row.add(HANGS, "lost", "all packets are lost", f.between(f.DROP), one=_named(PEER), all=_named(LINKS))
+row.add(FAILS, "reset", "connections are reset", f.between(f.RESET), one=ISOLATED, all=_named(LINKS))
+row.add(HANGS, "lost", "all packets are lost", f.between(f.DROP), one=ISOLATED, all=_named(LINKS))
 row.add(HANGS, "one-link", "only the link to one follower is cut", f.one_link_cut, one=FAR_LINK)
 row.add(SLOW, "commit-3s", "commits take 3 s: 1.5 s each way", f.delayed_links(1.5),
         one=_or_peer(SLOW_LINKS), all=SLOW_LINKS)

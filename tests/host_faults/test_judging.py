@@ -56,6 +56,7 @@ def seen(now_s: float, *messages: Message, last_ping_s: float | None = None) -> 
         (LOG_ONE, seen(90, alert(5), alert(9, "peer/a", "it is down")), [NAMELESS]),
         ("cpu/none/one", seen(90, alert(5), alert(9, "peer/b", "Status (peer a): http://a/")), [NAMELESS]),
         ("cpu/none/one", seen(45, alert(5), alert(9, "peer/a", "peer a is down")), []),
+        ("peer-links/lost/one", seen(45, alert(5), notice(35, "peer a cannot reach b", "shop")), []),
         (DISK, seen(89, alert(5)), None),
         (DISK, seen(90, alert(5)), [NAMELESS]),
         (DISK, seen(90, notice(35, "check the hosts", "shop")), [NAMELESS]),
