@@ -13,13 +13,33 @@ from pathlib import Path
 import pytest
 from host_faults.cell import TIMEOUT_S, refusal, run
 from host_faults.hosts import FaultyMount, WallClock
-from host_faults.table import CELLS
+from host_faults.table import CELLS, ROWS
 
-IN_CI = "disk/sync-0.7s/one addresses/ipv6-refuses/all files/secret-errors/all"
+IN_CI = (
+    "resolver/dead-first/all",
+    "disk/sync-0.7s/all",
+    "log/blocked/all",
+    "peer-links/lost/one",
+    "channel-link/lost/one",
+    "packet-size/lost-inbound/one",
+    "addresses/ipv6-silent/all",
+    "proxy/hangs-up/one",
+    "files/ca-hangs/all",
+    "descriptors/none/all",
+    "threads/none/all",
+    "memory/killed/one",
+    "cpu/none/one",
+    "clock/year-ahead/one",
+)
+
+
+def test_each_row_has_a_cell_here() -> None:
+    """A new row of the table is not left to the long run alone."""
+    assert tuple(CELLS[name].row for name in IN_CI) == ROWS
 
 
 @pytest.mark.timeout(TIMEOUT_S + 60)
-@pytest.mark.parametrize("name", IN_CI.split())
+@pytest.mark.parametrize("name", IN_CI)
 def test_an_outage_is_alerted_despite_the_fault(
     name: str, tmp_path: Path, measured: Callable[[str], None]
 ) -> None:
