@@ -326,7 +326,9 @@ class Peer:
             mismatch=peers.mismatch(state, self._settings.cluster),
             drained_until_wall=self._shutdown.until_wall,
             history=parts.history.stats,
+            is_only_resolver_at_fault=parts.vantage.is_only_resolver_at_fault(now),
             can_notify=self._notices.can_notify,
+            is_reserve=self._notices.is_reserve,
             is_notice_undelivered=self._notices.is_notice_undelivered,
             alerts=self._notices.sealed,
         )
@@ -518,6 +520,7 @@ class Peer:
             self._loop_lag_s = max(0.0, loop.time() - self._lag_due)
             self._parts.vantage.note_loop_lag(self._loop_lag_s, self._clock.now())
             self._parts.vantage.note_trouble(self._parts.scheduler.trouble())
+            self._parts.vantage.slow_disk = self._parts.cluster.slow_disk
 
     def _session(self, state: State) -> int:
         """Our session number; 0 while this boot has not joined."""

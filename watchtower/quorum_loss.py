@@ -46,6 +46,7 @@ from watchtower.core.status import (
     PeerAnswer,
     QuorumDoc,
     Recovery,
+    SlowAnswer,
     Unsent,
 )
 from watchtower.core.view import View
@@ -65,6 +66,8 @@ _CONTENT: Final = {
 STEP_EVERY_S: Final = 1.0
 PROBE_AGAIN_S: Final = 5.0
 TIMEOUT_S: Final = 2.0
+SLOW_TIMEOUT_S: Final = 12.0
+"""For a peer that has not answered within TIMEOUT_S. No round waits for it."""
 SMALL_SEGMENT_BYTES: Final = 536
 """What every host must accept (RFC 9293, 3.7.1)."""
 FORMAT: Final = 1
@@ -109,6 +112,7 @@ class QuorumLossNotices:
         self._saved = SavedAlerts(format=FORMAT, cluster=settings().cluster.name, alerts=())
         self._is_asking = self._is_retracting = False
         self._only_small: frozenset[str] = frozenset()
+        self._awaited: set[str] = set()
         self._probed_boot = 0.0
         self._quorum_boot = -math.inf
         self.sealed = ""
@@ -117,6 +121,11 @@ class QuorumLossNotices:
     def can_notify(self) -> bool:
         """Whether this peer is able to send notifications."""
         return self._answer.can_notify
+
+    @property
+    def is_reserve(self) -> bool:
+        """Whether it would send them if no peer is able to."""
+        return self._answer.is_reserve
 
     @property
     def is_notice_undelivered(self) -> bool:
@@ -161,7 +170,7 @@ class QuorumLossNotices:
             group.create_task(self._save())
         if not self._is_asking and loss.asks(now):
             self._is_asking = True
-            group.create_task(self._ask())
+            group.create_task(self._ask(group))
         if not self._is_retracting and (retraction := loss.retraction(now)):
             self._is_retracting = True
             group.create_task(self._retract(retraction))
@@ -180,7 +189,7 @@ class QuorumLossNotices:
             self.sealed = self._seal.encrypt(self._answer.alerts)
         self._dispatcher.on_notified(self._loss.notified)
 
-    async def _ask(self) -> None:
+    async def _ask(self, group: asyncio.TaskGroup) -> None:
         answers: dict[str, QuorumDoc] = {}
         unanswered: frozenset[str] = frozenset()
         settings, has_quorum = self._settings(), self._cluster.status().has_quorum
@@ -199,6 +208,7 @@ class QuorumLossNotices:
             peer: PeerAnswer(
                 has_quorum=doc.status == "pass",
                 can_notify=doc.can_notify,
+                is_reserve=doc.is_reserve,
                 alerts=self._seal.decrypt(doc.alerts),
                 sync_s=doc.sync_s,
                 foreign_data=clean(doc.foreign_data),
@@ -208,6 +218,23 @@ class QuorumLossNotices:
         }
         self._loss.on_answers(decoded, self._clock.now())
         self._publish()
+        for peer in () if has_quorum else settings.cluster.peers:
+            if peer.name not in {settings.me, *answers, *self._awaited}:
+                self._awaited.add(peer.name)
+                group.create_task(self._await_answer(peer))
+
+    async def _await_answer(self, peer: PeerSettings) -> None:
+        """Otherwise a peer behind a slow link would take itself for alone, and repeat every alert."""
+        doc, answer, began_boot = None, None, self._clock.now().boot
+        try:
+            doc = await self._others.ask_patiently(peer)
+        except Exception:  # task root: continue as if it had not answered
+            log.exception("cannot ask peer %s whether it has a quorum", peer.name)
+        self._awaited.remove(peer.name)
+        took_s = self._clock.now().boot - began_boot
+        if doc is not None and took_s > TIMEOUT_S and self._quorum_boot < began_boot:
+            answer = SlowAnswer(has_quorum=doc.status == "pass", took_s=took_s)
+        self._loss.on_slow_answer(peer.name, answer)
 
     async def _send(self, outgoing: Outgoing) -> None:
         """Send one message through the first channel that accepts it."""
@@ -342,6 +369,11 @@ class OtherPeers:
             answers = await asyncio.gather(*(_query(session, peer) for peer in others))
         return {peer.name: answer for peer, answer in zip(others, answers, strict=True) if answer is not None}
 
+    async def ask_patiently(self, peer: PeerSettings) -> QuorumDoc | None:
+        """The valid response of one peer, if it arrives within SLOW_TIMEOUT_S."""
+        async with self._session(peer, sockets=_small_packet_socket, timeout_s=SLOW_TIMEOUT_S) as session:
+            return await _query(session, peer)
+
     async def unanswered_when_large(self, settings: Settings) -> frozenset[str]:
         """The peers that do not respond within TIMEOUT_S if request and response fill whole packets."""
         others = [peer for peer in settings.cluster.peers if peer.name != settings.me]
@@ -363,13 +395,13 @@ class OtherPeers:
             return b""
 
     def _session(
-        self, *peers: PeerSettings, sockets: aiohttp.SocketFactoryType | None = None
+        self, *peers: PeerSettings, sockets: aiohttp.SocketFactoryType | None = None, timeout_s: float = 0.0
     ) -> aiohttp.ClientSession:
         resolver = Resolver(*(peer.http_url for peer in peers))
         connector = aiohttp.TCPConnector(
             resolver=resolver, use_dns_cache=False, force_close=True, socket_factory=sockets
         )
-        timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
+        timeout = aiohttp.ClientTimeout(total=timeout_s or TIMEOUT_S)
         # Ignore proxy variables, as the probes of peers do.
         return aiohttp.ClientSession(
             connector=connector, timeout=timeout, headers=_HEADERS, trust_env=False, auto_decompress=False

@@ -14,7 +14,7 @@ from simulation.clocks import HostClock
 
 from watchtower.cluster.lease import Lease
 from watchtower.core.model import Instant, State
-from watchtower.core.settings import Settings
+from watchtower.core.settings import PeerSettings, Settings
 from watchtower.core.status import QuorumDoc, Snapshot
 from watchtower.core.view import HeldVerdict
 from watchtower.probes.health import OnCheck, Reach
@@ -79,6 +79,9 @@ class SimOtherPeers:
         self._asked = asked
         self._loses_large = loses_large
 
+    async def ask_patiently(self, _peer: PeerSettings) -> None:
+        """A peer that has not answered here is not slow, but away."""
+
     async def unanswered_when_large(self, settings: Settings) -> frozenset[str]:
         """Those behind a path that loses large packets; they are waited for."""
         names = [name for name in settings.cluster.peer_names if name != settings.me]
@@ -95,6 +98,7 @@ class SimOtherPeers:
             name: QuorumDoc(
                 status="pass" if snap.cluster.has_quorum else "fail",
                 can_notify=snap.can_notify,
+                is_reserve=snap.is_reserve,
                 alerts=snap.alerts,
                 sync_s=snap.cluster.sync_s,
             )

@@ -55,7 +55,9 @@ def test_the_alerts_of_other_peers_are_saved_once_for_each_change() -> None:
         vantage=Mock(own_votes=lambda *_: OwnVotes()),
         probe_now=Mock(),
         others=Mock(
-            ask=AsyncMock(return_value={}), unanswered_when_large=AsyncMock(return_value=frozenset())
+            ask=AsyncMock(return_value={}),
+            ask_patiently=AsyncMock(return_value=None),
+            unanswered_when_large=AsyncMock(return_value=frozenset()),
         ),
         file=file,
     )

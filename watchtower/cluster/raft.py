@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -44,6 +45,7 @@ TICK_S: Final = 0.05
 TICK_ALONE_S: Final = 0.25
 """A sole member has no heartbeats or elections to keep up with, and a proposal ticks at once."""
 FOLDER_CHECK_EVERY_S: Final = 1.0
+SLOW_DISK_REPORTED_AFTER_S: Final = 60.0
 _GAP_WINDOW_S: Final = 30.0
 _HAND_OVER_S: Final = 0.5
 _STOP_S: Final = 5.0
@@ -90,7 +92,9 @@ class Cluster:
         self._answered: list[tuple[PendingAnswer, Answer | None]] = []
         self._settled: deque[tuple[PendingAnswer, Answer | None]] = deque()
         self._fatal = ""
-        self._disk_warning = ""
+        self._slow_since_s = math.inf
+        self.slow_disk = ""
+        """The warning of a disk that has been slow for a while, or ""."""
         self.progress = Progress()
         self._tasks = TaskSupervisor(self._end)
 
@@ -268,23 +272,25 @@ class Cluster:
             # A peer that catches up applies all that it has missed in a single tick.
             waited_s = self._raft.disk_times.waited_s // _CHECK_S
             before, progress = progress, (self._raft.ticks, self._replica.state.entries, waited_s)
-            self._log_disk_speed()
+            self._watch_disk()
             stuck = stuck + 1 if progress == before else 0
             if not self._raft.is_alive:
                 self._end("the Raft thread has ended")
             elif stuck >= _STUCK_CHECKS:
                 self._end(f"Raft has made no progress for {_STUCK_CHECKS * _CHECK_S:.0f} s")
 
-    def _log_disk_speed(self) -> None:
-        status = self.status()
-        if status.disk_warning and not self._disk_warning:
-            _log.warning(
-                "%s. Alerts are not confirmed if it gets much slower.", status.disk_warning.capitalize()
-            )
-            self._disk_warning = status.disk_warning
-        elif self._disk_warning and status.sync_s < SLOW_SYNC_S / 2:
+    def _watch_disk(self) -> None:
+        status, now_s = self.status(), self._loop.time()
+        if status.disk_warning and self._slow_since_s == math.inf:
+            self._slow_since_s = now_s
+            warning = status.disk_warning.capitalize()
+            _log.warning("%s. Alerts are not confirmed if it gets much slower.", warning)
+        elif self._slow_since_s < math.inf and status.sync_s < SLOW_SYNC_S / 2:
+            self._slow_since_s, self.slow_disk = math.inf, ""
             _log.info("The disk is fast again.")
-            self._disk_warning = ""
+        if now_s - self._slow_since_s >= SLOW_DISK_REPORTED_AFTER_S:
+            # The first figure stays, because every change would be written to that disk.
+            self.slow_disk = self.slow_disk or status.disk_warning
 
 
 class Raft(Protocol):

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.status import Alert, PeerAnswer
+from watchtower.core.status import Alert, PeerAnswer, SlowAnswer
 
 PRESENT_S: Final = 12.0
 """How long another peer's answer is valid: two rounds and a timeout."""
@@ -33,6 +33,8 @@ class PeerAnswers:
         """The start of the latest round."""
         self.answered_boot = -math.inf
         """The start of the latest completed round."""
+        self.slow: dict[str, SlowAnswer] = {}
+        """Of the peers that answer only after their round."""
         self._replies: dict[str, Reply] = {}
         self._absent: frozenset[str] = frozenset()
 
@@ -41,6 +43,7 @@ class PeerAnswers:
         for peer, answer in answers.items():
             ids = frozenset(alert.id for alert in answer.alerts if alert.subjects)
             self._replies[peer] = Reply(boot=boot, answer=answer, knows=ids)
+            self.slow.pop(peer, None)
         self.answered_boot = self.asked_boot
 
     def dropped(self, alerts: Iterable[Alert], answered: Iterable[str]) -> frozenset[str]:
@@ -63,10 +66,9 @@ class PeerAnswers:
     def with_quorum(self, boot: float, since_boot: float) -> tuple[str, ...]:
         """The peers that have answered since `since_boot` that they have a quorum."""
         replies = self.present(boot).items()
-        return tuple(
-            sorted(peer for peer, one in replies if one.answer.has_quorum and one.boot >= since_boot)
-        )
+        in_time = {peer for peer, one in replies if one.answer.has_quorum and one.boot >= since_boot}
+        return tuple(sorted(in_time | {peer for peer, one in self.slow.items() if one.has_quorum}))
 
     def is_current(self, peer: str) -> bool:
-        """True if it has answered in the latest completed round."""
-        return self._replies[peer].boot >= self.answered_boot
+        """True if it has answered in the latest completed round, or its latest request late."""
+        return peer in self.slow or self._replies[peer].boot >= self.answered_boot

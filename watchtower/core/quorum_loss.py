@@ -43,6 +43,7 @@ from watchtower.core.status import (
     OwnVotes,
     PeerAnswer,
     Recovery,
+    SlowAnswer,
     Unsent,
 )
 from watchtower.core.unsent_outages import UnsentOutages
@@ -126,7 +127,7 @@ class QuorumLoss:
         self._without_s = 0.0
         self._following_boot, self._applied_boot = math.inf, -math.inf
         """Since when entries of the log keep arriving, and when the latest did."""
-        self._is_refused = False
+        self._is_refused = self._is_reserve = False
         self._refused_boot = -math.inf
         self._noticed_boot = -math.inf
         # by a message's first channel: alerts in flight, the rate limit, failed attempts
@@ -211,7 +212,12 @@ class QuorumLoss:
     def answer(self) -> PeerAnswer:
         """This peer's answer to the others."""
         can_notify = self._able_boot < math.inf
-        return PeerAnswer(has_quorum=self._has_quorum, can_notify=can_notify, alerts=self.alerts)
+        return PeerAnswer(
+            has_quorum=self._has_quorum,
+            can_notify=can_notify,
+            is_reserve=self._is_reserve,
+            alerts=self.alerts,
+        )
 
     def asks(self, now: Instant) -> bool:
         """True if the other peers are to be asked now; `on_answers` must follow before the next call."""
@@ -235,6 +241,11 @@ class QuorumLoss:
             del self._alerts[id_]
         if self._others.answered_boot >= self._back_boot:
             self._must_ask, self._unheard = False, self._unheard - answers.keys()
+
+    def on_slow_answer(self, peer: str, answer: SlowAnswer | None) -> None:
+        """Record the end of a longer wait for a peer that has not answered in its round."""
+        self._others.slow.pop(peer, None)
+        self._others.slow |= {peer: answer} if answer else {}
 
     def _merge(self, known: Alert, other: Alert) -> None:
         """Two peers may have delivered one alert to different channels. Each of these needs a recovery."""
@@ -273,6 +284,8 @@ class QuorumLoss:
             disk_trouble=status.trouble,
             slow_disks={peer: seconds for peer, seconds in sync_s.items() if seconds >= SLOW_SYNC_S},
             foreign_data={peer: one.foreign_data for peer, one in answers.items() if one.foreign_data},
+            slow_answers={peer: one.took_s for peer, one in sorted(self._others.slow.items())},
+            unhealthy_reason=now.own.unhealthy_reason,
             stall=status.stall.reason if status.stall and (status.can_write or not missing) else "",
         )
 
@@ -284,14 +297,15 @@ class QuorumLoss:
             sender and self._has_quorum and not sender.answer.has_quorum
         ):
             return False  # its sender still has no quorum
-        able = [
-            peer
+        rivals = {
+            peer: reply.answer
             for peer, reply in present.items()
-            if reply.answer.can_notify
-            and reply.answer.has_quorum is self._has_quorum
-            and (alert is None or alert.id in reply.knows)
-        ]
-        return not able or (boot - self._able_boot >= HANDOVER_S and self._me < min(able))
+            if reply.answer.has_quorum is self._has_quorum and (alert is None or alert.id in reply.knows)
+        }
+        if able := [peer for peer, answer in rivals.items() if answer.can_notify]:
+            return boot - self._able_boot >= HANDOVER_S and self._me < min(able)
+        reserve = [peer for peer, answer in rivals.items() if answer.is_reserve]
+        return not reserve or self._able_boot < math.inf or (self._is_reserve and self._me < min(reserve))
 
     # One step
 
@@ -435,6 +449,7 @@ class QuorumLoss:
         if (self._away_s if passed_s == math.inf else passed_s) > AWAY_S:
             self._is_behind, self._must_ask, self._doubted = True, True, frozenset(self._alerts)
         if status.has_quorum:
+            self._others.slow.clear()
             self._back_boot = boot if is_paused else min(self._back_boot, boot)
             self._without_s = 0.0 if self._is_back(boot) else self._without_s
             if boot - self._back_boot >= LOST_S:
@@ -457,10 +472,9 @@ class QuorumLoss:
             self._unheard = frozenset()
         is_due = self._has_quorum or self._without_s >= cluster.without_quorum.after_s - HANDOVER_S
         has_ledger = status.had_quorum and not status.quarantine
-        is_healthy = (
-            not own.unhealthy_reason and not self._is_refused and self._me not in cluster.witness_names
-        )
-        self._able_boot = min(self._able_boot, boot) if is_due and has_ledger and is_healthy else math.inf
+        is_fit = is_due and has_ledger and not self._is_refused and self._me not in cluster.witness_names
+        self._able_boot = min(self._able_boot, boot) if is_fit and not own.unhealthy_reason else math.inf
+        self._is_reserve = is_fit and bool(own.unhealthy_reason and (own.down or own.up))
 
     def _is_back(self, boot: float) -> bool:
         return boot - self._back_boot >= BACK_S

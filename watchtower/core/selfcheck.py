@@ -263,7 +263,8 @@ def peer_watchdog_failure(snap: Snapshot) -> str:
         return f"it has no quorum: {snap.cluster.stall_reason}"
     if snap.cluster.last_commit_age_s > COMMIT_AGE_MAX_S:
         return f"no entry was committed for {snap.cluster.last_commit_age_s:.0f} s"
-    if snap.unhealthy_reason:
+    # Messages do not depend on the resolver, and one of them reports its fault.
+    if snap.unhealthy_reason and not snap.is_only_resolver_at_fault:
         return f"it is unhealthy: {snap.unhealthy_reason}"
     if snap.loop_lag_s > LATE_MAX_S or snap.probes.lag_s > LATE_MAX_S:
         return "its probes run late"

@@ -350,6 +350,8 @@ class Obstacles(Struct, frozen=True, kw_only=True):
     `disk_trouble`: its own disk error. `slow_disks`: by peer, how long a slow disk takes for a sync.
     `stall`: the reason of the Stall, unless missing links explain it.
     `foreign_data`: by peer, its finding that it runs on the volume of another.
+    `slow_answers`: by peer, how long an answer took that was too late for its round.
+    `unhealthy_reason`: its own, as in OwnVotes.
     """
 
     missing: tuple[str, ...] = ()
@@ -357,6 +359,8 @@ class Obstacles(Struct, frozen=True, kw_only=True):
     disk_trouble: str = ""
     slow_disks: Mapping[str, float] = {}
     foreign_data: Mapping[str, str] = {}
+    slow_answers: Mapping[str, float] = {}
+    unhealthy_reason: str = ""
     stall: str = ""
 
 
@@ -395,6 +399,7 @@ class QuorumDoc(Struct, frozen=True, kw_only=True):
 
     status: str
     can_notify: bool = field(default=False, name="can_speak")
+    is_reserve: bool = field(default=False, name="reserve")
     alerts: str = ""
     sync_s: Annotated[float, Meta(ge=0, le=1e9)] = 0.0
     foreign_data: str = ""
@@ -403,19 +408,29 @@ class QuorumDoc(Struct, frozen=True, kw_only=True):
 class PeerAnswer(Struct, frozen=True, kw_only=True):
     """Whether a peer has a quorum and can notify, and all alerts it knows from any sender.
 
+    `is_reserve`: it is unhealthy, but has probe results that count; it notifies if no peer can.
     `sync_s`: as in ClusterStatus. `loses_large_packets`: it has answered only in small ones.
     """
 
     has_quorum: bool
     can_notify: bool = False
+    is_reserve: bool = False
     alerts: tuple[Alert, ...] = ()
     sync_s: float = 0.0
     loses_large_packets: bool = False
     foreign_data: str = ""
 
 
+class SlowAnswer(Struct, frozen=True, kw_only=True):
+    """An answer that came too late for its round. Its alerts may be outdated, so they are left out."""
+
+    has_quorum: bool
+    took_s: float
+
+
 # The whole peer
 
+SLOW_DISK: Final = "the disk is slow: "
 SLOW_SYNC_S: Final = 0.25
 """A write waits for several syncs, so alerts stop at about twice this time."""
 
@@ -487,7 +502,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     @property
     def disk_warning(self) -> str:
         """The warning of a slow disk, or ""."""
-        return f"the disk is slow: a sync takes {self.sync_s:.1f} s" if self.sync_s >= SLOW_SYNC_S else ""
+        return f"{SLOW_DISK}a sync takes {self.sync_s:.1f} s" if self.sync_s >= SLOW_SYNC_S else ""
 
 
 class RunningRevision(Struct, frozen=True, kw_only=True):
@@ -547,7 +562,9 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     uptime: Uptime = Uptime()
     latency: LatencyReader = LatencyReader()
     watchdog: WatchdogStats = field(default_factory=WatchdogStats)
+    is_only_resolver_at_fault: bool = False
     can_notify: bool = False
-    """This and the next two come from QuorumLoss; `alerts` are sealed for the other peers."""
+    """This and the next three come from QuorumLoss; `alerts` are sealed for the other peers."""
+    is_reserve: bool = False
     is_notice_undelivered: bool = False
     alerts: str = ""

@@ -82,7 +82,8 @@ def _no_majority(outgoing: Outgoing, settings: Settings) -> Message:
     elif settings.cluster.without_quorum.policy != "alert":
         meanwhile = "No service alert is sent until then (`cluster.without_quorum.policy: hold`)."
     where = f" on peer {me}" if others else ""
-    notes = (*(one.sentence for one in further), meanwhile, f"What to do: {cause.advice}")
+    unhealthy = [f"Peer {me} is unhealthy: {why}."] if (why := outgoing.obstacles.unhealthy_reason) else []
+    notes = (*(one.sentence for one in further), *unhealthy, meanwhile, f"What to do: {cause.advice}")
     return Message(
         state=NOTICE.upper(),
         tone=Tone.WARNING,
@@ -127,6 +128,13 @@ def _named_causes(outgoing: Outgoing, settings: Settings) -> Iterator[_Cause]:
             f"peer {me} reaches {small} only with small packets",
             f"Peer {me} reaches {small} with small packets, but large ones are lost.",
             "check the MTU of that path (tunnel, VPN), and that ICMP is not filtered on it.",
+        )
+    if late := _listed([*obstacles.slow_answers]):
+        took = f"{max(obstacles.slow_answers.values()):.1f} s for an answer"
+        yield _Cause(
+            f"slow link from peer {me} to {late} ({took})",
+            f"Peer {me} waits {took} from {late}: a link is slow, or a host is overloaded.",
+            "check the delay between these hosts, and their load.",
         )
 
 

@@ -33,6 +33,7 @@ from watchtower.core.model import (
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import OwnVotes, Recheck, Trouble
 from watchtower.core.targets import PeerTarget
+from watchtower.core.view import REPORT_EVERY_S
 from watchtower.probes.health import Cause, Health, Reach, explanations
 
 STALE_AFTER_INTERVALS: Final = 3
@@ -65,7 +66,6 @@ COMPARED_MAX: Final = 200
 REASON_MAX: Final = 200
 """The ledger keeps no more. A longer reason would differ from the row for ever."""
 
-REPORT_EVERY_S: Final = 5.0
 STALE_CHECK_EVERY_S: Final = 5.0
 REFERENCE_WAIT_S: Final = 3.0
 SUSPECTS_PER_S: Final = 50
@@ -288,7 +288,8 @@ class Vantage:
         # Services whose probes the resolver has voided.
         self._voided: dict[str, None] = {}
         self._proof = Proof()
-        self.foreign_data = ""
+        self.foreign_data = self.slow_disk = ""
+        """Reported like a reason for being unhealthy, but no result is voided."""
         self.note_loop_lag = self._health.note_loop_lag
         self.lookups = self._health.lookups
         self.reload(settings, now)
@@ -384,6 +385,10 @@ class Vantage:
         """Why this peer is unhealthy, or ""."""
         return self._health.reason(now)
 
+    def is_only_resolver_at_fault(self, now: Instant) -> bool:
+        """Whether this peer is unhealthy for no other reason."""
+        return self._health.troubles(now).keys() == {Cause.RESOLVER}
+
     def own_votes(self, asked: Iterable[str], now: Instant) -> OwnVotes:
         """The votes to alert on without a quorum; for `asked` see OwnVotes."""
         troubles = {one: why for one, why in self._health.troubles(now).items() if one not in _UNKNOWN_ALONE}
@@ -416,7 +421,7 @@ class Vantage:
         default, votes = self._desired_row(state, row, now)
         if state.gate < FINDINGS_SINCE:
             votes = {name: replace(vote, finding=msgspec.UNSET) for name, vote in votes.items()}
-        unhealthy = (self._health.lasting_reason(now) or self.foreign_data)[:REASON_MAX]
+        unhealthy = (self._health.lasting_reason(now) or self.foreign_data or self.slow_disk)[:REASON_MAX]
         is_full = row.report_seq == 0 or row.config_hash != config_hash or row.default is not default
         changes = _truncate(votes if is_full else _difference(row.votes, votes))
         # A membership change waits for every peer's confirmation, and blocks the next change.

@@ -94,9 +94,10 @@ class Health:
         """
         snap = self._snapshot()
         # Peers without a quorum ask each other which alerts were already sent.
-        more = {"alerts": snap.alerts} if "alerts" in request.query else {}
+        more: dict[str, object] = {"alerts": snap.alerts} if "alerts" in request.query else {}
         # They also try whether large packets pass.
         more |= {"padding": " " * PADDING_BYTES} if "padding" in request.query else {}
+        more |= {"reserve": True} if snap.is_reserve else {}
         # A peer on the wrong volume has no ledger, so another one must name the folder.
         more |= {"foreign_data": snap.foreign_data} if snap.foreign_data else {}
         cluster = snap.cluster

@@ -81,8 +81,11 @@ def test_a_leader_whose_disk_hangs_steps_down_keeps_its_links_and_lives_on(
     asyncio.run(scenario())
 
 
-def test_a_follower_with_a_slow_disk_keeps_up(tmp_path: Path, disks: Disks) -> None:
-    """It syncs once for all that has arrived meanwhile, and shows how long that takes."""
+def test_a_follower_with_a_slow_disk_keeps_up(
+    tmp_path: Path, disks: Disks, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It syncs once for all that has arrived meanwhile, shows how long that takes, and later reports it."""
+    monkeypatch.setattr(raft, "SLOW_DISK_REPORTED_AFTER_S", 1.0)
 
     async def scenario() -> None:
         async with Trio(tmp_path) as trio:
@@ -94,6 +97,7 @@ def test_a_follower_with_a_slow_disk_keeps_up(tmp_path: Path, disks: Disks) -> N
             await until(trio.equal)
             assert disks.syncs < 10 < written
             assert slow.cluster.status().disk_warning.startswith("the disk is slow: a sync takes 0.")
+            await until(lambda: slow.cluster.slow_disk)
 
     asyncio.run(scenario())
 

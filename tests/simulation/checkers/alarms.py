@@ -28,6 +28,7 @@ OLD_VOTE_S: Final = 22.0
 CALM_AFTER_S: Final = 20.0
 OF_RUNS: Final = (EXPERIMENT_PREFIX, RESTORE_PREFIX)
 """What an experiment has left undone is alerted when its time is up."""
+HOST_TROUBLES: Final = ("slow lookups", "slow disk", "size limit")
 UNHEALTHY_S: Final = 10.0
 """A lasting outage may be detected this long after a peer trusts its clock again."""
 
@@ -96,11 +97,12 @@ def _was_away(history: History, opened: Opened) -> bool:
 
 
 def _distrusts_itself(history: History, opened: Opened) -> bool:
-    """Whether its peer's wall clock has just jumped, or its probes or lookups have failed: it may say so."""
+    """Whether its peer's wall clock has just jumped, or its probes or its host have failed: it may say so."""
     misled = (ended for peer, _, began, ended in history.misled if peer == opened.by and began < opened.at)
     if any(opened.at < ended + UNHEALTHY_S for ended in misled):
         return True
-    if any(one.since < opened.at < one.until + UNHEALTHY_S for one in history.of("slow lookups", opened.by)):
+    troubles = (one for what in HOST_TROUBLES for one in history.of(what, opened.by))
+    if any(one.since < opened.at < one.until + UNHEALTHY_S for one in troubles):
         return True
     jumps = (at for spell in history.of("clock", opened.by) for at in (spell.since, spell.until))
     return any(0 <= opened.at - at <= STEP_REMEMBERED_S + UNHEALTHY_S for at in jumps)

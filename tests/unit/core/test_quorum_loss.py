@@ -39,6 +39,7 @@ from watchtower.core.status import (
     OwnVotes,
     PeerAnswer,
     Recovery,
+    SlowAnswer,
     Stall,
 )
 from watchtower.core.status_pages import StatusPage
@@ -69,6 +70,7 @@ class Peer:
         self.state = state or State()
         self.now = 100.0
         self.ahead_s = 0.0
+        self.unhealthy_reason = ""
         self.ids = 0
         self.loss = QuorumLoss("a", self._new_id)
         self.broken: set[str] = set()
@@ -96,6 +98,7 @@ class Peer:
             verdict = Verdict(level=level, reason="")
             held_verdicts[name] = HeldVerdict(verdict=verdict, level=level, since_boot=0.0, held_boot=0.0)
         own = OwnVotes(down={name: down(WALL) for name in fails}, up=frozenset(up), is_cut_off=is_cut_off)
+        own = replace(own, unhealthy_reason=self.unhealthy_reason)
         for _ in range(seconds):
             self.now += 1
             now = replace(instant(self.now), wall=instant(self.now).wall + self.ahead_s)
@@ -167,6 +170,34 @@ def test_one_peer_cannot_claim_a_quorum_against_a_majority_that_follows_the_log(
     assert follow(peer, 60, STALLED, "web") == [LOSS]
     peer.answers["b"] = PeerAnswer(has_quorum=False)
     assert follow(peer, 10, STALLED, "web") == [("chat", Content.DOWN, "web")]
+
+
+def test_a_slow_answer_shows_a_quorum_elsewhere_until_a_request_gets_none() -> None:
+    """A peer behind a slow link does not repeat the alerts of the majority."""
+    peer = Peer(config())
+    peer.live(5)
+    peer.loss.on_slow_answer("b", SlowAnswer(has_quorum=True, took_s=6.0))
+    assert peer.live(60, ALONE, "web") == [LOSS]
+    assert (peer.sent[0][1].elsewhere, peer.sent[0][1].obstacles.slow_answers) == (("b",), {"b": 6.0})
+    peer.loss.on_slow_answer("b", None)
+    assert peer.live(5, ALONE, "web") == [("chat", Content.DOWN, "web")]
+
+
+@pytest.mark.parametrize(
+    ("other", "answer", "is_sender"),
+    [
+        ("b", PeerAnswer(has_quorum=False, can_notify=True), False),
+        ("b", PeerAnswer(has_quorum=False, is_reserve=True), True),
+        ("0", PeerAnswer(has_quorum=False, is_reserve=True), False),
+        ("0", PeerAnswer(has_quorum=False), True),
+    ],
+)
+def test_unhealthy_peers_agree_on_one_sender(other: str, answer: PeerAnswer, *, is_sender: bool) -> None:
+    """An HTTP 503 counts at each of them. A healthy peer comes first, then the first by name."""
+    peer = Peer(config())
+    peer.answers, peer.unhealthy_reason = {other: answer}, "its resolver answers for no name"
+    assert peer.live(60, ALONE, "web") == [LOSS, ("chat", Content.DOWN, "web")] * is_sender
+    assert peer.loss.answer().is_reserve
 
 
 def test_a_lost_link_is_named_rather_than_the_stall_that_it_causes() -> None:

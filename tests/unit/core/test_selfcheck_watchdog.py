@@ -14,7 +14,7 @@ from support.web.world import world
 
 from watchtower.core import selfcheck
 from watchtower.core.model import ChannelRow, Instant, Lease, NoticeKind, Notification, Stage, State
-from watchtower.core.status import ProbeStats, Snapshot
+from watchtower.core.status import ProbeStats, Snapshot, Stall
 
 
 def well(**fields: Any) -> Snapshot:
@@ -49,6 +49,17 @@ def test_a_peer_that_is_not_well_is_silent(fields: dict[str, Any], word: str) ->
     """Both the cluster's ping and its own."""
     assert word in selfcheck.peer_watchdog_failure(well(**fields))
     assert word in selfcheck.watchdog_failure(well(**fields))
+
+
+def test_a_fault_of_the_resolver_alone_holds_no_ping() -> None:
+    """Alerts are delivered, among them that about the resolver."""
+    assert selfcheck.watchdog_failure(well(unhealthy_reason="resolver", is_only_resolver_at_fault=True)) == ""
+
+
+def test_a_stall_holds_the_ping() -> None:
+    """Entries may still be committed."""
+    stalled = replace(well().cluster, stall=Stall(reason="no reports arrive", for_s=20.0))
+    assert selfcheck.peer_watchdog_failure(well(cluster=stalled)) == "it has no quorum: no reports arrive"
 
 
 def test_a_log_that_stands_still_holds_the_ping() -> None:

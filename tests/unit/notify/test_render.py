@@ -296,6 +296,7 @@ SLOW = "its writes are not confirmed within 2 s"
         (Obstacles(stall=SLOW, slow_disks={"b": 0.3}), (), f": no progress at peer a, {SLOW}"),
         (Obstacles(stall=SLOW, missing=("c",)), ("b",), f" on peer a: no progress at peer a, {SLOW}"),
         (Obstacles(foreign_data={"b": "x"}), (), ": the data of another peer is on the volume of b"),
+        (Obstacles(slow_answers={"b": 6.04}), (), ": slow link from peer a to b (6.0 s for an answer)"),
         (Obstacles(), (), ": no majority at peer a"),
     ],
 )

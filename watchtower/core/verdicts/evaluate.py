@@ -39,6 +39,7 @@ from watchtower.core.revisions import base_of, is_behind
 from watchtower.core.schedules import first_due, first_due_since
 from watchtower.core.selfcheck import channel_verdicts, drill_verdicts
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Settings
+from watchtower.core.status import SLOW_DISK
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
 from watchtower.core.verdicts import quorum, route53
 from watchtower.core.verdicts.alerts import alert_verdicts
@@ -47,7 +48,7 @@ from watchtower.core.view import STILL_S, HeldVerdict, View
 _DIFFERS: Final = "the state of peers "
 """The prefix by which the incident about diverged ledgers is recognized."""
 FOREIGN_DATA: Final = "its volume holds another peer's data: "
-"""The prefix of a reason that a peer reports although its probes are sound."""
+"""With SLOW_DISK, the prefixes of the reasons that a peer reports although its probes are sound."""
 JOIN_GRACE_S: Final = 120.0
 SINGLE_VOTE_ALERT_AFTER_S: Final = 120.0
 COMING_S: Final = 10.0
@@ -513,7 +514,7 @@ def _crashes(peer: str, view: View, now: Instant) -> str:
 
 
 def _distrusts_probes(row: PeerRow) -> bool:
-    return bool(row.unhealthy_reason) and not row.unhealthy_reason.startswith(FOREIGN_DATA)
+    return bool(row.unhealthy_reason) and not row.unhealthy_reason.startswith((FOREIGN_DATA, SLOW_DISK))
 
 
 def _unhealthy(peer: str, row: PeerRow, view: View) -> str:

@@ -13,6 +13,7 @@ from watchtower.core import commands as c
 from watchtower.core.ledger import peers
 from watchtower.core.model import Evidence, Level, Opinion, Vote
 from watchtower.core.settings import Confirm, Settings
+from watchtower.core.status import SLOW_DISK
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate
 from watchtower.core.view import HeldVerdict, View
@@ -171,11 +172,12 @@ def test_a_cluster_that_can_judge_is_up() -> None:
     assert look(book)["cluster"].level is Level.UP
 
 
-def test_foreign_data_on_all_peers_leaves_the_cluster_up() -> None:
+@pytest.mark.parametrize("prefix", [evaluate.FOREIGN_DATA, SLOW_DISK])
+def test_foreign_data_or_slow_disks_on_all_peers_leave_the_cluster_up(prefix: str) -> None:
     """Their probes are sound. Each peer has an incident of its own."""
     book = Book()
     for peer in "abc":
-        book.report(peer, unhealthy_reason=f"{evaluate.FOREIGN_DATA}/data/x")
+        book.report(peer, unhealthy_reason=f"{prefix}/data/x")
     assert look(book)["cluster"].level is Level.UP
 
 
