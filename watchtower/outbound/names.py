@@ -1,7 +1,7 @@
 """The addresses of names: a fresh answer if it comes within a second, else the last good one.
 
 Every connection asks the system's resolver, so a changed address counts at once. The last good answer serves
-only while the resolver is slow or fails (as in RFC 8767). The answer that a name does not exist erases it.
+only while the resolver is slow or fails (as in RFC 8767). A nameserver's NXDOMAIN erases it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from msgspec import Meta, Struct
 
 from watchtower.clock import SystemClock
 from watchtower.core.status import Clock
-from watchtower.outbound.sockets import addresses_of, has_route
+from watchtower.outbound.sockets import addresses_of
 from watchtower.outbound.threads import Job, Jobs
 
 log = logging.getLogger(__name__)
@@ -37,6 +37,8 @@ ADDRESSES_MAX: Final = 32
 SAVED_BYTES_MAX: Final = 2**20
 REDATE_S: Final = 3_600.0
 """An answer that has not changed is saved again this often, for its date."""
+_NAMESERVER_S: Final = 5.0
+"""The C library waits this long for a nameserver, and asks three at most."""
 _SKEW_S: Final = 60.0
 _POLL_S: Final = 0.25
 _LOGGED_EVERY_S: Final = 300.0
@@ -93,9 +95,28 @@ def system_lookup(name: str) -> tuple[str, ...]:
         return ()
     except socket.gaierror as error:
         socket.socket().close()
-        if error.errno in _NO_SUCH_NAME:
+        if error.errno in _NO_SUCH_NAME and _is_denied(name):
             return ()
         raise ResolverError(FAILS) from None
+
+
+def _is_denied(name: str) -> bool:
+    """True if a nameserver answers that `name` has no address.
+
+    With `myhostname` or `resolve` in nsswitch.conf, getaddrinfo says so after a timeout or SERVFAIL, too.
+    """
+    import dns.exception  # noqa: PLC0415 - dnspython is large
+    import dns.resolver  # noqa: PLC0415 - dnspython is large
+
+    try:
+        resolver = dns.resolver.Resolver()
+        resolver.timeout = max(resolver.timeout, _NAMESERVER_S)
+        resolver.resolve_name(name, search=True, lifetime=3 * resolver.timeout)
+    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+        return True
+    except (dns.exception.DNSException, ValueError):  # no answer, or no usable resolv.conf
+        return False
+    return False
 
 
 class Names:
@@ -173,10 +194,6 @@ class Names:
 
     def _ask(self, name: str) -> None:
         known = _Known(self._lookup(name)[:ADDRESSES_MAX], self._clock.now().boot)
-        old = self._known.get(_key(name))
-        # While the network is down, systemd-resolved can say of every name that it does not exist.
-        if not known.addresses and old and old.addresses and not any(map(has_route, old.addresses)):
-            raise ResolverError(FAILS)
         with self._lock:
             self._known[_key(name)] = known
             self._trim()

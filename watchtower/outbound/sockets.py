@@ -55,16 +55,6 @@ def addresses_of(host: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(scoped))
 
 
-def has_route(address: str) -> bool:
-    """False if this host knows no way to `address`. It sends nothing."""
-    try:
-        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as sock:
-            sock.connect((address, 9))
-    except OSError as error:
-        return error.errno != errno.ENETUNREACH
-    return True
-
-
 def connect(addresses: Sequence[str], port: int, timeout_s: float) -> socket.socket:
     """A connected socket with that timeout. Raises the OSError that says most, or TimeoutError."""
     waiting, errors = _interleaved(addresses), list[OSError]()
