@@ -12,27 +12,28 @@ import ssl
 from collections.abc import Callable
 from concurrent import futures
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import Final, Generic, NamedTuple, TypeVar
 from urllib.parse import urlsplit
 
-from requests.utils import get_netrc_auth
+from requests.utils import NETRC_FILES, get_netrc_auth
 from urllib3.util import create_urllib3_context
 
 from watchtower.outbound.failures import CaFileError
+from watchtower.outbound.sockets import OUT_OF_DESCRIPTORS
 from watchtower.outbound.threads import Jobs
 
 log = logging.getLogger(__name__)
 
 FIRST_READ_S: Final = 10.0
-_SYSTEM_FILE: Final = ssl.get_default_verify_paths().openssl_cafile
+_SYSTEM: Final = ssl.get_default_verify_paths()
 
 _T = TypeVar("_T")
+_Login = tuple[str, str] | tuple[()]
 
 
 class _LastGood(Generic[_T]):
-    """The latest value for each file or configured host. `read` gets the old one; None keeps that."""
+    """The latest value for each file or host. `read` gets the old one; None or an error keeps that."""
 
     def __init__(self, read: Callable[[str, _T | None], _T | None]) -> None:
         self._read = read
@@ -54,18 +55,50 @@ class _LastGood(Generic[_T]):
 class _Loaded(NamedTuple):
     version: object
     context: ssl.SSLContext
+    read: set[Path]
+    failed: set[Path]
 
 
-def _reload(load: Callable[[str], ssl.SSLContext], path: str, old: _Loaded | None) -> _Loaded | None:
+def _reload_bundle(path: str, old: _Loaded | None) -> _Loaded | None:
     version = _version(path)
     if old is not None and old.version == version:
         return None
     with suppress(OSError):
-        context = load(path)
-        # OpenSSL loads the system's authorities without a word if their file is missing.
-        if old is None or context.cert_store_stats()["x509"]:
-            _unreadable.discard(path)
-            return _Loaded(version, context)
+        new = _load(create_urllib3_context(), _files(path), version)
+        if Path(path) not in new.failed:
+            return _choose(path, old, new)
+    return _choose(path, old, None)
+
+
+def _reload_system(path: str, old: _Loaded | None) -> _Loaded | None:
+    """The file may be missing from the start: some systems have only folders."""
+    folders = os.environ.get("SSL_CERT_DIR", _SYSTEM.openssl_capath) or os.devnull
+    # A context keeps each authority that it has once found in the folders.
+    version = [_version(one) for one in (path, *folders.split(os.pathsep)) if one]
+    if old is not None and old.version == version:
+        return None
+    # Left to load the file itself, OpenSSL would not say that it cannot read it.
+    return _choose(path, old, _load(ssl.create_default_context(capath=folders), [Path(path)], version))
+
+
+def _load(context: ssl.SSLContext, files: list[Path], version: object) -> _Loaded:
+    """Skips the files that cannot be read."""
+    failed = set()
+    for file in files:
+        try:
+            context.load_verify_locations(file)
+        except OSError as error:
+            failed.add(file)
+            if not isinstance(error, ssl.SSLError | FileNotFoundError | PermissionError):
+                version = object()  # equal to none: this can pass without a change of the file
+    return _Loaded(version, context, set(files) - failed, failed)
+
+
+def _choose(path: str, old: _Loaded | None, new: _Loaded | None) -> _Loaded | None:
+    """`new`, unless it lacks a file that could be read before."""
+    if new is not None and not (old and old.read & new.failed):
+        _unreadable.discard(path)
+        return new
     if path not in _unreadable:
         _unreadable.add(path)
         log.warning("the CA file %s cannot be read%s", path, "; its last content is used" if old else "")
@@ -76,32 +109,38 @@ def _files(path: str) -> list[Path]:
     """The file, or those in a folder that OpenSSL would read during a handshake: they are named by a hash."""
     if not Path(path).is_dir():
         return [Path(path)]
-    return sorted(file for file in Path(path).glob(f"{'?' * 8}.[0-9]*") if file.exists())
+    hashed = (file for file in Path(path).iterdir() if file.match(f"{'?' * 8}.[0-9]*"))
+    return sorted(filter(os.path.isfile, hashed))
 
 
 def _version(path: str) -> object:
     try:
         return [(one.st_ino, one.st_size, one.st_ctime_ns) for one in map(Path.stat, _files(path))]
-    except OSError:
+    except OSError as error:
+        if error.errno in OUT_OF_DESCRIPTORS:  # not a change, and nothing could be read now
+            raise
         return None
 
 
-def _load_bundle(path: str) -> ssl.SSLContext:
-    context = create_urllib3_context()
-    for file in _files(path):
-        context.load_verify_locations(file)
-    return context
+def _read_login(host: str, _old: object) -> _Login | None:
+    """Empty if the file has no login for `host`; None if it is gone. Raises if it is damaged."""
+    named = os.environ.get("NETRC")
+    places = [f"~/{name}" for name in NETRC_FILES] if named is None else [named]
+    if not any(Path(place).expanduser().exists() for place in places):
+        return None
+    return get_netrc_auth(f"//{host}", raise_errors=True) or ()
 
 
 _unreadable: Final = set[str]()
-_bundles: Final = _LastGood[_Loaded](partial(_reload, _load_bundle))
-_system: Final = _LastGood[_Loaded](partial(_reload, lambda _: ssl.create_default_context()))
-_logins: Final = _LastGood[tuple[str, str]](lambda host, _: get_netrc_auth(f"//{host}"))
+_bundles: Final = _LastGood[_Loaded](_reload_bundle)
+_system: Final = _LastGood[_Loaded](_reload_system)
+_logins: Final = _LastGood[_Login](_read_login)
 
 
 def authorities(bundle: str | None = None) -> ssl.SSLContext:
     """A context that trusts the file or folder `bundle`, else what the system trusts. Raises CaFileError."""
-    kept, path = (_bundles, bundle) if bundle else (_system, os.environ.get("SSL_CERT_FILE", _SYSTEM_FILE))
+    system_file = os.environ.get("SSL_CERT_FILE", _SYSTEM.openssl_cafile)
+    kept, path = (_bundles, bundle) if bundle else (_system, system_file)
     if (found := kept.get(path, FIRST_READ_S)) is None:
         raise CaFileError
     return found.context
@@ -109,4 +148,4 @@ def authorities(bundle: str | None = None) -> ssl.SSLContext:
 
 def netrc_login(url: str) -> tuple[str, str] | None:
     """The user and password that `~/.netrc` has for the host of `url`. Blocks for a second at most."""
-    return _logins.get(urlsplit(url).netloc.rpartition("@")[2])
+    return _logins.get(urlsplit(url).netloc.rpartition("@")[2]) or None
