@@ -104,7 +104,10 @@ _TAKES_ALL: Final = frozenset(("json", "jsons", "form", "forms", "xml", "xmls"))
 _BESIDE_HTTP: Final = frozenset(("apprise.plugins.cups", "apprise.plugins.nostr.base"))
 """Plugins that import requests but send over another protocol."""
 _importing: Final = threading.Lock()
-"""apprise's modules import one another, so a second thread could be given one that is half loaded."""
+"""apprise's modules import one another, so a second thread could be given one that is half loaded.
+
+Only the first use of a plugin takes it: an alert must not wait while others are read from a slow disk.
+"""
 
 MASK: Final = "***"
 _PART_MIN: Final = 6
@@ -216,8 +219,7 @@ def warm(channels: Iterable[Channel]) -> dict[str, str]:
 
 def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
     try:
-        with _importing:
-            found = parsed(channel.url.reveal())
+        found = parsed(channel.url.reveal())
     except Exception as error:  # noqa: BLE001 - a parser of any of 170 plugins may raise anything
         raise DeliveryError(f"channel {channel.name}: the URL is unusable ({type(error).__name__})") from None
     if found is None:
@@ -264,15 +266,29 @@ def parsed(url: str) -> tuple[type[NotifyBase], dict[str, Any]] | None:
     scheme = native or split.scheme.lower()
     if scheme not in MODULES:
         return _parsed_by_any_plugin(url, scheme)
-    module, name = MODULES[scheme]
-    plugin: type[NotifyBase] = getattr(importlib.import_module(f"apprise.plugins.{module}"), name)
+    plugin = _plugin(*MODULES[scheme])
     arguments = plugin.parse_native_url(url) if native else plugin.parse_url(url)
     return (plugin, arguments) if arguments else None
 
 
+@cache
+def _plugin(module: str, name: str) -> type[NotifyBase]:
+    with _importing:
+        plugin: type[NotifyBase] = getattr(importlib.import_module(f"apprise.plugins.{module}"), name)
+    return plugin
+
+
+@cache
+def _all_plugins() -> NotificationManager:
+    with _importing:
+        plugins = NotificationManager()  # type: ignore[no-untyped-call] # apprise is untyped
+        plugins.load_modules()  # type: ignore[no-untyped-call] # apprise is untyped
+    return plugins
+
+
 def _parsed_by_any_plugin(url: str, scheme: str) -> tuple[type[NotifyBase], dict[str, Any]] | None:
     """Find the plugin as apprise does, but without logging part of the URL."""
-    plugins = NotificationManager()  # type: ignore[no-untyped-call] # apprise is untyped
+    plugins = _all_plugins()
     if scheme in plugins:
         plugin: type[NotifyBase] = plugins[scheme]
         arguments = plugin.parse_url(url)
