@@ -37,7 +37,7 @@ def prepare(settings: Settings) -> set[str]:
 
 def _prepare(channel: Channel, message: Message) -> set[str]:
     with recording(Rehearsal()):  # without the plugin's warnings, which would be repeated each time
-        plugin = channels.build(channel)
+        plugin: Any = channels.build(channel)
     if channels.proof_of(plugin) is Proof.NONE:
         if isinstance(plugin, Mail) and not plugin.is_plaintext:
             with suppress(CaFileError):  # it is logged, and named by each attempt
@@ -46,7 +46,9 @@ def _prepare(channel: Channel, message: Message) -> set[str]:
     # Only the plugin knows its URL: most have fixed hosts, which depend on a region or a mode.
     urls = transport.rehearse(channel, message)
     fixed = _fixed_urls(plugin)
-    if not isinstance(plugin, Slack) and any(url.startswith(f"{one}/") for url in urls for one in fixed):
+    is_hosted = any(url.startswith(f"{one}/") for url in urls for one in fixed)
+    # FCM has the URL of its login from a key file.
+    if "fcm" in plugin.schemas() or (is_hosted and not isinstance(plugin, Slack)):
         urls += fixed  # the first request may be a login at another host
     if any(url.startswith("https:") for url in urls):
         with suppress(CaFileError):  # as above

@@ -156,5 +156,24 @@ def _hook_socket() -> None:
     socket.getaddrinfo, socket.create_connection = getaddrinfo, create_connection
 
 
+def _hook_connect() -> None:
+    """For the libraries of SMPP and Growl. Given a name, `connect` would ask the C library itself."""
+    original = socket.socket.connect
+
+    def connect(self: socket.socket, address: Any, /) -> None:
+        dialler = _dialler.get()
+        if (
+            dialler is not None
+            and self.family == socket.AF_INET
+            and address[0]
+            and not is_address(address[0])
+        ):
+            address = dialler.ipv4(address[0]), address[1]
+        original(self, address)
+
+    socket.socket.connect = connect  # type: ignore[method-assign,assignment] # a hook is put in on purpose
+
+
 _hook_urllib3()
 _hook_socket()
+_hook_connect()
