@@ -13,6 +13,7 @@ import os
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from concurrent.futures import Future
+from contextlib import nullcontext
 from enum import StrEnum
 from typing import Any, Final
 
@@ -104,6 +105,7 @@ class AwsClient:
 
     A call that is throttled or meets a server error is made up to `attempts` times, each within the budget.
     `breaker` returns the breaker to use, which a reload may replace; without it the client has its own.
+    With `is_probe` it connects as any client would, and never to a last known address.
     """
 
     def __init__(
@@ -115,6 +117,7 @@ class AwsClient:
         burst: int = 1,
         attempts: int = 1,
         actions: Sequence[str] = ACTIONS,
+        is_probe: bool = False,
     ) -> None:
         self.calls: Counter[str] = Counter()
         self._clock = clock
@@ -124,6 +127,7 @@ class AwsClient:
         self._burst_s = (burst - 1) * self._pause_s
         self._attempts = attempts
         self._actions = actions
+        self._is_probe = is_probe
         self._free_boot = clock.now().boot - self._burst_s
         self._turn = asyncio.Lock()
         self._running: Future[dict[str, Any]] | None = None
@@ -204,7 +208,7 @@ class AwsClient:
             from watchtower.outbound.blocking import Dialler, dialling  # noqa: PLC0415 - probe workers do without urllib3
 
             try:
-                with dialling(Dialler()):
+                with nullcontext() if self._is_probe else dialling(Dialler()):
                     return self._send(action, region, parameters)
             except Exception as error:  # noqa: BLE001 - boto3 and its credential providers raise anything
                 explained = _explain(error, action)

@@ -53,9 +53,9 @@ Item = Mapping[str, Any]
 class Region:
     """A region of the account that boto3 finds. The name "" stands for the default region."""
 
-    def __init__(self, name: str, clock: Clock) -> None:
+    def __init__(self, name: str, clock: Clock, *, is_probe: bool = False) -> None:
         self._name, self._clock = name, clock
-        self._client = AwsClient(clock, rate_per_s=RATE_PER_S, burst=BURST, attempts=2)
+        self._client = AwsClient(clock, rate_per_s=RATE_PER_S, burst=BURST, attempts=2, is_probe=is_probe)
         self._supervisor = TaskSupervisor()
         self._tasks: dict[Kind, asyncio.Task[None]] = {}
         self._readings: dict[Kind, tuple[float, list[Deployment] | AwsError]] = {}

@@ -122,7 +122,7 @@ class Tools:
         from watchtower.aws.region import Region  # noqa: PLC0415 - few configurations need it
 
         if name not in self._regions:
-            self._regions[name] = Region(name, self.clock)
+            self._regions[name] = Region(name, self.clock, is_probe=True)
         return self._regions[name]
 
     def engine(self) -> Engine:
