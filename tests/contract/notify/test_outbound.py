@@ -13,6 +13,9 @@ import time
 from pathlib import Path
 
 import pytest
+import requests.certs
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import rsa
 from msgspec.structs import replace
 from support.aws.account import stand_in
 from support.cluster.processes import Target, wait_for
@@ -26,7 +29,7 @@ from support.sinks.http import HttpSink
 from support.sinks.mail import MailSink
 
 from watchtower import lookahead
-from watchtower.aws.client import AwsClient
+from watchtower.aws.client import AwsClient, AwsError
 from watchtower.cli.client import Peers
 from watchtower.clock import SystemClock
 from watchtower.core.model import Outcome
@@ -36,6 +39,7 @@ from watchtower.notify import channels, destinations, recorder, transport, watch
 from watchtower.notify.recorder import Recorder
 from watchtower.outbound import sockets
 from watchtower.outbound.names import FAILS, NAMES, SLOW
+from watchtower.probes.tools import Tools
 
 HERE = ("127.0.0.1",)
 MAIL = "?from=watchtower@example.test&to=ops@example.test"
@@ -175,6 +179,38 @@ def test_plugins_without_http_use_the_last_address(dns):
             assert server.recv(4096)
 
 
+def test_a_name_that_is_passed_to_connect_has_its_last_address():
+    """The libraries for SMPP and Growl connect in this way."""
+    answers = [("127.0.0.9",)]
+    NAMES._lookup = lambda _: answers.pop()
+    with socket.create_server(("127.0.0.9", 0)) as server:
+        for _ in ("answered", "failed"):
+            with recorder.recording(Recorder(lambda: True)), socket.socket() as sock:
+                sock.connect(("localhost", server.getsockname()[1]))
+                assert sock.getpeername() == server.getsockname()
+
+
+def test_an_aws_probe_uses_no_stored_address(monkeypatch):
+    """The stored address is dead. The probe asks the system's resolver, as a client would."""
+    answers = [("127.0.0.9",)]
+    NAMES._lookup = lambda _: answers.pop()
+    NAMES.resolve("localhost", is_verified=False)
+
+    async def read():
+        tools = Tools(SystemClock(), "a", lambda _: True)
+        try:
+            return await tools.region("")._client.call("route53", "ListHostedZones")
+        finally:
+            await tools.close()
+
+    with stand_in() as account:
+        for name, value in account.environ.items():
+            monkeypatch.setenv(name, value.replace("//127.0.0.1", "//localhost"))
+        with pytest.raises(AwsError, match="refused"):
+            asyncio.run(AwsClient(SystemClock()).call("route53", "ListHostedZones"))
+        assert asyncio.run(read())["HostedZones"] == []
+
+
 def test_other_code_in_the_process_sees_the_real_resolver(dns):
     """Probes may run here. The hooks act only within an attempt."""
     dns.zone["localhost"] = ("127.0.0.9",)
@@ -211,6 +247,18 @@ def test_the_hosts_of_a_channel_are_known_ahead(dns, caplog, url, hosts):
     """Finding them out asks no resolver, connects nowhere and logs nothing."""
     assert destinations.prepare(settings({"chat": url})) == hosts
     assert (dns.asked, caplog.text) == ([], "")
+
+
+def test_both_hosts_of_fcm_are_known_ahead(tmp_path):
+    """Its key file names the host of the login, which comes first."""
+    key = rsa.generate_private_key(65_537, 2048).private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+    account = dict.fromkeys(("project_id", "private_key_id", "client_email"), "shop")
+    account |= {"type": "service_account", "private_key": key.decode(), "token_uri": "https://login.test/t"}
+    (tmp_path / "key.json").write_text(json.dumps(account))
+    url = f"fcm://shop/device?keyfile={tmp_path}/key.json"
+    assert destinations.prepare(settings({"chat": url})) == {"login.test", "fcm.googleapis.com"}
 
 
 @pytest.mark.parametrize(
@@ -415,6 +463,89 @@ def test_a_ca_file_that_fails_after_the_start(ca, kind, fault):
         wait_for(lambda: send(url) == "the certificate is not trusted", 10, "the new file")
 
 
+@pytest.fixture
+def folder(ca, tmp_path):
+    """A CA folder that holds the authority `ca`."""
+    made = tmp_path / "authorities"
+    made.mkdir()
+    (made / "ca.pem").write_bytes(ca.ca_file.read_bytes())
+    subprocess.run(["openssl", "rehash", str(made)], check=True)
+    return made
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [lambda entry: entry.write_text("damaged"), Path.mkdir, lambda entry: entry.symlink_to("/proc/self/mem")],
+    ids=["damaged", "a folder", "input/output error"],
+)
+def test_a_bad_entry_of_a_ca_folder_is_skipped(ca, folder, monkeypatch, fault):
+    """It hides no other authority, and keeps none from being withdrawn. One that was good keeps serving."""
+    monkeypatch.setenv("REQUESTS_CA_BUNDLE", str(folder))
+    fault(folder / "00000000.0")
+    with receiver("jsons", ca) as url:
+        assert send(url) == ""
+        (folder / "ca.pem").write_text("damaged")
+        assert send(url) == ""
+        (folder / "ca.pem").unlink()
+        wait_for(lambda: send(url) == "the certificate is not trusted", 10, "the removal")
+
+
+@pytest.mark.parametrize(
+    ("kind", "variable", "has_file"),
+    [
+        ("starttls", "SSL_CERT_DIR", True),
+        ("starttls", "SSL_CERT_DIR", False),
+        ("jsons", "REQUESTS_CA_BUNDLE", False),
+    ],
+)
+def test_an_authority_that_leaves_its_folder_is_not_trusted(
+    ca, folder, monkeypatch, *, kind, variable, has_file
+):
+    """With a CA file beside the folder, and without."""
+    monkeypatch.setenv(variable, str(folder))
+    monkeypatch.setenv("SSL_CERT_FILE", requests.certs.where() if has_file else str(folder / "missing"))
+    with receiver(kind, ca) as url:
+        assert send(url) == ""
+        (folder / "ca.pem").unlink()
+        wait_for(lambda: send(url) == "the certificate is not trusted", 10, "the removal")
+
+
+def _output(*command):
+    """The lines that a new process prints."""
+    done = subprocess.run(
+        command,
+        env=os.environ | {"PYTHONPATH": str(Path(__file__).parents[2])},
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr
+    return done.stdout.splitlines()
+
+
+FIRST_READ = """
+import contextlib, os, resource, sys
+from watchtower.outbound import files
+from watchtower.outbound.failures import CaFileError
+
+os.environ["SSL_CERT_DIR"] = os.devnull  # so that the file is the first thing to be opened
+limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+resource.setrlimit(resource.RLIMIT_NOFILE, (3, limits[1]))
+with contextlib.suppress(CaFileError):
+    files.authorities(*sys.argv[1:])
+resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+print(len(files.authorities(*sys.argv[1:]).get_ca_certs()))
+"""
+
+
+@pytest.mark.parametrize("is_folder", [False, True])
+def test_authorities_are_read_again_after_a_first_read_that_failed(folder, is_folder):
+    """The process had no descriptor. The file itself never changes."""
+    assert _output(sys.executable, "-c", FIRST_READ, *[folder] * is_folder) == ["1"]
+
+
 def test_a_ca_file_that_was_never_there_is_named(tmp_path, monkeypatch):
     """The proxy is not blamed, and the message is not sent without verification."""
     monkeypatch.setenv("REQUESTS_CA_BUNDLE", str(tmp_path / "missing.pem"))
@@ -434,6 +565,60 @@ def test_a_netrc_that_hangs(tmp_path, monkeypatch):
         assert send(url) == ""
         file.write_text("")
         assert [one.headers["Authorization"] for one in sink.received] == ["Basic YTpi"] * 2
+
+
+def test_a_login_that_leaves_netrc_is_not_sent(tmp_path, monkeypatch):
+    """A file that is damaged or gone withdraws nothing."""
+    file = tmp_path / "netrc"
+    monkeypatch.setenv("NETRC", str(file))
+    with HttpSink() as sink:
+        for content in (
+            "machine hook.test login a password b",
+            "damaged",
+            None,
+            "machine other.test login a",
+        ):
+            file.unlink(missing_ok=True)
+            if content:
+                file.write_text(content)
+            assert send(f"json://hook.test:{sink.port}/") == ""
+        assert [one.headers.get("Authorization") for one in sink.received] == [*["Basic YTpi"] * 3, None]
+
+
+SLOW_IMPORT = """
+import sys, threading
+from support.notify.builders import MESSAGE, settings
+from watchtower.notify import channels, transport
+from watchtower.notify.recorder import Recorder
+
+loaded, added = settings({"loaded": sys.argv[1], "added": sys.argv[2]}).channels.values()
+channels.warm([loaded])
+hangs = threading.Event()
+
+def disk(event, arguments):
+    if event == "open" and "pushover" in str(arguments[0]):
+        hangs.set()
+        threading.Event().wait()
+
+sys.addaudithook(disk)
+threading.Thread(target=channels.warm, args=([added],), daemon=True).start()
+assert hangs.wait(60)
+
+def send():
+    print(transport.attempt(loaded, MESSAGE, Recorder(lambda: True)).outcome.value)
+
+alert = threading.Thread(target=send, daemon=True)
+alert.start()
+alert.join(10)
+"""
+
+
+@pytest.mark.parametrize("added", [f"pover://{HEX[:30]}@{HEX[:30]}", "syslog://"], ids=["one", "all"])
+def test_a_loaded_channel_does_not_wait_for_other_plugins(added):
+    """The disk hangs while the plugin of a new channel is imported, alone or with all others."""
+    with HttpSink() as sink:
+        url = f"json://127.0.0.1:{sink.port}/"
+        assert _output(sys.executable, "-c", SLOW_IMPORT, url, added) == ["accepted"]
 
 
 EXHAUSTED = """
@@ -485,22 +670,63 @@ def test_a_process_at_its_limit_still_sends(ca, tmp_path, limit):
     assert done.stdout.split() == ["accepted"] * 6, done.stderr
 
 
-OFFLINE = """
+NSSWITCH = """
+import socket, subprocess, sys, threading
+from pathlib import Path
+import dns.message, dns.rcode, dns.rrset
 from watchtower.clock import SystemClock
 from watchtower.outbound.names import Names
 
-answers = [("192.0.2.1",), ()]
-names = Names(SystemClock(), lambda name: answers.pop(0))
-print(*(names.resolve("hook.test", is_verified=True).addresses[0] for _ in range(2)))
+def configure(name, content):
+    file = Path(sys.argv[1], name)
+    file.write_text(content)
+    subprocess.run(["mount", "--bind", file, f"/etc/{name}"], check=True)
+
+def serve():
+    while True:
+        wire, client = server.recvfrom(512)
+        reply = dns.message.make_response(dns.message.from_wire(wire), recursion_available=True)
+        asked = reply.question[0]
+        if state == "works":
+            if asked.rdtype == 1:
+                reply.answer.append(dns.rrset.from_text(asked.name, 0, "IN", "A", "127.0.0.7"))
+        elif state == "silent":
+            continue
+        else:
+            reply.set_rcode(dns.rcode.from_text(state))
+        server.sendto(reply.to_wire(), client)
+
+subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+configure("nsswitch.conf", "hosts: dns files\\n")
+configure("resolv.conf", "nameserver 127.0.0.1\\noptions timeout:1 attempts:1")
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.bind(("127.0.0.1", 53))
+threading.Thread(target=serve, daemon=True).start()
+names = Names(SystemClock())
+for state in sys.argv[2:]:
+    if state == "unreachable":
+        subprocess.run(["ip", "address", "flush", "lo"], check=True)
+    names._jobs.join("hook.test").future.exception()
+    try:
+        print(*names.resolve("hook.test", is_verified=True).addresses)
+    except OSError as error:
+        print(error.strerror)
 """
 
 
-def test_a_host_without_a_network_keeps_its_addresses():
-    """Its resolver may say that no name exists. The addresses are needed if the network returns first."""
-    done = subprocess.run(
-        ["unshare", "--map-root-user", "--net", sys.executable, "-c", OFFLINE],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.stdout.split() == ["192.0.2.1"] * 2, done.stderr
+@pytest.mark.parametrize(
+    ("states", "last"),
+    [
+        ("works silent", "127.0.0.7"),
+        ("works SERVFAIL", "127.0.0.7"),
+        ("works unreachable", "127.0.0.7"),
+        ("works NXDOMAIN", "the name does not resolve"),
+        ("works NOERROR", "the name does not resolve"),
+        ("works NXDOMAIN SERVFAIL", FAILS),
+    ],
+)
+def test_only_a_nameserver_can_say_that_a_name_is_gone(tmp_path, states, last):
+    """A source after `dns` in nsswitch.conf makes getaddrinfo report each failure as an unknown name."""
+    alone = ("unshare", "--map-root-user", "--net", "--mount")
+    lines = _output(*alone, sys.executable, "-c", NSSWITCH, tmp_path, *states.split())
+    assert (lines[0], lines[-1]) == ("127.0.0.7", last)
