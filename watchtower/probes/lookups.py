@@ -22,9 +22,9 @@ from watchtower.proxies import is_loopback
 from watchtower.supervision import TaskSupervisor
 
 SAMPLE_MAX: Final = 4
-SAMPLE_AT_LEAST: Final = 2
-ROOT: Final = "."
-"""Every resolver knows it, so it serves where the configuration has no second name."""
+CONTROL: Final = "example.com."
+"""Looked up in every check, as all configured names may be in one broken zone. Stub resolvers pass it on."""
+_ANSWERED_BY_STUBS: Final = (".invalid", ".localhost")
 PAUSE_S: Final = 0.5
 AGAIN_AFTER_S: Final = 2.0
 
@@ -73,12 +73,13 @@ class Lookups:
         """The names to look up: those most likely to be quick, from as many domains as possible."""
         self.is_check_due = False
         # A name without a dot says little, as Docker answers for containers without asking a nameserver.
-        dotted = [name for name in reversed(self._names) if "." in name]
+        names = [name for name in reversed(self._names) if not name.endswith(_ANSWERED_BY_STUBS)]
+        dotted = [name for name in names if "." in name]
         by_domain: dict[tuple[str, ...], str] = {}
         for name in dotted:
             by_domain.setdefault(tuple(name.split(".")[-2:]), name)
-        sample = [*dict.fromkeys((*by_domain.values(), *dotted))] or [*reversed(self._names)]
-        return (*sample[:SAMPLE_MAX], *([ROOT] if len(dotted) < SAMPLE_AT_LEAST else []))
+        sample = [*dict.fromkeys((*by_domain.values(), *dotted))] or names
+        return (*sample[:SAMPLE_MAX], CONTROL)
 
     def note_check(self, fault: str, began_boot: float) -> None:
         """Record the outcome of a check that began at `began_boot`."""
@@ -138,7 +139,7 @@ class ResolverCheck:
     async def _fault(self, names: tuple[str, ...]) -> str:
         # A lookup cannot be interrupted. One that still hangs is not repeated, so it takes one thread only.
         hanging = {form: task for form, task in self._running.items() if not task.done()}
-        forms = [form for name in names for form in _forms(name)]
+        forms = dict.fromkeys(form for name in names for form in _forms(name))
         started = {
             form: self._tasks.once("a lookup", self._look_up(form)) for form in forms if form not in hanging
         }
@@ -157,7 +158,7 @@ class ResolverCheck:
 
 def _forms(name: str) -> tuple[str, ...]:
     """The name as probes ask for it, and with a final dot, which /etc/hosts does not answer."""
-    return (name, f"{name}.") if "." in name.rstrip(".") else (name,)
+    return (name, f"{name}.") if "." in name and not name.endswith(".") else (name,)
 
 
 async def responds(resolver: Resolver, name: str) -> bool:
@@ -166,6 +167,8 @@ async def responds(resolver: Resolver, name: str) -> bool:
         await resolver.lookup(name, 0)
     except socket.gaierror as error:
         return error.errno not in NO_ANSWER
-    except (OSError, UnicodeError):
+    except UnicodeError:  # no nameserver was asked
+        return False
+    except OSError:
         return True
     return True

@@ -19,7 +19,7 @@ from watchtower.clock import SystemClock
 from watchtower.core.conditions import Clause, Condition
 from watchtower.core.model import Basis, Opinion, Result
 from watchtower.probes.kinds.http import HttpTarget
-from watchtower.probes.lookups import SILENT, SLOW, Lookups, ResolverCheck, responds
+from watchtower.probes.lookups import CONTROL, SILENT, SLOW, Lookups, ResolverCheck, responds
 from watchtower.probes.net.connection import Resolver
 from watchtower.probes.prober import Prober
 
@@ -27,13 +27,20 @@ QUICK = Condition(text="time < 1s", clauses=(Clause(field="time", op="<", value=
 CONTENT = Condition(text="body contains ok", clauses=(Clause(field="body", op="contains", value="ok"),))
 
 
+@pytest.fixture
+def control() -> str:
+    """What a lookup of the control name does."""
+    return "quick"
+
+
 @pytest.fixture(autouse=True)
-def resolver(monkeypatch: pytest.MonkeyPatch) -> None:
+def resolver(monkeypatch: pytest.MonkeyPatch, control: str) -> None:
     """The first label says what a lookup does. `hosts` is in /etc/hosts, and slow at the nameserver."""
     real = socket.getaddrinfo
 
     def ask(host: str, *rest: Any) -> Any:
-        label = host.partition(".")[0]
+        label = host.encode("idna").decode().partition(".")[0]
+        label = control if host == CONTROL else label
         if label == "slow" or (label == "hosts" and host.endswith(".")):
             threading.Event().wait(1.2)
         if code := {"failing": socket.EAI_AGAIN, "missing": socket.EAI_NONAME}.get(label):
@@ -86,19 +93,23 @@ def test_what_a_lookup_explains(
 
 
 @pytest.mark.parametrize(
-    ("other", "slow", "fault"),
+    ("other", "slow", "control", "fault"),
     [
-        ("slow", "slow", SLOW),
-        ("hosts", "slow", SLOW),
-        ("failing", "failing", SILENT),
-        ("quick", "slow", ""),
-        ("missing", "failing", ""),
+        ("slow", "slow", "slow", SLOW),
+        ("hosts", "slow", "slow", SLOW),
+        ("", "slow", "slow", SLOW),
+        ("slow.", "slow", "slow", SLOW),
+        ("failing", "failing", "failing", SILENT),
+        ("failing", "failing", "missing", ""),
+        ("", "slow", "quick", ""),
+        ("quick", "slow", "slow", ""),
+        ("missing", "failing", "failing", ""),
     ],
 )
 def test_the_check_tells_a_name_from_the_resolver(other: str, slow: str, fault: str) -> None:
     """Any quick response of a nameserver speaks for the resolver, even that there is no such name."""
     lookups = Lookups()
-    hosts = {"web": f"{slow}.one.example", "db": f"{other}.two.example"}
+    hosts = {"web": f"{slow}.one.example", "db": f"{other}.two.example" if other else "192.0.2.1"}
     lookups.reload(watching(*(service(name, HttpTarget(url=f"http://{at}/")) for name, at in hosts.items())))
     lookups.take(replace(result("web", Opinion.UP), phases_ms={"resolve": 1200.0}))
 
