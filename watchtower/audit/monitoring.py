@@ -68,7 +68,7 @@ def _peers(cluster: ClusterSettings) -> Outcomes:
 
 
 def shared_uplinks(cluster: ClusterSettings, reported: Mapping[str, Uplinks]) -> Outcomes:
-    """The nameservers and proxies that several peers report."""
+    """The nameservers and proxies that several peers report. They are notes, and change no exit code."""
     asking: dict[str, list[str]] = defaultdict(list)
     sending: dict[str, list[str]] = defaultdict(list)
     for peer, uplinks in reported.items():
@@ -77,14 +77,13 @@ def shared_uplinks(cluster: ClusterSettings, reported: Mapping[str, Uplinks]) ->
         for proxy in dict.fromkeys(uplinks.proxies[:NAMES_MAX]):
             sending[proxy].append(peer)
     if shared := {one: names for one, names in asking.items() if len(names) > 1 and not _is_local(one)}:
-        yield _shared_nameservers(cluster, reported, shared)
+        yield _shared_nameservers(cluster, shared)
     for proxy, names in sending.items():
         if len(names) > 1 and not _is_local(re.sub(r":\d+$", "", proxy)):
             summary = f"{_who(cluster, names)} send through the proxy {clean(proxy)}"
             fix = "give one peer another way out, or a channel a `fallback` that needs no proxy"
             found = _finding("peers-share-proxy", summary, fix, f"peers {', '.join(names)}")
-            # One peer with a way out is enough to deliver.
-            yield found if len(names) == len(cluster.peers) else replace(found, severity=Severity.INFO)
+            yield replace(found, severity=Severity.INFO)
     if stubs := [peer for peer, one in reported.items() if all(map(_is_local, one.nameservers))]:
         reason = f"peers that ask a resolver on their own host: {', '.join(stubs)}"
         yield Gap(SELF, reason, "compare the nameservers that those resolvers ask")
@@ -92,10 +91,7 @@ def shared_uplinks(cluster: ClusterSettings, reported: Mapping[str, Uplinks]) ->
         yield Gap(SELF, f"peers that have not reported their nameservers and proxies: {', '.join(silent)}")
 
 
-def _shared_nameservers(
-    cluster: ClusterSettings, reported: Mapping[str, Uplinks], shared: Mapping[str, list[str]]
-) -> Finding:
-    """It is a note if a majority has another nameserver, whichever fails."""
+def _shared_nameservers(cluster: ClusterSettings, shared: Mapping[str, list[str]]) -> Finding:
     groups: dict[tuple[str, ...], list[str]] = defaultdict(list)
     for server, names in shared.items():
         groups[tuple(names)].append(clean(server))
@@ -106,11 +102,7 @@ def _shared_nameservers(
     fix = "give each peer two nameservers, and not the same one first"
     peers = sorted({name for names in groups for name in names})
     found = _finding("peers-share-nameserver", summary, fix, f"peers {', '.join(peers)}")
-    is_survived = all(
-        _survives(cluster, [name for name in names if set(reported[name].nameservers) == {server}])
-        for server, names in shared.items()
-    )
-    return replace(found, severity=Severity.INFO) if is_survived else found
+    return replace(found, severity=Severity.INFO)
 
 
 def _is_local(host: str) -> bool:

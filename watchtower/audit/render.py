@@ -40,9 +40,11 @@ def text(report: Report, *, is_aligned: bool, is_complete: bool) -> Iterator[str
         yield f"  and {len(opened) - _ROWS_MAX} more; add --all"
     # The checklist shows the other gaps.
     gaps = [gap for gap in report.not_checked if is_complete or gap.is_essential or not gap.topic]
+    # Those about the monitor come first, so that shortening does not hide what its peers share.
+    notes = sorted((one for one in others if not one.accepted), key=lambda one: one.subject != SELF)
     sections = {
         "Accepted risks": [(one.subject, _summary(one)) for one in others if one.accepted],
-        "Notes": [(one.subject, one.summary) for one in others if not one.accepted],
+        "Notes": [(one.subject, one.summary) for one in notes],
         "Not checked": [(gap.subject, gap.reason) for gap in gaps],
         f"Changes since {report.since}": _changes(report),
     }

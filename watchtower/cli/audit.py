@@ -261,7 +261,11 @@ def _peers(settings: Settings, config_path: Path) -> Peers:
 
 def _uplinks(settings: Settings, config_path: Path) -> dict[str, Uplinks]:
     """The uplinks of the peers that answer. No peer has to run, so only a refusal is mentioned."""
-    peers, names = _peers(settings, config_path), settings.cluster.peer_names
+    try:
+        peers, names = _peers(settings, config_path), settings.cluster.peer_names
+    except click.UsageError as error:
+        click.echo(f"The peers are not asked for their nameservers and proxies: {error.message}", err=True)
+        return {}
 
     def ask(name: str) -> Uplinks | None:
         try:

@@ -76,6 +76,14 @@ def test_the_file_is_enough(tmp_path: Path) -> None:
     ]
 
 
+def test_a_malformed_token_does_not_change_the_exit_code(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The audit of a file needs no token."""
+    monkeypatch.setenv("WATCHTOWER_TOKEN", "two words")
+    done = audit()
+    assert done.exit_code == 1
+    assert "The peers are not asked" in done.stderr
+
+
 def test_what_if() -> None:
     """Parts and zones can be taken away."""
     done = audit("--without", "redis")
