@@ -22,7 +22,7 @@ from watchtower.core.status import Clock, Trouble
 from watchtower.probes.failures import LocalError
 from watchtower.probes.lookups import Lookups
 from watchtower.probes.net.connection import NO_ANSWER, AddressInfo, Resolver, connect
-from watchtower.probes.probe import SLOW_LOOKUP_S
+from watchtower.probes.probe import SLOW_LOOKUP_S, is_hung_file
 from watchtower.supervision import TaskSupervisor
 
 LATE_S: Final = 1.0
@@ -63,6 +63,8 @@ class Cause(Enum):
 
     PROCESS = auto()
     """A worker has ended, or a process lacks descriptors, ports, threads or memory."""
+    FILE = auto()
+    """A PEM file hangs. The probes that need it are inconclusive by themselves."""
     LAG = auto()
     PAUSE = auto()
     """The peer did not run for seconds, so whatever it knows may be outdated."""
@@ -161,8 +163,9 @@ class Health:
     def troubles(self, now: Instant) -> dict[Cause, str]:
         """Every current trouble with its description, the one to name first."""
         late = f"{_LATE}{self._late_s:.1f} s late" if now.boot < self._late_until_boot else ""
+        workers = Cause.FILE if is_hung_file(self.trouble.reason) else Cause.PROCESS
         found = (
-            (Cause.LAG if self.trouble.is_late else Cause.PROCESS, self.trouble.reason),
+            (Cause.LAG if self.trouble.is_late else workers, self.trouble.reason),
             (Cause.NETWORK, self._reference_bad.get(Cause.NETWORK)),
             (Cause.RESOLVER, self.lookups.fault),
             *self._reference_bad.items(),

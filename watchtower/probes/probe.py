@@ -51,6 +51,7 @@ _FACTS: Final = {
 LIMIT_S: Final = 0.1
 """CPU time for all conditions of one probe together."""
 
+_HUNG: Final = ": it does not respond"
 SHORTAGE_REMEMBERED_S: Final = 10.0
 SLOW_LOOKUP_S: Final = 0.5
 """A working resolver seldom takes this long, and none gives up on a nameserver in less than a second."""
@@ -82,6 +83,8 @@ class Observation(Struct, frozen=True, kw_only=True):
     default: Failure | None = None
     is_server_error: bool = False
     warnings: tuple[str, ...] = ()
+    unmet_kind: ResultKind = ResultKind.CONDITION
+    """The kind of failure if a condition is unmet; another if the server only says that it got no answer."""
 
 
 class ProbeRun:
@@ -301,11 +304,24 @@ class Resources:
     def __init__(self) -> None:
         self._shortage = ""
         self._shortage_boot = float("-inf")
+        self._hung = ""
+        self._hung_boot = float("-inf")
 
     def note_shortage(self, what: str, now_boot: float) -> None:
         """Record a shortage; `what` is the message."""
         self._shortage, self._shortage_boot = what, now_boot
 
+    def note_hung_file(self, which: str, now_boot: float) -> str:
+        """Record that a file does not respond, and return the message."""
+        self._hung, self._hung_boot = f"this peer cannot read {which}{_HUNG}", now_boot
+        return self._hung
+
     def reason(self, now_boot: float) -> str:
-        """The current shortage, or ""."""
-        return self._shortage if now_boot - self._shortage_boot < SHORTAGE_REMEMBERED_S else ""
+        """The current shortage, else a file that hangs, or ""."""
+        noted = ((self._shortage, self._shortage_boot), (self._hung, self._hung_boot))
+        return next((what for what, boot in noted if now_boot - boot < SHORTAGE_REMEMBERED_S), "")
+
+
+def is_hung_file(reason: str) -> bool:
+    """Whether this reason of `Resources` is a file, which hinders only the probes that need it."""
+    return reason.endswith(_HUNG)

@@ -117,6 +117,7 @@ async def run_probe(probe: Probe, service: Service, tools: Tools, deadline_boot:
     token = CURRENT.set(run)
     try:
         async with asyncio.timeout(run.budget_s):
+            await tools.check_files(service.target, run)
             observed = await probe(service.target, tools, run)
     except FAILURES as error:
         observed = _failed(service, failure(error, run), run)
@@ -164,7 +165,7 @@ def _result(service: Service, observed: Observation, run: ProbeRun) -> Result:
     return Result(
         service=service.name,
         opinion=reason.opinion,
-        kind=reason.kind,
+        kind=observed.unmet_kind if reason.kind is ResultKind.CONDITION else reason.kind,
         text=hidden(clean(reason.text), secrets),
         at_wall=run.begun.wall,
         duration_ms=round(run.elapsed_s() * 1000, 3),

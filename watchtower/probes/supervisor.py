@@ -24,6 +24,7 @@ from watchtower.clock import until_tick, wait_event
 from watchtower.core.model import Result
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Clock, ProbeStats, Trouble, WorkerStats
+from watchtower.probes.probe import is_hung_file
 from watchtower.probes.subprocesses import end_orphans
 from watchtower.probes.worker import (
     Batch,
@@ -110,11 +111,14 @@ class Workers:
     def trouble(self) -> Trouble:
         """The first problem of any worker. `is_stalled` is set only if none of them sends results."""
         troubles = [supervisor.trouble() for supervisor in self._supervisors]
-        reason = next((one.reason for one in troubles if one.reason), "")
+        named = [one for one in troubles if one.reason]
+        # A file explains least, so it must not hide the trouble of another worker.
+        named = [one for one in named if not is_hung_file(one.reason)] or named
+        reason = named[0].reason if named else ""
         return Trouble(
             reason=reason,
             is_stalled=all(one.is_stalled for one in troubles),
-            is_late=bool(reason) and all(one.is_late for one in troubles if one.reason),
+            is_late=bool(reason) and all(one.is_late for one in named),
         )
 
     def reload(self, settings: Settings) -> None:

@@ -5,9 +5,12 @@ The engine and the session are created on first use because they belong to the r
 
 from __future__ import annotations
 
+import asyncio
 import socket
 import threading
 from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import aiohappyeyeballs
@@ -15,7 +18,8 @@ import aiohappyeyeballs
 from watchtower import __version__
 from watchtower.core.settings import DnsSettings
 from watchtower.core.status import Clock
-from watchtower.core.targets import Target
+from watchtower.core.targets import Target, Trusting
+from watchtower.outbound.threads import Jobs
 from watchtower.probes.failures import LocalError
 from watchtower.probes.net.certificates import NO_PEMS, PEMS_KEPT_S, Pems, Roots, Trust, roots, trust
 from watchtower.probes.net.connection import NEXT_ADDRESS_AFTER_S, Resolver, dial
@@ -33,7 +37,6 @@ if TYPE_CHECKING:
 
 ROOTS_WAIT_S: Final = 5.0
 """Probes then begin without the system's roots, so that a hung disk stops only those that verify."""
-_NO_ROOTS: Final = "this peer cannot read the system's CA file: it does not respond"
 _Memory = TypeVar("_Memory")
 
 
@@ -53,6 +56,7 @@ class Tools:
         self._load_roots()
         self._unverified = trust(verify=False)
         self._contexts: dict[tuple[bool, Pems], tuple[Trust, float]] = {}
+        self._file_checks = Jobs("files", _try_reading)
         self.pinger = Pinger(clock)
         self.tokens = Tokens(clock)
         self.without_edns: set[tuple[str, int]] = set()
@@ -81,9 +85,24 @@ class Tools:
     def system_trust(self) -> Trust:
         """The context with the system's roots. Raises LocalError until they have been read."""
         if self._verified is None:
-            self.resources.note_shortage(_NO_ROOTS, self.clock.now().boot)
-            raise LocalError(_NO_ROOTS)
+            raise LocalError(self.resources.note_hung_file("the system's CA file", self.clock.now().boot))
         return self._verified
+
+    async def check_files(self, target: Target, run: ProbeRun) -> None:
+        """Raise LocalError if a PEM file of `target` hangs: libraries would read it on the event loop."""
+        if not isinstance(target, Trusting) or not (target.ca or target.cert):
+            return
+        began_s = run.elapsed_s()
+        self._file_checks.threads.keep(1)
+        job = self._file_checks.join((target.ca, target.cert, target.key))
+        if wait_s := min(job.fresh_for_s, run.left_s() / 2):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(wait_s):
+                    await asyncio.wrap_future(job.future)
+        run.overhead_s += run.elapsed_s() - began_s
+        if not job.future.done():
+            which = "the CA file, certificate or key of a service"
+            raise LocalError(self.resources.note_hung_file(which, self.clock.now().boot))
 
     def trust(self, *, verify: bool, pems: Pems = NO_PEMS) -> Trust:
         """The shared TLS context for these settings. Raises LocalError if a PEM file is unusable."""
@@ -169,3 +188,9 @@ class Tools:
         self.pinger.close()
         await self.children.close()
         await self.resolver.close()
+
+
+def _try_reading(paths: tuple[str, ...]) -> None:
+    for path in filter(None, paths):
+        with suppress(OSError), Path(path).open("rb") as file:  # the probe reports an unusable file
+            file.read(1)

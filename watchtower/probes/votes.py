@@ -35,6 +35,7 @@ from watchtower.core.status import OwnVotes, Recheck, Trouble
 from watchtower.core.targets import PeerTarget
 from watchtower.core.view import REPORT_EVERY_S
 from watchtower.probes.health import Cause, Health, Reach, explanations
+from watchtower.proxies import is_loopback
 
 STALE_AFTER_INTERVALS: Final = 3
 STALE_AFTER_AT_LEAST_S: Final = 30.0
@@ -679,11 +680,12 @@ class Proof:
 
     A failure may be caused by this peer's own network. It counts once something else has responded during it:
     a configured reference target, or any service except the other peers. If nothing responds, the peer
-    reports that it is cut off.
+    reports that it is cut off. A response from this machine's loopback proves only failures there.
     """
 
     def __init__(self) -> None:
-        self._answered_boot = -math.inf
+        self._answered_boot = self._local_answer_boot = -math.inf
+        self._local: set[str] = set()
         self._proven: dict[str, float] = {}
 
     def note_answer(self, boot: float) -> None:
@@ -696,12 +698,21 @@ class Proof:
 
     def take(self, result: Result, track: Track, now_boot: float) -> None:
         """Record a result that `track` has already taken."""
-        if result.kind in _ANSWERED and track.service.target.proves_network:
-            self.note_answer(now_boot)
+        target = track.service.target
+        host, _ = target.endpoint() or ("", 0)
+        is_near = is_loopback(str(result.facts.get("ip") or host))
+        is_local = is_near and not target.is_proxied()
+        (self._local.add if is_local else self._local.discard)(result.service)
+        if result.kind in _ANSWERED and target.proves_network:
+            # The error page of a proxy on this machine may be its own.
+            if is_local or (is_near and result.opinion is Opinion.DOWN):
+                self._local_answer_boot = now_boot
+            else:
+                self.note_answer(now_boot)
         since_boot = track.down_since_boot
         if not since_boot:
             self._proven.pop(result.service, None)
-        elif self._answered_boot >= since_boot:
+        elif self._answered_boot >= since_boot or (is_local and self._local_answer_boot >= since_boot):
             # Still failing after something else has responded.
             self._proven[result.service] = since_boot
 
@@ -720,13 +731,18 @@ class Proof:
         proven = {name: vote for name, vote in down.items() if name in self._proven}
         if len(proven) == len(down):
             return OwnVotes(down=down, up=up)
-        watched = (one for one in tracks.values() if not isinstance(one.service.target, PeerTarget))
-        if all(track.is_failing for track in watched):
+        unproven = [name for name in down if name not in proven]
+        useless = self._local if self._local.isdisjoint(unproven) else set()
+        watched = {
+            name: one
+            for name, one in tracks.items()
+            if name not in useless and not isinstance(one.service.target, PeerTarget)
+        }
+        if not (useless & proven.keys()) and all(track.is_failing for track in watched.values()):
             return OwnVotes(
                 down=down, up=up, is_cut_off=True, probe_again=tuple(islice(down, CONTROL_PROBES))
             )
         controls = (
-            name for name, track in tracks.items() if track.is_plain and track.service.target.proves_network
+            name for name, track in watched.items() if track.is_plain and track.service.target.proves_network
         )
-        unproven = (name for name in down if name not in proven)
         return OwnVotes(down=proven, up=up, probe_again=(*islice(controls, CONTROL_PROBES), *unproven))

@@ -90,6 +90,21 @@ def test_each_no_has_its_name(name: str, kind: str, text: str) -> None:
     assert re.fullmatch(text, result.text)
 
 
+@pytest.mark.parametrize(
+    ("name", "kind"),
+    [
+        ("sick.example", ResultKind.DNS),
+        ("lame.example", ResultKind.DNS),
+        ("nobody.example", ResultKind.CONDITION),
+    ],
+)
+def test_a_server_without_an_answer_shows_no_content(name: str, kind: ResultKind) -> None:
+    """A forwarder answers so when the uplink is gone, so the peer's own trouble must be able to void it."""
+    wanted = condition("answers contains 192.0.2.10", "answers", "contains", "192.0.2.10")
+    result, _ = see(name, expect=(wanted,))
+    assert (result.opinion, result.kind) == (Opinion.DOWN, kind)
+
+
 def test_a_no_can_be_expected() -> None:
     """`dns.rcode == NXDOMAIN` makes a missing name good."""
     gone = condition("dns.rcode == NXDOMAIN", "dns.rcode", "==", "NXDOMAIN")

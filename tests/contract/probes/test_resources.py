@@ -22,6 +22,7 @@ from watchtower.probes import tools
 from watchtower.probes.health import Reach, Reference
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.tcp import TcpTarget
+from watchtower.probes.probe import is_hung_file
 from watchtower.probes.prober import Prober
 
 
@@ -106,3 +107,31 @@ def test_a_ca_file_that_hangs_stops_only_what_verifies(
     found, reason = asyncio.run(run())
     assert found == [Opinion.DOWN, Opinion.UNKNOWN]
     assert "CA file" in reason
+    assert is_hung_file(reason)
+
+
+@pytest.mark.parametrize("key", ["ca", "cert"])
+def test_a_file_of_a_service_that_hangs_stops_only_that_service(tmp_path: Path, key: str) -> None:
+    """On the event loop, opening the named pipe would block all. A shortage is named first."""
+    os.mkfifo(pipe := tmp_path / "own.pem")
+    files: dict[str, Any] = {key: str(pipe)}
+
+    async def run() -> None:
+        clock = SystemClock()
+        prober = Prober(clock, "a", lambda _peer: False)
+        try:
+            with socket.create_server(("127.0.0.1", 0)) as server:
+                own = HttpTarget(url=f"https://127.0.0.1:{server.getsockname()[1]}/", **files)
+                plain = HttpTarget(url=f"http://127.0.0.1:{free_port()}/")
+                found = await asyncio.gather(
+                    *(prober.probe(service("web", one), clock.now().boot + 5.0) for one in (own, plain))
+                )
+            assert [one.opinion for one in found] == [Opinion.UNKNOWN, Opinion.DOWN]
+            assert is_hung_file(prober.resources.reason(clock.now().boot))
+            prober.resources.note_shortage("no descriptor", clock.now().boot - 1.0)
+            assert prober.resources.reason(clock.now().boot) == "no descriptor"
+        finally:
+            await prober.close()
+            os.close(os.open(pipe, os.O_RDWR))
+
+    asyncio.run(run())

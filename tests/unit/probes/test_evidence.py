@@ -14,7 +14,8 @@ from watchtower.core.secret import Secret
 from watchtower.core.status import Recheck, Trouble
 from watchtower.probes.health import Cause, Reach, explanations
 from watchtower.probes.kinds.http import HttpTarget
-from watchtower.probes.lookups import ROOT, SLOW, Lookups
+from watchtower.probes.lookups import CONTROL, SLOW, Lookups
+from watchtower.probes.probe import Resources
 
 FAILED = result("web", DOWN)
 FAILURES = {
@@ -67,11 +68,12 @@ def all_up() -> Watch:
         (lambda one: one.checked(holds=False), "time timeout refused tls nxdomain"),
         (lambda one: one.vantage.note_trouble(Trouble(reason="x")), "time timeout refused tls nxdomain"),
         (lambda one: one.vantage.note_trouble(Trouble(reason="x", is_late=True)), "time timeout"),
+        (lambda one: one.vantage.note_trouble(Trouble(reason=Resources().note_hung_file("x", 0.0))), ""),
         (lambda one: one.vantage.note_loop_lag(2.0, one.now), "time timeout"),
         (lambda one: one.vantage.note_loop_lag(6.0, one.now), " ".join(FAILURES)),
         (lambda one: one.vantage.note_loop_lag(0.0, Instant(wall=0.0, boot=one.boot)), "date tls"),
     ],
-    ids=["resolver", "network", "shortage", "late worker", "lag", "pause", "clock"],
+    ids=["resolver", "network", "shortage", "late worker", "file", "lag", "pause", "clock"],
 )
 def test_what_each_trouble_voids(trouble: Callable[[Watch], None], voided: str) -> None:
     """All other failures stay the peer's vote."""
@@ -101,6 +103,23 @@ def test_a_reference_without_an_address_blames_the_resolver() -> None:
     watch.see("db", UP)
     watch.see("web", DOWN, kind=ResultKind.TIMEOUT)
     assert watch.vote("web").opinion is DOWN
+
+
+def test_an_answer_from_loopback_proves_only_failures_there() -> None:
+    """The peer has started without its uplink. With or without a majority, it raises no false alarm."""
+    watch = Watch("web", "db", "cache")
+    watch.all_up()
+    watch.vantage.note_reference(Reach.UNRESOLVED, watch.boot, "b.example:80")
+    remote = replace(FAILURES["timeout"], facts={"ip": "192.0.2.1"})
+    good, bad = (replace(one, facts={"ip": "127.0.0.1"}) for one in (result("db", UP), result("cache", DOWN)))
+    for one in (remote, bad, good) * 3:
+        watch.pass_s(1.0)
+        watch.vantage.take(one, watch.now)
+    assert (watch.vote("web").opinion, watch.vote("cache").opinion) == (UNKNOWN, DOWN)
+    assert list(watch.vantage.own_votes((), watch.now).down) == ["cache"]
+    for _ in range(3):
+        watch.vantage.take(replace(good, service="cache"), watch.now)
+    assert watch.vantage.own_votes((), watch.now).is_cut_off
 
 
 def test_a_long_reason_is_reported_once() -> None:
@@ -171,10 +190,11 @@ def test_a_resolver_that_no_probe_needs_is_no_trouble() -> None:
 @pytest.mark.parametrize(
     ("hosts", "sample"),
     [
-        ("192.0.2.1 localhost", {ROOT}),
-        ("a.example A.example. db", {"a.example", ROOT}),
-        ("db web", {"db", "web", ROOT}),
-        ("y.org 1.x.org 2.x.org 3.x.org 4.x.org", {"y.org", "2.x.org", "3.x.org", "4.x.org"}),
+        ("192.0.2.1 localhost", {CONTROL}),
+        ("a.example A.example. db", {"a.example", CONTROL}),
+        ("db web", {"db", "web", CONTROL}),
+        ("y.org 1.x.org 2.x.org 3.x.org 4.x.org", {"y.org", "2.x.org", "3.x.org", "4.x.org", CONTROL}),
+        ("a.invalid b.localhost", {CONTROL}),
     ],
 )
 def test_the_names_that_a_check_looks_up(hosts: str, sample: set[str]) -> None:

@@ -122,6 +122,8 @@ def _observation(reply: Reply, rdtype: str, run: ProbeRun) -> Observation:
         kept={**kept, "answers": float(len(answers))},
         default=default,
         is_server_error=rcode not in CONCLUSIVE,
+        # A forwarder that has lost its uplink answers like this, which says nothing about the records.
+        unmet_kind=ResultKind.CONDITION if rcode in CONCLUSIVE or reply.bogus else ResultKind.DNS,
     )
 
 
