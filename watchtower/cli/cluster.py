@@ -21,6 +21,7 @@ from watchtower.cli.main import LazyGroup
 from watchtower.cli.options import FILE, Duration, confirm, yes_option
 from watchtower.cli.output import Cell, Row, fail, print_json, print_table, time_text, write_private
 from watchtower.cli.status import exclusion_text
+from watchtower.core.model import trouble_text
 from watchtower.core.settings import Settings
 
 CLUSTER: Final = "/api/v1/cluster"
@@ -68,7 +69,7 @@ def _member_row(peer: dict[str, Any], facts: dict[str, Any], *, has_quorum: bool
     offset = peer["clock_offset_s"]
     why = exclusion_text(peer["reason"], peer) if has_quorum else "no quorum"
     eligible = Cell("counted", "good") if peer["eligible"] else Cell(f"not counted: {why}", "bad")
-    unhealthy = f" (unhealthy: {peer['doubt']})" if peer["doubt"] else ""
+    unhealthy = f" ({trouble_text(peer['doubt'])})" if peer["doubt"] else ""
     witness = " (witness)" if facts.get("witness") else ""
     return [
         str(peer["name"]) + (" (asked)" if peer["is_me"] else ""),

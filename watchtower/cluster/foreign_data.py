@@ -17,8 +17,8 @@ from typing import Final
 
 from watchtower.cluster.journal import JOURNAL
 from watchtower.cluster.storage import IDENTITY, decode, holds_journal, is_locked
+from watchtower.core.model import FOREIGN_DATA
 from watchtower.core.settings import Settings
-from watchtower.core.verdicts.evaluate import FOREIGN_DATA
 from watchtower.errors import ClusterError
 
 log = logging.getLogger(__name__)
@@ -59,7 +59,11 @@ class ForeignData:
         if not self._written:
             return ""
         folders = ", ".join(str(self._volume / name) for name in self._written)
-        return f"{FOREIGN_DATA}{folders}, and had none of its own. Put the volumes back, or move that away"
+        # It may be the good data of a neighbour that is stopped, so never advise to remove it.
+        advice = (
+            f"Start peer {' or '.join(self._written)} if it shares this volume, else put the volumes back"
+        )
+        return f"{FOREIGN_DATA}{folders}, and had none of its own. {advice}"
 
     async def watch(self, on_change: Callable[[str], None]) -> None:
         """Log the finding and pass it on, until it has ended."""

@@ -28,7 +28,7 @@ from watchtower.core.alerting.muting import expired_silences
 from watchtower.core.alerts import ALERT_PREFIX
 from watchtower.core.commands import Activate, Command, Forget, Gate, Gone, SweepAlerts
 from watchtower.core.ledger import alerts, peers
-from watchtower.core.model import Instant, Level, State, service_of
+from watchtower.core.model import Instant, Level, State, distrusts_probes, service_of
 from watchtower.core.revisions import is_behind
 from watchtower.core.rollout import rollout
 from watchtower.core.settings import CHANNEL_PREFIX, Settings
@@ -282,7 +282,7 @@ def may_claim(state: State, settings: Settings, view: View, now: Instant, *, unh
         and quorum.ineligible(state, name, view, now) is None
         and not _has_missed_lease(context, name)
     }
-    if unhealthy_reason and any(not row.unhealthy_reason for row in others.values()):
+    if unhealthy_reason and any(not distrusts_probes(row.unhealthy_reason) for row in others.values()):
         return "it is unhealthy"
     witnesses = settings.cluster.witness_names
     if view.me not in witnesses:
@@ -290,7 +290,7 @@ def may_claim(state: State, settings: Settings, view: View, now: Instant, *, unh
     if now.boot - view.started_boot < quorum.FRESH_S:
         return "it is a witness, and has not listened long enough to know that no other peer can"
     could = any(
-        name not in witnesses and (unhealthy_reason or not row.unhealthy_reason)
+        name not in witnesses and (unhealthy_reason or not distrusts_probes(row.unhealthy_reason))
         for name, row in others.items()
     )
     return "it is a witness" if could else ""

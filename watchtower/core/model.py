@@ -724,6 +724,21 @@ class Checkpoint(Struct, frozen=True, kw_only=True):
     hash: str
 
 
+FOREIGN_DATA: Final = "its volume holds another peer's data: "
+SLOW_DISK: Final = "the disk is slow: "
+"""With FOREIGN_DATA, the prefixes of the reasons that a peer reports although its probes are sound."""
+
+
+def distrusts_probes(reason: str) -> bool:
+    """Whether a peer that reports this `unhealthy_reason` leaves failed probes uncounted."""
+    return bool(reason) and not reason.startswith((FOREIGN_DATA, SLOW_DISK))
+
+
+def trouble_text(reason: str) -> str:
+    """A peer's `unhealthy_reason` as people read it."""
+    return f"unhealthy: {reason}" if distrusts_probes(reason) else reason
+
+
 class PeerRow(Struct, frozen=True, kw_only=True):
     """A peer in the ledger. `session` is 0 if it never joined, `boot_id` is "" if it is gone.
 
@@ -753,7 +768,7 @@ class PeerRow(Struct, frozen=True, kw_only=True):
         """This peer's vote on `service`. The unknown vote of an unhealthy peer carries the reason."""
         text = (
             f"unhealthy: {self.unhealthy_reason}"
-            if self.unhealthy_reason and self.default is Opinion.UNKNOWN
+            if distrusts_probes(self.unhealthy_reason) and self.default is Opinion.UNKNOWN
             else ""
         )
         return self.votes.get(service) or Vote(opinion=self.default, text=text[:EVIDENCE_TEXT_MAX])

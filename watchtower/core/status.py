@@ -14,7 +14,7 @@ from msgspec import Meta, Struct, field
 
 from watchtower.core.commands import Answer, Command
 from watchtower.core.formatting import listed
-from watchtower.core.model import Instant, Result, State, Vote
+from watchtower.core.model import SLOW_DISK, Instant, Result, State, Vote
 from watchtower.core.settings import Service, Settings
 from watchtower.core.uptime import Uptime
 from watchtower.core.view import View
@@ -430,7 +430,6 @@ class SlowAnswer(Struct, frozen=True, kw_only=True):
 
 # The whole peer
 
-SLOW_DISK: Final = "the disk is slow: "
 SLOW_SYNC_S: Final = 0.25
 """A write waits for several syncs, so alerts stop at about twice this time."""
 

@@ -14,7 +14,7 @@ from msgspec import Struct
 from watchtower.core.alerting.dependencies import Causes, Graph
 from watchtower.core.alerts import ALERT_PREFIX
 from watchtower.core.formatting import duration, listed, plural
-from watchtower.core.model import DRILL_PREFIX, Level, MuteReason, Opinion
+from watchtower.core.model import DRILL_PREFIX, Level, MuteReason, Opinion, trouble_text
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.verdicts.quorum import INELIGIBLE_TEXT
 from watchtower.web.api.cluster import PeerDoc
@@ -98,6 +98,12 @@ class PeerCard(Struct, frozen=True, kw_only=True):
         if level is Level.UP and not self.peer.eligible:
             return Level.UNKNOWN if self.peer.reason == "not joined" else Level.DEGRADED
         return level
+
+    @property
+    def trouble(self) -> str:
+        """The trouble that the peer reports, unless its verdict says so already."""
+        is_said = self.service and self.peer.doubt in self.service.reason
+        return "" if is_said else trouble_text(self.peer.doubt)
 
     @property
     def is_troubled(self) -> bool:

@@ -51,7 +51,7 @@ def test_a_neighbour_that_writes_later_ends_the_finding(tmp_path: Path) -> None:
     """Its lock need not be visible."""
     opened(tmp_path, "b").close()
     watch = started(tmp_path)
-    assert watch.check()
+    assert watch.check().endswith(". Start peer b if it shares this volume, else put the volumes back")
     os.utime(tmp_path / "b" / "journal", (1.0, 1.0))
     assert (watch.check(), started(tmp_path).check()) == ("", "")
 

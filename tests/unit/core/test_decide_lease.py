@@ -7,6 +7,7 @@ from support.core.builders import PEERS, Book, instant, settings, view
 
 from watchtower.core import commands as c
 from watchtower.core.decide import may_claim
+from watchtower.core.model import FOREIGN_DATA
 from watchtower.core.settings import Settings
 from watchtower.core.view import View, listen
 
@@ -54,6 +55,15 @@ def test_another_config_or_bad_health_bars_while_another_peer_can() -> None:
     assert reason(Book(), settings(config_hash="h2"), alone) == ""
     assert reason(Book(), settings(), unhealthy_reason="no reference") == "it is unhealthy"
     assert reason(Book(), settings(), alone, unhealthy_reason="no reference") == ""
+
+
+def test_a_peer_with_foreign_data_can_take_over() -> None:
+    """Its probes are sound, so it is preferred to an unhealthy peer and to a witness."""
+    book = Book()
+    for peer in ("b", "c"):
+        book.report(peer, unhealthy_reason=f"{FOREIGN_DATA}/data/x")
+    assert reason(book, settings(), unhealthy_reason="no reference") == "it is unhealthy"
+    assert reason(book, with_witness("a", "a")) == "it is a witness"
 
 
 def test_a_witness_leaves_the_lease_to_others() -> None:

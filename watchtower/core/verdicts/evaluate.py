@@ -32,14 +32,15 @@ from watchtower.core.model import (
     Verdict,
     Vote,
     Watch,
+    distrusts_probes,
     service_of,
+    trouble_text,
     unless_ahead,
 )
 from watchtower.core.revisions import base_of, is_behind
 from watchtower.core.schedules import first_due, first_due_since
 from watchtower.core.selfcheck import channel_verdicts, drill_verdicts
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Settings
-from watchtower.core.status import SLOW_DISK
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
 from watchtower.core.verdicts import quorum, route53
 from watchtower.core.verdicts.alerts import alert_verdicts
@@ -47,8 +48,6 @@ from watchtower.core.view import STILL_S, HeldVerdict, View
 
 _DIFFERS: Final = "the state of peers "
 """The prefix by which the incident about diverged ledgers is recognized."""
-FOREIGN_DATA: Final = "its volume holds another peer's data: "
-"""With SLOW_DISK, the prefixes of the reasons that a peer reports although its probes are sound."""
 JOIN_GRACE_S: Final = 120.0
 SINGLE_VOTE_ALERT_AFTER_S: Final = 120.0
 COMING_S: Final = 10.0
@@ -450,6 +449,8 @@ def _peer_verdict(peer: str, votes: Verdict, state: State, view: View, now: Inst
         is_new = not comes_and_goes and quorum.joined_s(peer, view, now) < COMING_S
         is_back = now.boot - view.alone_boot < COMING_S
         excuse = "has just started" if is_new else quorum.RESUMING if is_back else ""
+        if row.unhealthy_reason:  # the others see only that it does not answer
+            votes = replace(votes, reason=f"{votes.reason}; it last reported: {row.unhealthy_reason}")
         return replace(votes, level=None, reason=excuse) if excuse else votes
     return _by_its_reports(peer, state, votes, view, now)
 
@@ -513,13 +514,9 @@ def _crashes(peer: str, view: View, now: Instant) -> str:
     return f"keeps crashing: started {starts} times within {STARTS_WITHIN_S / 60:.0f} minutes"
 
 
-def _distrusts_probes(row: PeerRow) -> bool:
-    return bool(row.unhealthy_reason) and not row.unhealthy_reason.startswith((FOREIGN_DATA, SLOW_DISK))
-
-
 def _unhealthy(peer: str, row: PeerRow, view: View) -> str:
     if row.unhealthy_reason:
-        return f"unhealthy: {row.unhealthy_reason}" if _distrusts_probes(row) else row.unhealthy_reason
+        return trouble_text(row.unhealthy_reason)
     if quorum.is_clock_off(peer, view):
         return f"its clock is {quorum.clock_error_s(peer, view):+.1f} s off"
     return ""
@@ -556,7 +553,7 @@ def _cluster_verdict(
     if quorum.is_resuming(view, now):
         return Verdict(level=None, reason=quorum.RESUMING)
     voters = settings.cluster.voter_names
-    unhealthy = [name for name in voters if _distrusts_probes(state.row(name))]
+    unhealthy = [name for name in voters if distrusts_probes(state.row(name).unhealthy_reason)]
     problem = state.row(unhealthy[0]).unhealthy_reason if unhealthy else ""
     is_alone = len(settings.cluster.peers) == 1
     if len(unhealthy) > len(voters) // 2 and len(voters) > 1:

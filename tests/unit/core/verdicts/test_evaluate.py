@@ -11,9 +11,8 @@ from support.core.builders import WALL, Book, down, instant, peer_services, serv
 
 from watchtower.core import commands as c
 from watchtower.core.ledger import peers
-from watchtower.core.model import Evidence, Level, Opinion, Vote
+from watchtower.core.model import FOREIGN_DATA, SLOW_DISK, Evidence, Level, Opinion, Vote
 from watchtower.core.settings import Confirm, Settings
-from watchtower.core.status import SLOW_DISK
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate
 from watchtower.core.view import HeldVerdict, View
@@ -172,7 +171,7 @@ def test_a_cluster_that_can_judge_is_up() -> None:
     assert look(book)["cluster"].level is Level.UP
 
 
-@pytest.mark.parametrize("prefix", [evaluate.FOREIGN_DATA, SLOW_DISK])
+@pytest.mark.parametrize("prefix", [FOREIGN_DATA, SLOW_DISK])
 def test_foreign_data_or_slow_disks_on_all_peers_leave_the_cluster_up(prefix: str) -> None:
     """Their probes are sound. Each peer has an incident of its own."""
     book = Book()

@@ -110,10 +110,13 @@ def test_bad_health_or_a_wrong_clock_is_degraded() -> None:
 
 
 def test_down_is_worse_than_unhealthy() -> None:
-    """What the others see down stays down, unhealthy or not."""
+    """What the others see down stays down. Its own report may be all that names the cause."""
     book = Book()
     book.report("b", unhealthy_reason="no reference answers")
-    assert judged(book, DOWN) == (Level.DOWN, "2 of 2 peers see it down")
+    assert judged(book, DOWN) == (
+        Level.DOWN,
+        "2 of 2 peers see it down; it last reported: no reference answers",
+    )
 
 
 def test_no_report_yet() -> None:
