@@ -181,12 +181,14 @@ class Health:
         return next(iter(self.troubles(now).values()), "")
 
     def lasting_reason(self, now: Instant) -> str:
-        """The reason once it has lasted REPORT_AFTER_S; "" before that."""
+        """The reason once it has lasted REPORT_AFTER_S, or at once without a descriptor; else ""."""
         reason = self.reason(now)
         if not reason:
             self._since_boot = 0.0
         elif not self._since_boot:
             self._since_boot = now.boot
+        if Cause.PROCESS in self._reference_bad:
+            return reason  # it accepts no connection either, and the alert about that should say why
         is_late = reason.startswith(_LATE)
         latest_boot = self._late_until_boot - LATE_REMEMBERED_S if is_late else now.boot
         return reason if reason and latest_boot - self._since_boot >= REPORT_AFTER_S else ""

@@ -122,6 +122,14 @@ def test_an_answer_from_loopback_proves_only_failures_there() -> None:
     assert watch.vantage.own_votes((), watch.now).is_cut_off
 
 
+def test_a_lack_of_descriptors_is_reported_at_once() -> None:
+    """The others see this peer down within seconds, and their alert is the only message."""
+    watch = all_up()
+    watch.vantage.note_reference(Reach.NO_SOCKET, watch.boot, "b.example:80")
+    watch.settle()
+    assert "descriptor" in watch.book.state.row("a").unhealthy_reason
+
+
 def test_a_long_reason_is_reported_once() -> None:
     """The ledger shortens it, which is no difference to report."""
     watch = all_up()
