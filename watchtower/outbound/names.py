@@ -23,6 +23,7 @@ from msgspec import Meta, Struct
 
 from watchtower.clock import SystemClock
 from watchtower.core.status import Clock
+from watchtower.missing_names import NO_SUCH_NAME, is_gone
 from watchtower.outbound.sockets import addresses_of
 from watchtower.outbound.threads import Job, Jobs
 
@@ -37,17 +38,12 @@ ADDRESSES_MAX: Final = 32
 SAVED_BYTES_MAX: Final = 2**20
 REDATE_S: Final = 3_600.0
 """An answer that has not changed is saved again this often, for its date."""
-_NAMESERVER_S: Final = 5.0
-"""The C library waits this long for a nameserver, and asks three at most."""
 _SKEW_S: Final = 60.0
 _POLL_S: Final = 0.25
 _LOGGED_EVERY_S: Final = 300.0
 
 SLOW: Final = "the resolver does not answer in time"
 FAILS: Final = "the resolver fails or does not answer"
-_NO_SUCH_NAME: Final = {
-    getattr(socket, name, socket.EAI_NONAME) for name in ("EAI_NONAME", "EAI_NODATA", "EAI_ADDRFAMILY")
-}
 
 
 class ResolverError(socket.gaierror):
@@ -95,28 +91,9 @@ def system_lookup(name: str) -> tuple[str, ...]:
         return ()
     except socket.gaierror as error:
         socket.socket().close()
-        if error.errno in _NO_SUCH_NAME and _is_denied(name):
+        if error.errno in NO_SUCH_NAME and is_gone(name):
             return ()
         raise ResolverError(FAILS) from None
-
-
-def _is_denied(name: str) -> bool:
-    """True if a nameserver answers that `name` has no address.
-
-    With `myhostname` or `resolve` in nsswitch.conf, getaddrinfo says so after a timeout or SERVFAIL, too.
-    """
-    import dns.exception  # noqa: PLC0415 - dnspython is large
-    import dns.resolver  # noqa: PLC0415 - dnspython is large
-
-    try:
-        resolver = dns.resolver.Resolver()
-        resolver.timeout = max(resolver.timeout, _NAMESERVER_S)
-        resolver.resolve_name(name, search=True, lifetime=3 * resolver.timeout)
-    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
-        return True
-    except (dns.exception.DNSException, ValueError):  # no answer, or no usable resolv.conf
-        return False
-    return False
 
 
 class Names:

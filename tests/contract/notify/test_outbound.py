@@ -671,11 +671,13 @@ def test_a_process_at_its_limit_still_sends(ca, tmp_path, limit):
 
 
 NSSWITCH = """
-import socket, subprocess, sys, threading
+import asyncio, socket, subprocess, sys, threading
 from pathlib import Path
 import dns.message, dns.rcode, dns.rrset
 from watchtower.clock import SystemClock
 from watchtower.outbound.names import Names
+from watchtower.probes.lookups import responds
+from watchtower.probes.net.connection import Resolver
 
 def configure(name, content):
     file = Path(sys.argv[1], name)
@@ -711,6 +713,7 @@ for state in sys.argv[2:]:
         print(*names.resolve("hook.test", is_verified=True).addresses)
     except OSError as error:
         print(error.strerror)
+print(asyncio.run(responds(Resolver(), "hook.test")))
 """
 
 
@@ -729,4 +732,5 @@ def test_only_a_nameserver_can_say_that_a_name_is_gone(tmp_path, states, last):
     """A source after `dns` in nsswitch.conf makes getaddrinfo report each failure as an unknown name."""
     alone = ("unshare", "--map-root-user", "--net", "--mount")
     lines = _output(*alone, sys.executable, "-c", NSSWITCH, tmp_path, *states.split())
-    assert (lines[0], lines[-1]) == ("127.0.0.7", last)
+    assert (lines[0], lines[-2]) == ("127.0.0.7", last)
+    assert lines[-1] == str(states.endswith(("NXDOMAIN", "NOERROR"))), "probes must tell them apart, too"

@@ -19,6 +19,7 @@ from functools import lru_cache, partial
 from typing import Any, Final, TypeVar
 
 from watchtower.core.formatting import clean
+from watchtower.missing_names import NO_SUCH_NAME, is_gone
 from watchtower.probes.failures import ProtocolError
 from watchtower.probes.probe import CURRENT, ProbeRun
 
@@ -357,9 +358,11 @@ def is_address(host: str) -> bool:
 def _getaddrinfo(host: str, port: int, family: int, flags: int = 0) -> list[AddressInfo]:
     try:
         found = socket.getaddrinfo(host, port, family, socket.SOCK_STREAM, socket.IPPROTO_TCP, flags)
-    except OSError:
+    except OSError as error:
         # Without a free descriptor getaddrinfo reports an unknown name. Raise the real error instead.
         socket.socket().close()
+        if error.errno in NO_SUCH_NAME and not flags and not is_gone(host, family):
+            raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution") from None
         raise
     return [(int(af), int(kind), proto, name, address) for af, kind, proto, name, address in found]
 

@@ -1,0 +1,51 @@
+"""Whether a name that getaddrinfo does not know is really gone.
+
+With a source after `dns` in nsswitch.conf, such as `myhostname` on RHEL, or with `resolve`, getaddrinfo also
+reports a timeout or SERVFAIL as an unknown name. Only a nameserver can tell them apart.
+"""
+
+from __future__ import annotations
+
+import re
+import socket
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+NO_SUCH_NAME: Final = {
+    getattr(socket, name, socket.EAI_NONAME) for name in ("EAI_NONAME", "EAI_NODATA", "EAI_ADDRFAMILY")
+}
+_NAMESERVER_S: Final = 5.0
+"""The C library waits this long for a nameserver, and asks three at most."""
+_HOSTS: Final = re.compile(r"^\s*hosts\s*:([^#\n]*)", re.MULTILINE)
+
+
+def is_gone(name: str, family: int = socket.AF_UNSPEC) -> bool:
+    """For a lookup that has failed with one of NO_SUCH_NAME. It may block as long as that did."""
+    return not _hides_failures() or _is_denied(name, family)
+
+
+@cache
+def _hides_failures() -> bool:
+    try:
+        found = _HOSTS.search(Path("/etc/nsswitch.conf").read_text(encoding="ascii", errors="replace"))
+    except OSError:
+        return False
+    sources = found[1].split() if found else []
+    return "resolve" in sources or "dns" in sources[:-1]
+
+
+def _is_denied(name: str, family: int) -> bool:
+    import dns.exception  # noqa: PLC0415 - dnspython is large
+    import dns.resolver  # noqa: PLC0415 - dnspython is large
+
+    try:
+        resolver = dns.resolver.Resolver()
+        resolver.timeout = max(resolver.timeout, _NAMESERVER_S)
+        resolver.resolve_name(name, family, search=True, lifetime=3 * resolver.timeout)
+    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+        return True
+    except (dns.exception.DNSException, ValueError):  # no answer, or no usable resolv.conf
+        return False
+    # It has an address: the first lookup has met a failure that has ended since.
+    return False
