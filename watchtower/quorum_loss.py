@@ -211,6 +211,7 @@ class QuorumLossNotices:
                 is_reserve=doc.is_reserve,
                 alerts=self._seal.decrypt(doc.alerts),
                 sync_s=doc.sync_s,
+                disk_error=clean(doc.disk_error),
                 foreign_data=clean(doc.foreign_data),
                 loses_large_packets=peer in before & self._only_small,
             )

@@ -101,6 +101,7 @@ class SimOtherPeers:
                 is_reserve=snap.is_reserve,
                 alerts=snap.alerts,
                 sync_s=snap.cluster.sync_s,
+                disk_error=snap.cluster.trouble,
             )
             for name, snap in found.items()
         }

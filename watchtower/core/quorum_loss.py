@@ -277,11 +277,12 @@ class QuorumLoss:
             {peer: one.answer for peer, one in self._others.present(now.boot).items()},
         )
         sync_s = {self._me: status.sync_s} | {peer: answers[peer].sync_s for peer in sorted(answers)}
+        errors = {self._me: status.trouble} | {peer: answers[peer].disk_error for peer in sorted(answers)}
         missing = tuple(sorted(peer for peer, is_up in status.links.items() if not is_up))
         return Obstacles(
             missing=missing,
             small_packets=tuple(sorted(peer for peer, one in answers.items() if one.loses_large_packets)),
-            disk_trouble=status.trouble,
+            disk_errors={peer: error for peer, error in errors.items() if error},
             slow_disks={peer: seconds for peer, seconds in sync_s.items() if seconds >= SLOW_SYNC_S},
             foreign_data={peer: one.foreign_data for peer, one in answers.items() if one.foreign_data},
             slow_answers={peer: one.took_s for peer, one in sorted(self._others.slow.items())},

@@ -347,7 +347,7 @@ class Obstacles(Struct, frozen=True, kw_only=True):
     """What one peer knows of why it has no quorum.
 
     `missing`: the peers without a link. `small_packets`: the peers that only small packets reach.
-    `disk_trouble`: its own disk error. `slow_disks`: by peer, how long a slow disk takes for a sync.
+    `disk_errors`, `slow_disks`: by peer, why it cannot write, and how long its slow disk takes for a sync.
     `stall`: the reason of the Stall, unless missing links explain it.
     `foreign_data`: by peer, its finding that it runs on the volume of another.
     `slow_answers`: by peer, how long an answer took that was too late for its round.
@@ -356,7 +356,7 @@ class Obstacles(Struct, frozen=True, kw_only=True):
 
     missing: tuple[str, ...] = ()
     small_packets: tuple[str, ...] = ()
-    disk_trouble: str = ""
+    disk_errors: Mapping[str, str] = {}
     slow_disks: Mapping[str, float] = {}
     foreign_data: Mapping[str, str] = {}
     slow_answers: Mapping[str, float] = {}
@@ -402,6 +402,7 @@ class QuorumDoc(Struct, frozen=True, kw_only=True):
     is_reserve: bool = field(default=False, name="reserve")
     alerts: str = ""
     sync_s: Annotated[float, Meta(ge=0, le=1e9)] = 0.0
+    disk_error: str = ""
     foreign_data: str = ""
 
 
@@ -409,7 +410,8 @@ class PeerAnswer(Struct, frozen=True, kw_only=True):
     """Whether a peer has a quorum and can notify, and all alerts it knows from any sender.
 
     `is_reserve`: it is unhealthy, but has probe results that count; it notifies if no peer can.
-    `sync_s`: as in ClusterStatus. `loses_large_packets`: it has answered only in small ones.
+    `sync_s`, `disk_error`: as in ClusterStatus.
+    `loses_large_packets`: it has answered only in small ones.
     """
 
     has_quorum: bool
@@ -417,6 +419,7 @@ class PeerAnswer(Struct, frozen=True, kw_only=True):
     is_reserve: bool = False
     alerts: tuple[Alert, ...] = ()
     sync_s: float = 0.0
+    disk_error: str = ""
     loses_large_packets: bool = False
     foreign_data: str = ""
 

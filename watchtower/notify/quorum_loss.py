@@ -98,13 +98,14 @@ def _no_majority(outgoing: Outgoing, settings: Settings) -> Message:
 def _named_causes(outgoing: Outgoing, settings: Settings) -> Iterator[_Cause]:
     """What was measured to be wrong, and can explain the loss."""
     me, obstacles = settings.me, outgoing.obstacles
-    if error := obstacles.disk_trouble:
-        yield _Cause(
-            f"peer {me} cannot write to its disk ({error})",
-            f"Peer {me} cannot write its data: {error}.",
-            f"make the data folder of peer {me} writable again, with room in it.",
-        )
-    # Where others have a quorum, their disks are fast enough. No disk explains why the links fail.
+    # Where others have a quorum, their disks are good enough. No slow disk explains why the links fail.
+    for peer, error in obstacles.disk_errors.items():
+        if peer == me or not outgoing.elsewhere:
+            yield _Cause(
+                f"peer {peer} cannot write to its disk ({error})",
+                f"Peer {peer} cannot write its data: {error}.",
+                f"make the data folder of peer {peer} writable again, with room in it.",
+            )
     slow = {peer: s for peer, s in obstacles.slow_disks.items() if peer == me or not outgoing.elsewhere}
     longest_s = max(slow.values(), default=0.0)
     is_linked = len(settings.cluster.peers) - len(obstacles.missing) >= settings.majority

@@ -97,6 +97,7 @@ class Health:
         more: dict[str, object] = {"alerts": snap.alerts} if "alerts" in request.query else {}
         # They also try whether large packets pass.
         more |= {"padding": " " * PADDING_BYTES} if "padding" in request.query else {}
+        more |= {"disk_error": snap.cluster.trouble} if snap.cluster.trouble else {}
         more |= {"reserve": True} if snap.is_reserve else {}
         # A peer on the wrong volume has no ledger, so another one must name the folder.
         more |= {"foreign_data": snap.foreign_data} if snap.foreign_data else {}

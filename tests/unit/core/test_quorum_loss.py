@@ -134,12 +134,14 @@ def test_a_stall_counts_from_its_start_and_the_notice_has_what_all_peers_know() 
     """It is noticed later than a lost link, which must not delay the alert."""
     peer = Peer(config())
     peer.answers = {
-        "b": PeerAnswer(has_quorum=False, sync_s=0.7),
+        "b": PeerAnswer(has_quorum=False, sync_s=0.7, disk_error="no room"),
         "c": PeerAnswer(has_quorum=False, sync_s=0.01, loses_large_packets=True),
     }
     peer.live(20, WELL)
     assert peer.live(8, STALLED, "web") == [LOSS, ("chat", Content.DOWN, "web")]
-    known = Obstacles(small_packets=("c",), slow_disks={"a": 3.0, "b": 0.7}, stall="slow")
+    known = Obstacles(
+        small_packets=("c",), disk_errors={"b": "no room"}, slow_disks={"a": 3.0, "b": 0.7}, stall="slow"
+    )
     assert peer.sent[0][1].obstacles == known
 
 

@@ -243,7 +243,7 @@ UNCONFIRMED: dict[str, Outgoing] = {
     "no_majority_full_disk": unconfirmed(
         Content.NO_MAJORITY,
         "cluster",
-        obstacles=Obstacles(missing=("b", "c"), disk_trouble="no space left on device"),
+        obstacles=Obstacles(missing=("b", "c"), disk_errors={"a": "no space left on device"}),
     ),
     "unconfirmed_down": unconfirmed(Content.DOWN, "shop", may_repeat=True),
     "unconfirmed_down_many": unconfirmed(Content.DOWN, "shop", *MANY),
@@ -297,6 +297,11 @@ SLOW = "its writes are not confirmed within 2 s"
         (Obstacles(stall=SLOW, missing=("c",)), ("b",), f" on peer a: no progress at peer a, {SLOW}"),
         (Obstacles(foreign_data={"b": "x"}), (), ": the data of another peer is on the volume of b"),
         (Obstacles(slow_answers={"b": 6.04}), (), ": slow link from peer a to b (6.0 s for an answer)"),
+        (
+            Obstacles(disk_errors={"b": "no room"}, stall=SLOW),
+            (),
+            ": peer b cannot write to its disk (no room)",
+        ),
         (Obstacles(), (), ": no majority at peer a"),
     ],
 )
