@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from host_faults.hosts import HEALTHY, PING_EVERY_S
-from host_faults.table import ONE, Cell
+from host_faults.table import ALL, ONE, Cell
 
 ALERT_S = 60.0
 CAUSE_S = 90.0
@@ -132,10 +132,14 @@ def _violations(cell: Cell, seen: Seen) -> Iterator[str]:
 
 
 def _has_second_alert(cell: Cell, seen: Seen) -> bool:
-    """With a healthy majority none is allowed. Else a marked repeat is, and one unconfirmed."""
+    """With a healthy majority none is allowed. Else a marked repeat is, and one unconfirmed.
+
+    Peers that all reach no other send one unconfirmed alert each.
+    """
     is_strict = cell.where == ONE and not cell.expected.is_isolated
+    is_apart = cell.where == ALL and cell.expected.is_isolated
     counts = Counter(
-        (name, is_strict or one.is_unconfirmed)
+        (name, is_strict or one.is_unconfirmed, is_apart and one.body["delivery"]["peer"])
         for one in seen.messages
         if is_strict or not one.body["delivery"]["may_repeat"]
         for name in one.alarms.intersection(seen.failing)

@@ -24,7 +24,7 @@ class Expected:
     has_way_out: bool = True
     """If not, it is enough that the pings stop."""
     is_isolated: bool = False
-    """The one peer reaches no other. It cannot know that they are alive, so it alerts too, unconfirmed."""
+    """A peer that is hit gets no answer in time. It cannot know what others send, so it alerts too."""
 
 
 @dataclass(frozen=True)
@@ -99,6 +99,7 @@ DISK = Expected(r"\bdisks?\b")
 SYNC_TIME = Expected(r"\bdisks?\b.*\d ?m?s\b|\d ?m?s\b.*\bdisks?\b")
 LOG = Expected(r"\blog (output|lines)\b")
 LINKS = Expected(r"cannot reach|cut off|\blinks?\b")
+ALL_ISOLATED = Expected(LINKS.cause, hinders=True, is_isolated=True)
 SLOW_LINKS = Expected(r"\blinks?\b|\bcommits?\b|round trip")
 FAR_LINK = Expected(
     r"peer {leader}\b.*(from|reach) (peer )?{far}\b|peer {far}\b.*(from|reach) (peer )?{leader}\b"
@@ -142,11 +143,11 @@ row.add(HANGS, "blocked", "the pipe is full", f.blocked_log, one=LOG, all=LOG)
 row.add(SLOW, "slow", "the pipe takes lines every 3 s", f.slow_log, one=LOG, all=LOG)
 
 row = _Row("peer-links")
-row.add(FAILS, "reset", "connections are reset", f.between(f.RESET), one=ISOLATED, all=_named(LINKS))
-row.add(HANGS, "lost", "all packets are lost", f.between(f.DROP), one=ISOLATED, all=_named(LINKS))
+row.add(FAILS, "reset", "connections are reset", f.between(f.RESET), one=ISOLATED, all=ALL_ISOLATED)
+row.add(HANGS, "lost", "all packets are lost", f.between(f.DROP), one=ISOLATED, all=ALL_ISOLATED)
 row.add(HANGS, "one-link", "only the link to one follower is cut", f.one_link_cut, one=FAR_LINK)
 row.add(SLOW, "commit-3s", "commits take 3 s: 1.5 s each way", f.delayed_links(1.5),
-        one=_or_peer(SLOW_LINKS), all=SLOW_LINKS)
+        one=_or_peer(SLOW_LINKS), all=replace(ALL_ISOLATED, cause=SLOW_LINKS.cause))
 
 row = _Row("channel-link")
 row.add(FAILS, "reset", "connections are reset", f.to_channel(f.RESET), one=CHANNEL, all=_cut_off(CHANNEL))

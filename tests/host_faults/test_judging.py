@@ -15,21 +15,21 @@ LOG_ONE, LOG_ALL, DISK, NO_WAY_OUT = (
     "disk/hangs/all",
     "proxy/silent/all",
 )
+APART = "peer-links/lost/all"
 LATE, NAMELESS = "no alert within 60 s", "no message names the cause"
 
 
 def alert(at_s: float, service: str = "shop", text: str = "", *, may_repeat: bool = False) -> Message:
     """A confirmed alert."""
     body = {"kind": "firing", "incident": {"service": service}, "members": [], "title": "", "message": text}
-    return Message(at_s, {**body, "delivery": {"may_repeat": may_repeat}})
+    return Message(at_s, {**body, "delivery": {"may_repeat": may_repeat, "peer": "a"}})
 
 
-def notice(at_s: float, text: str, *down: str) -> Message:
+def notice(at_s: float, text: str, *down: str, by: str = "a") -> Message:
     """A message without a majority."""
     members = [{"service": service, "kind": "firing"} for service in down]
-    return Message(
-        at_s, {**alert(at_s, text=text).body, "kind": "notice", "incident": None, "members": members}
-    )
+    body = {**alert(at_s, text=text).body, "kind": "notice", "incident": None, "members": members}
+    return Message(at_s, {**body, "delivery": {"may_repeat": False, "peer": by}})
 
 
 def seen(now_s: float, *messages: Message, last_ping_s: float | None = None) -> Seen:
@@ -57,6 +57,9 @@ def seen(now_s: float, *messages: Message, last_ping_s: float | None = None) -> 
         ("cpu/none/one", seen(90, alert(5), alert(9, "peer/b", "Status (peer a): http://a/")), [NAMELESS]),
         ("cpu/none/one", seen(45, alert(5), alert(9, "peer/a", "peer a is down")), []),
         ("peer-links/lost/one", seen(45, alert(5), notice(35, "peer a cannot reach b", "shop")), []),
+        (APART, seen(45, notice(35, "cut off", "shop"), notice(36, "", "shop", by="b")), []),
+        (APART, seen(45, notice(35, "cut off", "shop"), notice(36, "", "shop")), ["a second alert"]),
+        (DISK, seen(45, notice(35, "its disk", "shop"), notice(36, "", "shop", by="b")), ["a second alert"]),
         (DISK, seen(89, alert(5)), None),
         (DISK, seen(90, alert(5)), [NAMELESS]),
         (DISK, seen(90, notice(35, "check the hosts", "shop")), [NAMELESS]),
