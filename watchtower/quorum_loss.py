@@ -46,7 +46,6 @@ from watchtower.core.status import (
     PeerAnswer,
     QuorumDoc,
     Recovery,
-    SlowAnswer,
     Unsent,
 )
 from watchtower.core.view import View
@@ -204,19 +203,8 @@ class QuorumLossNotices:
         self._is_asking = False
         # Twice in a row: a slow peer may answer one request in time, and the other just too late.
         before, self._only_small = self._only_small, unanswered.intersection(answers)
-        decoded = {
-            peer: PeerAnswer(
-                has_quorum=doc.status == "pass",
-                can_notify=doc.can_notify,
-                is_reserve=doc.is_reserve,
-                alerts=self._seal.decrypt(doc.alerts),
-                sync_s=doc.sync_s,
-                disk_error=clean(doc.disk_error),
-                foreign_data=clean(doc.foreign_data),
-                loses_large_packets=peer in before & self._only_small,
-            )
-            for peer, doc in answers.items()
-        }
+        small = before & self._only_small
+        decoded = {peer: self._decode(doc, loses_large=peer in small) for peer, doc in answers.items()}
         self._loss.on_answers(decoded, self._clock.now())
         self._publish()
         for peer in () if has_quorum else settings.cluster.peers:
@@ -226,16 +214,30 @@ class QuorumLossNotices:
 
     async def _await_answer(self, peer: PeerSettings) -> None:
         """Otherwise a peer behind a slow link would take itself for alone, and repeat every alert."""
-        doc, answer, began_boot = None, None, self._clock.now().boot
+        doc, began_boot = None, self._clock.now().boot
         try:
             doc = await self._others.ask_patiently(peer)
         except Exception:  # task root: continue as if it had not answered
             log.exception("cannot ask peer %s whether it has a quorum", peer.name)
         self._awaited.remove(peer.name)
-        took_s = self._clock.now().boot - began_boot
-        if doc is not None and took_s > TIMEOUT_S and self._quorum_boot < began_boot:
-            answer = SlowAnswer(has_quorum=doc.status == "pass", took_s=took_s)
-        self._loss.on_slow_answer(peer.name, answer)
+        now = self._clock.now()
+        took_s = now.boot - began_boot
+        # A quick peer is left to the next round, and an answer from before the loss says nothing about it.
+        counts = took_s > TIMEOUT_S and self._quorum_boot < began_boot
+        self._loss.on_slow_answer(peer.name, self._decode(doc) if doc and counts else None, took_s, now)
+        self._publish()
+
+    def _decode(self, doc: QuorumDoc, *, loses_large: bool = False) -> PeerAnswer:
+        return PeerAnswer(
+            has_quorum=doc.status == "pass",
+            can_notify=doc.can_notify,
+            is_reserve=doc.is_reserve,
+            alerts=self._seal.decrypt(doc.alerts),
+            sync_s=doc.sync_s,
+            disk_error=clean(doc.disk_error),
+            foreign_data=clean(doc.foreign_data),
+            loses_large_packets=loses_large,
+        )
 
     async def _send(self, outgoing: Outgoing) -> None:
         """Send one message through the first channel that accepts it."""

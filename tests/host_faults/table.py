@@ -24,7 +24,7 @@ class Expected:
     has_way_out: bool = True
     """If not, it is enough that the pings stop."""
     is_isolated: bool = False
-    """A peer that is hit gets no answer in time. It cannot know what others send, so it alerts too."""
+    """A peer that is hit reaches no other. It cannot know that they are alive, so it alerts, unconfirmed."""
 
 
 @dataclass(frozen=True)
@@ -147,7 +147,7 @@ row.add(FAILS, "reset", "connections are reset", f.between(f.RESET), one=ISOLATE
 row.add(HANGS, "lost", "all packets are lost", f.between(f.DROP), one=ISOLATED, all=ALL_ISOLATED)
 row.add(HANGS, "one-link", "only the link to one follower is cut", f.one_link_cut, one=FAR_LINK)
 row.add(SLOW, "commit-3s", "commits take 3 s: 1.5 s each way", f.delayed_links(1.5),
-        one=_or_peer(SLOW_LINKS), all=replace(ALL_ISOLATED, cause=SLOW_LINKS.cause))
+        one=_or_peer(SLOW_LINKS), all=_named(SLOW_LINKS))
 
 row = _Row("channel-link")
 row.add(FAILS, "reset", "connections are reset", f.to_channel(f.RESET), one=CHANNEL, all=_cut_off(CHANNEL))

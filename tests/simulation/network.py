@@ -185,6 +185,10 @@ class Network:
         """By how much everything is late just now."""
         return self._streams[me, peer].slow_s
 
+    def round_trip_s(self, me: str, peer: str) -> float:
+        """The delays of both directions together."""
+        return self.delay(me, peer) + self.delay(peer, me)
+
     def reset(self, me: str, peer: str) -> None:
         """The link breaks at once: some of what was on its way still arrives, the rest is lost."""
         for one, other in ((me, peer), (peer, me)):

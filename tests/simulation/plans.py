@@ -239,7 +239,7 @@ revisions by `with_revisions`, `slow-lookups` by itself, and what else people do
 HOST_KINDS: Final[dict[str, Callable[[Draw], Fault]]] = {
     "slow-disk": lambda d: _on((d.role(),), much=d.span(0.3, 8)),
     "slow-disks": lambda d: _on(much=d.span(0.2, 4)),
-    "far-apart": lambda d: _on(much=d.span(0.2, 0.9)),
+    "far-apart": lambda d: _on(much=d.span(0.2, 1.6)),
     "loses-large": lambda d: _on(d.random.choice(((), (), ("leader",), (d.role(),))), much=_size(d)),
     "sends-small": lambda d: _on((d.role(),), much=_size(d)),
 }

@@ -205,7 +205,11 @@ class Process:
                 history=NoHistory(),
                 dispatcher=self.dispatcher,
                 web=NoWeb(),
-                others=SimOtherPeers(self._asked, partial(world.network.loses_large, self.name)),
+                others=SimOtherPeers(
+                    self._asked,
+                    partial(world.network.loses_large, self.name),
+                    partial(world.network.round_trip_s, self.name),
+                ),
                 alert_file=self.host.alert_file,
                 revision=lambda: self.follower.running.number,
             )

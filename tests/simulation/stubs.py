@@ -18,6 +18,7 @@ from watchtower.core.settings import PeerSettings, Settings
 from watchtower.core.status import QuorumDoc, Snapshot
 from watchtower.core.view import HeldVerdict
 from watchtower.probes.health import OnCheck, Reach
+from watchtower.quorum_loss import TIMEOUT_S
 
 
 class WatchedLease(Lease):
@@ -73,38 +74,58 @@ class SimReference:
 
 
 class SimOtherPeers:
-    """`/quorum` of the other peers: answered by whoever lives, has time, and is reached both ways."""
+    """`/quorum` of the other peers: answered by whoever lives, has time, and is reached both ways.
 
-    def __init__(self, asked: Callable[[str], Snapshot | None], loses_large: Callable[[str], bool]) -> None:
+    Connecting and asking take a round trip each.
+    """
+
+    def __init__(
+        self,
+        asked: Callable[[str], Snapshot | None],
+        loses_large: Callable[[str], bool],
+        round_trip_s: Callable[[str], float],
+    ) -> None:
         self._asked = asked
         self._loses_large = loses_large
+        self._round_trip_s = round_trip_s
 
-    async def ask_patiently(self, _peer: PeerSettings) -> None:
-        """A peer that has not answered here is not slow, but away."""
+    async def ask_patiently(self, peer: PeerSettings) -> QuorumDoc | None:
+        """What one says that is too far for a round. Any other that has not answered is away."""
+        if not self._is_far(peer.name):
+            return None
+        trip_s = self._round_trip_s(peer.name)
+        await asyncio.sleep(1.5 * trip_s)  # noqa: TID251 - a request takes its time
+        snap = self._asked(peer.name)
+        await asyncio.sleep(0.5 * trip_s)  # noqa: TID251 - an answer takes its time
+        return snap and _quorum_doc(snap)
 
     async def unanswered_when_large(self, settings: Settings) -> frozenset[str]:
         """Those behind a path that loses large packets; they are waited for."""
         names = [name for name in settings.cluster.peer_names if name != settings.me]
         lost = frozenset(filter(self._loses_large, names))
-        await asyncio.sleep(2.0 if lost else 0.02)  # noqa: TID251 - an answer takes its time
+        await asyncio.sleep(TIMEOUT_S if lost else 0.02)  # noqa: TID251 - an answer takes its time
         return lost
 
     async def ask(self, settings: Settings) -> dict[str, QuorumDoc]:
         """What they say; one that is not reached is waited for."""
         names = [name for name in settings.cluster.peer_names if name != settings.me]
-        found = {name: snap for name in names if (snap := self._asked(name)) is not None}
-        await asyncio.sleep(0.02 if len(found) == len(names) else 2.0)  # noqa: TID251 - an answer takes its time
-        return {
-            name: QuorumDoc(
-                status="pass" if snap.cluster.has_quorum else "fail",
-                can_notify=snap.can_notify,
-                is_reserve=snap.is_reserve,
-                alerts=snap.alerts,
-                sync_s=snap.cluster.sync_s,
-                disk_error=snap.cluster.trouble,
-            )
-            for name, snap in found.items()
-        }
+        found = {name: snap for name in names if not self._is_far(name) and (snap := self._asked(name))}
+        await asyncio.sleep(0.02 if len(found) == len(names) else TIMEOUT_S)  # noqa: TID251 - an answer takes its time
+        return {name: _quorum_doc(snap) for name, snap in found.items()}
+
+    def _is_far(self, name: str) -> bool:
+        return 2 * self._round_trip_s(name) > TIMEOUT_S
+
+
+def _quorum_doc(snap: Snapshot) -> QuorumDoc:
+    return QuorumDoc(
+        status="pass" if snap.cluster.has_quorum else "fail",
+        can_notify=snap.can_notify,
+        is_reserve=snap.is_reserve,
+        alerts=snap.alerts,
+        sync_s=snap.cluster.sync_s,
+        disk_error=snap.cluster.trouble,
+    )
 
 
 class HostFile:

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.status import Alert, PeerAnswer, SlowAnswer
+from watchtower.core.status import Alert, PeerAnswer
 
 PRESENT_S: Final = 12.0
 """How long another peer's answer is valid: two rounds and a timeout."""
@@ -33,18 +33,30 @@ class PeerAnswers:
         """The start of the latest round."""
         self.answered_boot = -math.inf
         """The start of the latest completed round."""
-        self.slow: dict[str, SlowAnswer] = {}
-        """Of the peers that answer only after their round."""
+        self.slow_s: dict[str, float] = {}
+        """How long the latest answer took, for the peers that answer only after their round."""
         self._replies: dict[str, Reply] = {}
         self._absent: frozenset[str] = frozenset()
 
     def complete_round(self, answers: Mapping[str, PeerAnswer], boot: float) -> None:
         """Record the answers of the peers that gave one."""
         for peer, answer in answers.items():
-            ids = frozenset(alert.id for alert in answer.alerts if alert.subjects)
-            self._replies[peer] = Reply(boot=boot, answer=answer, knows=ids)
-            self.slow.pop(peer, None)
+            self._record(peer, answer, boot)
+            self.slow_s.pop(peer, None)
         self.answered_boot = self.asked_boot
+
+    def note_slow(self, peer: str, answer: PeerAnswer | None, took_s: float, boot: float) -> bool:
+        """Record the end of a longer wait. False if it brought no answer, or a round has a newer one."""
+        self.slow_s.pop(peer, None)
+        if answer is None or (peer in self._replies and self._replies[peer].boot > boot - took_s):
+            return False
+        self._record(peer, answer, boot)
+        self.slow_s[peer] = took_s
+        return True
+
+    def _record(self, peer: str, answer: PeerAnswer, boot: float) -> None:
+        ids = frozenset(alert.id for alert in answer.alerts if alert.subjects)
+        self._replies[peer] = Reply(boot=boot, answer=answer, knows=ids)
 
     def dropped(self, alerts: Iterable[Alert], answered: Iterable[str]) -> frozenset[str]:
         """Once a round: the ids of the alerts that their senders have dropped as undelivered.
@@ -60,15 +72,17 @@ class PeerAnswers:
         return before & self._absent
 
     def present(self, boot: float) -> dict[str, Reply]:
-        """The answers that are still valid."""
-        return {peer: reply for peer, reply in self._replies.items() if boot - reply.boot <= PRESENT_S}
+        """The answers that are still valid. A slow one is until the next wait ends."""
+        replies = self._replies.items()
+        return {peer: one for peer, one in replies if peer in self.slow_s or boot - one.boot <= PRESENT_S}
 
     def with_quorum(self, boot: float, since_boot: float) -> tuple[str, ...]:
         """The peers that have answered since `since_boot` that they have a quorum."""
         replies = self.present(boot).items()
-        in_time = {peer for peer, one in replies if one.answer.has_quorum and one.boot >= since_boot}
-        return tuple(sorted(in_time | {peer for peer, one in self.slow.items() if one.has_quorum}))
+        return tuple(
+            sorted(peer for peer, one in replies if one.answer.has_quorum and one.boot >= since_boot)
+        )
 
     def is_current(self, peer: str) -> bool:
         """True if it has answered in the latest completed round, or its latest request late."""
-        return peer in self.slow or self._replies[peer].boot >= self.answered_boot
+        return peer in self.slow_s or self._replies[peer].boot >= self.answered_boot

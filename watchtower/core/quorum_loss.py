@@ -43,7 +43,6 @@ from watchtower.core.status import (
     OwnVotes,
     PeerAnswer,
     Recovery,
-    SlowAnswer,
     Unsent,
 )
 from watchtower.core.unsent_outages import UnsentOutages
@@ -231,21 +230,24 @@ class QuorumLoss:
     def on_answers(self, answers: Mapping[str, PeerAnswer], now: Instant) -> None:
         """Complete the round that `asks` began, with the peers that answered."""
         self._others.complete_round(answers, now.boot)
-        for alert in (alert for answer in answers.values() for alert in answer.alerts):
-            known = self._alerts.get(alert.id)
-            if known is None:
-                self._alerts[alert.id] = alert
-            elif alert.id not in self._in_flight:
-                self._merge(known, alert)
+        self._learn(alert for answer in answers.values() for alert in answer.alerts)
         for id_ in self._others.dropped(self._alerts.values(), answers) - self._in_flight:
             del self._alerts[id_]
         if self._others.answered_boot >= self._back_boot:
             self._must_ask, self._unheard = False, self._unheard - answers.keys()
 
-    def on_slow_answer(self, peer: str, answer: SlowAnswer | None) -> None:
+    def on_slow_answer(self, peer: str, answer: PeerAnswer | None, took_s: float, now: Instant) -> None:
         """Record the end of a longer wait for a peer that has not answered in its round."""
-        self._others.slow.pop(peer, None)
-        self._others.slow |= {peer: answer} if answer else {}
+        if self._others.note_slow(peer, answer, took_s, now.boot) and answer:
+            self._learn(answer.alerts)
+
+    def _learn(self, alerts: Iterable[Alert]) -> None:
+        for alert in alerts:
+            known = self._alerts.get(alert.id)
+            if known is None:
+                self._alerts[alert.id] = alert
+            elif alert.id not in self._in_flight:
+                self._merge(known, alert)
 
     def _merge(self, known: Alert, other: Alert) -> None:
         """Two peers may have delivered one alert to different channels. Each of these needs a recovery."""
@@ -272,10 +274,8 @@ class QuorumLoss:
         return answered or ((self._alerter,) if is_unheard else ())
 
     def _obstacles(self, now: _Now) -> Obstacles:
-        status, answers = (
-            now.status,
-            {peer: one.answer for peer, one in self._others.present(now.boot).items()},
-        )
+        status = now.status
+        answers = {peer: one.answer for peer, one in self._others.present(now.boot).items()}
         sync_s = {self._me: status.sync_s} | {peer: answers[peer].sync_s for peer in sorted(answers)}
         errors = {self._me: status.trouble} | {peer: answers[peer].disk_error for peer in sorted(answers)}
         missing = tuple(sorted(peer for peer, is_up in status.links.items() if not is_up))
@@ -285,7 +285,7 @@ class QuorumLoss:
             disk_errors={peer: error for peer, error in errors.items() if error},
             slow_disks={peer: seconds for peer, seconds in sync_s.items() if seconds >= SLOW_SYNC_S},
             foreign_data={peer: one.foreign_data for peer, one in answers.items() if one.foreign_data},
-            slow_answers={peer: one.took_s for peer, one in sorted(self._others.slow.items())},
+            slow_answers=dict(sorted(self._others.slow_s.items())),
             unhealthy_reason=now.own.unhealthy_reason,
             stall=status.stall.reason if status.stall and (status.can_write or not missing) else "",
         )
@@ -450,7 +450,7 @@ class QuorumLoss:
         if (self._away_s if passed_s == math.inf else passed_s) > AWAY_S:
             self._is_behind, self._must_ask, self._doubted = True, True, frozenset(self._alerts)
         if status.has_quorum:
-            self._others.slow.clear()
+            self._others.slow_s.clear()
             self._back_boot = boot if is_paused else min(self._back_boot, boot)
             self._without_s = 0.0 if self._is_back(boot) else self._without_s
             if boot - self._back_boot >= LOST_S:

@@ -424,13 +424,6 @@ class PeerAnswer(Struct, frozen=True, kw_only=True):
     foreign_data: str = ""
 
 
-class SlowAnswer(Struct, frozen=True, kw_only=True):
-    """An answer that came too late for its round. Its alerts may be outdated, so they are left out."""
-
-    has_quorum: bool
-    took_s: float
-
-
 # The whole peer
 
 SLOW_SYNC_S: Final = 0.25

@@ -154,6 +154,11 @@ def transaction(db: sqlite3.Connection) -> Iterator[None]:
         raise
 
 
+def describe(path: Path, error: Exception) -> str:
+    """What is wrong with the file, without an error number."""
+    return f"{path}: {(error.strerror or error) if isinstance(error, OSError) else error}"
+
+
 def is_damage(error: Exception) -> bool:
     """True if the file is corrupt, as opposed to a disk error or a transient failure."""
     return isinstance(error, Unusable) or getattr(error, "sqlite_errorcode", 0) & 0xFF in _DAMAGE

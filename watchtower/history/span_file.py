@@ -18,7 +18,14 @@ import msgspec
 from watchtower.core.settings import Settings
 from watchtower.core.spans import Row, Spans
 from watchtower.errors import HistoryError
-from watchtower.history.database import Unusable, is_damage, open_for_writing, set_aside, transaction
+from watchtower.history.database import (
+    Unusable,
+    describe,
+    is_damage,
+    open_for_writing,
+    set_aside,
+    transaction,
+)
 
 FILE: Final = Path("history") / "uptime.sqlite3"
 FORMAT: Final = 1
@@ -89,4 +96,4 @@ class SpanFile:
             self.close()
             if is_damage(error):
                 set_aside(self.path, error)
-            raise HistoryError(f"{self.path}: {error}") from error
+            raise HistoryError(describe(self.path, error)) from error

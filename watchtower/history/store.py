@@ -367,7 +367,7 @@ class History:
         if database.is_damage(error):
             self._keep_damaged(error)
             return
-        reason = f"{self._path}: {error}"
+        reason = database.describe(self._path, error)
         if not self._stats.trouble:
             log.error("history is paused, monitoring continues: %s", reason)
         self._stats.trouble = reason

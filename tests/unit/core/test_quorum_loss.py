@@ -39,7 +39,6 @@ from watchtower.core.status import (
     OwnVotes,
     PeerAnswer,
     Recovery,
-    SlowAnswer,
     Stall,
 )
 from watchtower.core.status_pages import StatusPage
@@ -178,11 +177,34 @@ def test_a_slow_answer_shows_a_quorum_elsewhere_until_a_request_gets_none() -> N
     """A peer behind a slow link does not repeat the alerts of the majority."""
     peer = Peer(config())
     peer.live(5)
-    peer.loss.on_slow_answer("b", SlowAnswer(has_quorum=True, took_s=6.0))
+    peer.loss.on_slow_answer("b", PeerAnswer(has_quorum=True), 6.0, instant(peer.now))
     assert peer.live(60, ALONE, "web") == [LOSS]
     assert (peer.sent[0][1].elsewhere, peer.sent[0][1].obstacles.slow_answers) == (("b",), {"b": 6.0})
-    peer.loss.on_slow_answer("b", None)
+    peer.loss.on_slow_answer("b", None, 12.0, instant(peer.now))
     assert peer.live(5, ALONE, "web") == [("chat", Content.DOWN, "web")]
+
+
+def test_peers_that_answer_slowly_agree_on_one_sender() -> None:
+    """The first by name sends. If it stops answering, this peer goes on where it was."""
+    first, peer = Peer(config()), Peer(config())
+    peer.loss = QuorumLoss("b", lambda: f"b{peer.now}")
+    for _ in range(10):
+        first.live(6, ALONE, "web")
+        peer.live(6, ALONE, "web")
+        peer.loss.on_slow_answer("a", first.loss.answer(), 6.0, instant(peer.now))
+    assert (len(first.sent), peer.sent) == (2, [])
+    peer.loss.on_slow_answer("a", None, 12.0, instant(peer.now))
+    assert peer.live(30, ALONE, up=("web",)) == [("chat", Content.RESOLVED, "web")]
+
+
+def test_a_slow_answer_does_not_replace_a_newer_one() -> None:
+    """The link has become fast while it was under way."""
+    peer = Peer(config())
+    peer.answers = {"b": PeerAnswer(has_quorum=False)}
+    peer.live(9)
+    peer.answers = {}
+    peer.loss.on_slow_answer("b", PeerAnswer(has_quorum=True), 6.0, instant(peer.now))
+    assert peer.live(30, ALONE, "web") == [LOSS, ("chat", Content.DOWN, "web")]
 
 
 @pytest.mark.parametrize(
