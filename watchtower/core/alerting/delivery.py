@@ -38,6 +38,8 @@ from watchtower.core.settings import Channel, Rate, Settings
 BACKOFF_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0, 30.0)
 UNREACHED: Final = "HTTP 502"
 """In an attempt's detail: a gateway answered, so the message most likely did not arrive."""
+UNANSWERED: Final = "no answer"
+"""In an ambiguous attempt's detail: it timed out, perhaps only on the path from that peer."""
 UNSEEN: Final = "; no other copy is seen"
 """Ends an attempt's detail if the channel was searched first, or merges repeated messages."""
 LATE_MAX: Final = 3
@@ -138,18 +140,25 @@ def _tests_channel(item: Notification) -> bool:
 def _peer(item: Notification, channel: ChannelState) -> str:
     """The next sender among the peers that are not known to be cut off from the channel.
 
-    After a failure to connect it is the one that tried least recently. Rejections are due to the channel, so
-    the peer changes only after every second one.
+    After a failure to connect, or silence, it is the one that tried least recently. Rejections are due to the
+    channel, so the peer changes only after every second one.
     """
     peers = (
         [peer for peer in channel.turns if peer not in channel.closed]
         or [peer for peer in channel.turns if channel.closed[peer].startswith(TRIAL)]
         or list(channel.turns)
     )
-    tried = {attempt.peer: place for place, attempt in enumerate(_unsent(item))}
+    row = list(takewhile(_may_be_the_path, reversed(item.attempts)))
+    tried = {attempt.peer: place for place, attempt in enumerate(reversed(row))}
     if tried:
         return min(peers, key=lambda peer: tried.get(peer, -1))
     return peers[(item.failures // 2) % len(peers)]
+
+
+def _may_be_the_path(attempt: Attempt) -> bool:
+    """A path that drops large packets lets a peer connect, and then brings no answer."""
+    is_unanswered = attempt.outcome is Outcome.AMBIGUOUS and UNANSWERED in attempt.detail
+    return is_unanswered or attempt.outcome is Outcome.NOT_SENT
 
 
 def _unsent(item: Notification) -> list[Attempt]:

@@ -96,6 +96,25 @@ def test_what_never_left_another_peer_tries_at_once(peers: str, sender: str, wai
     assert (found.peer, found.at_wall - NOW) == (sender, wait_s)
 
 
+@pytest.mark.parametrize(
+    ("peers", "detail", "sender"),
+    [
+        ("a", "sent, then no answer in time", "b"),
+        ("ab", "no answer within the time budget", "c"),
+        ("abc", "sent, then no answer in time", "a"),
+        ("a", "sent, then HTTP 504", "a"),
+    ],
+)
+def test_after_silence_another_peer_tries(peers: str, detail: str, sender: str) -> None:
+    """Each has its turn before the long pause that follows three copies. An answer shows a working path."""
+    attempts = tuple(
+        Attempt(number=number, peer=peer, outcome=Outcome.AMBIGUOUS, detail=detail, at_wall=NOW)
+        for number, peer in enumerate(peers, 1)
+    )
+    item = waiting(attempts=attempts, failures=len(peers), settled_wall=NOW)
+    assert next_attempt(item, chat(), NOW).peer == sender
+
+
 def test_endless_cuts_are_not_tried_without_end() -> None:
     """The ledger keeps the latest attempts only; the pause grows all the same."""
     item = waiting(**{**unsent(*"abcabcabca"), "failures": 60})
