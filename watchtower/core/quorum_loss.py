@@ -28,7 +28,7 @@ from watchtower.core.alerting.missed import summary_channel
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
 from watchtower.core.local_incidents import Announced, Due, LocalIncidents
-from watchtower.core.model import Instant, Level, Notification, State, Vote
+from watchtower.core.model import Instant, Level, NoticeKind, Notification, State, Vote
 from watchtower.core.peer_answers import PeerAnswers
 from watchtower.core.progress import BACK_S, PAUSED_S
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
@@ -59,6 +59,8 @@ PROBED_S: Final = 10.0
 """Time to probe again after an isolated peer's notice was delivered: its network may just have returned."""
 LOST_S: Final = 3.0
 """For this long after a loss of quorum, other peers may still claim to have one."""
+REJUDGED_S: Final = 2.0
+"""After a long loss, the ledger has this long to close what has ended, before older alerts are sent."""
 NEWS_EVERY_S: Final = 60.0
 NEWS_BURST: Final = 3
 """After this many messages on a channel, new outages are grouped into one a minute."""
@@ -126,7 +128,7 @@ class QuorumLoss:
         self._without_s = 0.0
         self._following_boot, self._applied_boot = math.inf, -math.inf
         """Since when entries of the log keep arriving, and when the latest did."""
-        self._is_refused = self._is_reserve = False
+        self._is_refused = self._is_reserve = self._has_outdated_alerts = False
         self._refused_boot = -math.inf
         self._noticed_boot = -math.inf
         # by a message's first channel: alerts in flight, the rate limit, failed attempts
@@ -176,7 +178,8 @@ class QuorumLoss:
         While the log goes on without a quorum here, the latest answers do: this peer may be chosen to send.
         """
         is_informed = not self._has_quorum and self._others.answered_boot >= self._following_boot
-        if (self._must_ask and not is_informed) or retraction.pending(self._state, self._alerts.values()):
+        is_early = self._has_outdated_alerts or (self._must_ask and not is_informed)
+        if is_early or retraction.pending(self._state, self._alerts.values()):
             return None
         return {
             (service, alert.taken_by): alert.at_wall
@@ -317,6 +320,7 @@ class QuorumLoss:
         self._observe(context, status, own)
         self._state, self._stepped_wall = context.state, context.now.wall
         self._note_crossed(context.now.boot)
+        self._note_outdated(context)
         if self.is_idle:
             return ()
         for alert in [one for one in self._alerts.values() if one.replaces and self._has_quorum]:
@@ -505,6 +509,17 @@ class QuorumLoss:
             self._recovered_wall.pop(pair, None)
         if self._is_back(boot) or self._state.gate < outbox.RETRACTS_SINCE:
             self._recovered_wall.clear()
+
+    def _note_outdated(self, context: Context) -> None:
+        """An alert that was queued just before a long loss may be about an outage that has ended since."""
+        long_s, now = context.settings.cluster.without_quorum.after_s / 2, context.now
+        is_just_back = 0 <= now.boot - self._back_boot < REJUDGED_S and self._without_s >= long_s
+        self._has_outdated_alerts = is_just_back and any(
+            item.kind is NoticeKind.FIRING
+            and now.wall - item.created_wall >= long_s
+            and outbox.is_unfinished(context.state, item)
+            for item in context.state.notifications.values()
+        )
 
     def _tidy(self, now: _Now) -> None:
         """Drop undelivered alerts that are resolved, and subjects that need no recovery from here."""
