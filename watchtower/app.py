@@ -41,8 +41,8 @@ from watchtower.history.store import History, NoHistory
 from watchtower.lookahead import looking_ahead, restore_addresses
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.transport import ThreadTransport
+from watchtower.notify.watchdog import PING_REQUEST, Watchdog
 from watchtower.notify.watchdog import RETRY_S as PING_RETRY_S
-from watchtower.notify.watchdog import Watchdog
 from watchtower.peer import Parts, Peer, ProbeScheduler
 from watchtower.probes.health import Reference
 from watchtower.probes.lookups import ResolverCheck, responds
@@ -133,7 +133,8 @@ def build(
             faults.on_state(state)
 
     cluster = Cluster(settings, boot_id, raft, replica, on_applied=on_applied, on_fatal=peer.on_fatal)
-    revisions = Revisions(file, peer.settings, cluster, _calls(raft), clock=clock, new_id=_new_id)
+    calls = _calls(raft)
+    revisions = Revisions(file, peer.settings, cluster, calls, clock=clock, new_id=_new_id)
     follower = RevisionFollower(start, revisions, cluster, clock, settings=peer.settings, use=peer.use)
     reload = partial(follower.reload, peer.reload)
     scheduler = _scheduler(settings, clock, peer, cluster, cleanup)
@@ -152,7 +153,7 @@ def build(
     for handler in logging.getLogger().handlers:
         # Redact the secrets of channel URLs from the output of every logger.
         handler.addFilter(dispatcher.redactor)
-    watchdog = Watchdog(clock, peer.snapshot, lambda: dispatcher.paths.breakers)
+    watchdog = _watchdog(clock, peer, dispatcher, calls)
     others, shared = OtherPeers(), None
     if isinstance(history, History):
         seal = Seal(settings.cluster, "history")
@@ -222,6 +223,12 @@ def _resolver_check(vantage: Vantage, clock: Clock, cleanup: AsyncExitStack) -> 
     resolver = Resolver()
     cleanup.push_async_callback(resolver.close)
     return ResolverCheck(vantage.lookups, clock, partial(responds, resolver))
+
+
+def _watchdog(clock: Clock, peer: Peer, dispatcher: Dispatcher, calls: Calls) -> Watchdog:
+    watchdog = Watchdog(clock, peer.snapshot, lambda: dispatcher.paths.breakers, calls.call)
+    calls.handlers[PING_REQUEST] = watchdog.ping_for
+    return watchdog
 
 
 def _calls(raft: RaftThread) -> Calls:

@@ -87,6 +87,8 @@ def judge(cell: Cell, seen: Seen, *, is_quick: bool = False) -> Result | None:
     last_ping_s = max(seen.pings_s, default=0.0)
     if seen.now_s - last_ping_s >= SILENCE_S:
         result.last_ping_s = max(last_ping_s, 0.0)
+        if cell.where == ONE and not is_quick:
+            result.violations.append("the pings stop although two peers are healthy")
     if all(firsts):
         result.alert_s = max(one.at_s for one in firsts)
         result.is_unconfirmed = any(one.is_unconfirmed for one in firsts)

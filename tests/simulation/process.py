@@ -23,7 +23,7 @@ from simulation.network import Network
 from simulation.plans import Plan
 from simulation.raft import RaftTime, SimRaft
 from simulation.receivers import Delivery
-from simulation.stubs import HostFile, NoWeb, SimOtherPeers, SimReference, WatchedLease
+from simulation.stubs import HostFile, NoWeb, SimOtherPeers, SimReference, WatchedLease, no_reply
 from simulation.targets import Targets
 from simulation.texts import SimTexts, Stored
 from support.raft.sim_disk import SimCrash, SimDisk
@@ -182,7 +182,7 @@ class Process:
             transport=SimTransport(self, world.time, random, world.channels),
             has_lost_lease=self.lease.has_run_out,
         )
-        self.watchdog = Watchdog(clock, self.peer.snapshot, lambda: self.dispatcher.paths.breakers)
+        self.watchdog = Watchdog(clock, self.peer.snapshot, lambda: self.dispatcher.paths.breakers, no_reply)
         self.refused_pings = RefusedPings(self._submit)
         self.peer.attach(
             Parts(

@@ -128,6 +128,11 @@ def _quorum_doc(snap: Snapshot) -> QuorumDoc:
     )
 
 
+async def no_reply(_peer: str, _body: bytes, _timeout_s: float) -> bytes:
+    """Pings are only judged here, not sent, so no peer is asked for one."""
+    return b""
+
+
 class HostFile:
     """The small file of a peer, on a host that outlives its processes."""
 

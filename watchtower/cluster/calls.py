@@ -24,7 +24,10 @@ Handler = Callable[[str, bytes], Awaitable[bytes]]
 
 
 class Calls:
-    """This peer's end. All but `received` runs in the application's loop. `handler` makes the replies."""
+    """This peer's end. All but `received` runs in the application's loop.
+
+    `handlers` make the replies to requests without arguments, by their body; `handler` makes all others.
+    """
 
     def __init__(
         self,
@@ -38,6 +41,7 @@ class Calls:
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[tuple[str, str], asyncio.Future[bytes]] = {}
         self._serving = TaskSupervisor()
+        self.handlers: dict[bytes, Handler] = {}
         self.handler: Handler
 
     async def call(self, peer: str, body: bytes, timeout_s: float) -> bytes:
@@ -69,7 +73,7 @@ class Calls:
 
     async def _serve(self, peer: str, call: Message) -> None:
         try:
-            body = await self.handler(peer, call["body"])
+            body = await (self.handlers.get(call["body"]) or self.handler)(peer, call["body"])
         except Exception:  # noqa: BLE001 - the root of a task
             _log.exception("A request of peer %s failed.", peer)
             body = b""

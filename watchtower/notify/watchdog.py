@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing
 from typing import Final
 
@@ -19,6 +19,7 @@ from yarl import URL
 from watchtower import __version__
 from watchtower.breaker import Breakers, Purpose
 from watchtower.core import selfcheck
+from watchtower.core.revisions import REVISIONS_SINCE
 from watchtower.core.secret import Secret
 from watchtower.core.selfcheck import nobody_reached
 from watchtower.core.status import Clock, Snapshot, WatchdogStats
@@ -36,19 +37,26 @@ TIMEOUT_S: Final = 10.0
 RETRY_S: Final = 10.0
 CLUSTER: Final = "cluster"
 PEER: Final = "peer"
+PING_REQUEST: Final = b'{"type":"ping"}'
+_SENT: Final = b"sent"
 _HEADERS: Final = {"User-Agent": f"watchtower/{__version__}"}
 _threads: Final = Threads("watchdog")
 
 
 class Watchdog:
-    """The pings of this process; `stats` may be read at any time."""
+    """The pings of this process; `stats` may be read at any time. `call` sends a request to another peer."""
 
     def __init__(
-        self, clock: Clock, snapshot: Callable[[], Snapshot], breakers: Callable[[], Breakers]
+        self,
+        clock: Clock,
+        snapshot: Callable[[], Snapshot],
+        breakers: Callable[[], Breakers],
+        call: Callable[[str, bytes, float], Awaitable[bytes]],
     ) -> None:
         self._clock = clock
         self._snapshot = snapshot
         self._breakers = breakers
+        self._call = call
         self._due_boot: dict[str, float] = {}
         self._is_unreachable = False
         self.stats = WatchdogStats()
@@ -60,6 +68,13 @@ class Watchdog:
             self._log_reachability(snap)
             await asyncio.gather(*(self._ping(*one, snap) for one in self._due(snap)))
             await asyncio.sleep(1.0)  # noqa: TID251 - it paces itself: a ping is due by the clock alone
+
+    async def ping_for(self, peer: str, _request: bytes) -> bytes:
+        """Send the cluster's ping for the alerter `peer`, which cannot. The reply is empty if that fails."""
+        snap = self._snapshot()
+        url, is_alerter = snap.settings.watchdog.ping, snap.state.lease.holder == peer
+        is_sent = url and is_alerter and snap.cluster.has_quorum and await self._send(CLUSTER, url)
+        return _SENT if is_sent else b""
 
     def _log_reachability(self, snap: Snapshot) -> None:
         """Log when alerts become undeliverable, and when that ends."""
@@ -90,20 +105,35 @@ class Watchdog:
                 yield name, url
 
     async def _ping(self, name: str, url: Secret, snap: Snapshot) -> None:
+        is_sent = await self._send(name, url) or (name == CLUSTER and await self._send_by_another_peer())
+        now, every_s = self._clock.now(), snap.settings.watchdog.every_s
+        if is_sent:
+            self.stats.last_wall[name] = now.wall
+        self._due_boot[name] = now.boot + (every_s if is_sent else min(RETRY_S, every_s))
+
+    async def _send(self, name: str, url: Secret) -> bool:
         breaker = self._breakers().get(Purpose.WATCHDOG, name, self._clock.now().boot)
         call = breaker.begin(self._clock.now().boot)
         if call is None:
-            return
-        why = await _request(url)
-        now = self._clock.now()
-        if why:
-            breaker.fail(call, now.boot, why)
+            return False
+        if why := await _request(url):
+            breaker.fail(call, self._clock.now().boot, why)
             log.warning("watchdog ping of the %s failed: %s", name, why)
         else:
-            breaker.succeed(call, now.boot)
-            self.stats.last_wall[name] = now.wall
-        every_s = snap.settings.watchdog.every_s
-        self._due_boot[name] = now.boot + (min(RETRY_S, every_s) if why else every_s)
+            breaker.succeed(call, self._clock.now().boot)
+        return not why
+
+    async def _send_by_another_peer(self) -> bool:
+        """Alerts leave through other peers if only this one has no way out, so the pings must go on."""
+        for peer in self._snapshot().cluster.links:
+            snap = self._snapshot()
+            # Older releases close the link when they get a request.
+            if snap.state.gate < REVISIONS_SINCE or selfcheck.watchdog_failure(snap):
+                return False
+            if await self._call(peer, PING_REQUEST, TIMEOUT_S + 1.0) == _SENT:
+                log.info("peer %s has sent the watchdog ping of the cluster", peer)
+                return True
+        return False
 
 
 async def _request(url: Secret) -> str:

@@ -18,6 +18,7 @@ from support.web.world import eventually, world
 
 from watchtower.breaker import Breakers, Purpose
 from watchtower.clock import SystemClock
+from watchtower.core.revisions import REVISIONS_SINCE
 from watchtower.core.secret import Secret
 from watchtower.core.settings import BreakerSettings, WatchdogSettings
 from watchtower.core.status import Snapshot
@@ -90,7 +91,12 @@ class Bench:
     def __init__(self, snap: Snapshot) -> None:
         self.snap = snap
         self.breakers = Breakers(BreakerSettings(), lambda *_: None)
-        self.dog = Watchdog(SystemClock(), lambda: self.snap, lambda: self.breakers)
+        self.others: dict[str, Bench] = {}
+        self.dog = Watchdog(SystemClock(), lambda: self.snap, lambda: self.breakers, self._call)
+
+    async def _call(self, peer: str, body: bytes, _timeout_s: float) -> bytes:
+        other = self.others.get(peer)
+        return await other.dog.ping_for(self.snap.settings.me, body) if other else b""
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -181,6 +187,27 @@ def test_a_failing_switch_is_logged_without_its_url(caplog: pytest.LogCaptureFix
     ours = "\n".join(record.getMessage() for record in caplog.records if record.name.startswith("watchtower"))
     assert "HTTP 500" in ours
     assert SECRET not in ours
+
+
+@pytest.mark.parametrize(("is_holder", "asked"), [(True, [f"/{SECRET}"]), (False, [])])
+def test_another_peer_pings_for_an_alerter_without_a_way_out(is_holder: bool, asked: list[str]) -> None:
+    """Only the cluster's ping, and only for the peer that its own ledger shows as the alerter."""
+
+    async def scene() -> None:
+        async with switch() as outside:
+            async with switch() as gone:
+                snap = well(gone.port)
+            me, last = snap.settings.me, [*snap.cluster.links][-1]
+            lease = replace(snap.state.lease, holder=me if is_holder else last)
+            state = replace(snap.state, gate=REVISIONS_SINCE, lease=lease)
+            bench = Bench(replace(snap, state=state))
+            bench.others[last] = Bench(replace(well(outside.port), state=state, is_alerter=False))
+            async with bench.running():
+                await eventually(lambda: len(bench.dog._due_boot) == 2)
+            assert outside.asked == asked
+            assert [*bench.dog.stats.last_wall] == ["cluster"] * is_holder
+
+    asyncio.run(scene())
 
 
 def test_a_switch_that_is_not_there_is_no_crash() -> None:
