@@ -388,7 +388,7 @@ class Vantage:
 
     def is_only_resolver_at_fault(self, now: Instant) -> bool:
         """Whether this peer is unhealthy for no other reason."""
-        return self._health.troubles(now).keys() == {Cause.RESOLVER}
+        return self._health.troubles(now).keys() - {Cause.REFERENCE_NAMES} == {Cause.RESOLVER}
 
     def own_votes(self, asked: Iterable[str], now: Instant) -> OwnVotes:
         """The votes to alert on without a quorum; for `asked` see OwnVotes."""

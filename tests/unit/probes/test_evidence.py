@@ -105,6 +105,15 @@ def test_a_reference_without_an_address_blames_the_resolver() -> None:
     assert watch.vote("web").opinion is DOWN
 
 
+@pytest.mark.parametrize(("reach", "is_only"), [(Reach.UNRESOLVED, True), (Reach.UNREACHED, False)])
+def test_a_reference_without_an_address_is_no_second_fault(reach: Reach, is_only: bool) -> None:
+    """So the pings go on when a peer starts while its resolver is down."""
+    watch = all_up()
+    slow_resolver(watch)
+    watch.vantage.note_reference(reach, watch.boot, "b.example:80")
+    assert watch.vantage.is_only_resolver_at_fault(watch.now) is is_only
+
+
 def test_an_answer_from_loopback_proves_only_failures_there() -> None:
     """The peer has started without its uplink. With or without a majority, it raises no false alarm."""
     watch = Watch("web", "db", "cache")
