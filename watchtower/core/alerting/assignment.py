@@ -18,6 +18,7 @@ from watchtower.core.alerting.delivery import (
     NextAttempt,
     can_fall_back,
     channel_states,
+    is_unanswered,
     next_attempt,
 )
 from watchtower.core.commands import Assign, Command, Draft
@@ -48,7 +49,8 @@ def senders(context: Context) -> Iterator[Command]:
             continue
         channel = _without_restarted_owner(context, item, alone[item.channel])
         wanted = next_attempt(item, channel, context.now.wall).peer
-        if item.stage is not Stage.PENDING and item.failures < 2 and item.sender in channel.turns:
+        stays = item.failures < 2 and not any(map(is_unanswered, item.attempts))
+        if item.stage is not Stage.PENDING and stays and item.sender in channel.turns:
             wanted = item.sender
         if wanted != item.sender:
             yield Assign(epoch=state.lease.epoch, id=item.id, sender=wanted)

@@ -148,17 +148,16 @@ def _peer(item: Notification, channel: ChannelState) -> str:
         or [peer for peer in channel.turns if channel.closed[peer].startswith(TRIAL)]
         or list(channel.turns)
     )
-    row = list(takewhile(_may_be_the_path, reversed(item.attempts)))
-    tried = {attempt.peer: place for place, attempt in enumerate(reversed(row))}
+    row = takewhile(lambda one: one.outcome is Outcome.NOT_SENT or is_unanswered(one), item.attempts[::-1])
+    tried = {attempt.peer: place for place, attempt in enumerate(list(row)[::-1])}
     if tried:
         return min(peers, key=lambda peer: tried.get(peer, -1))
     return peers[(item.failures // 2) % len(peers)]
 
 
-def _may_be_the_path(attempt: Attempt) -> bool:
-    """A path that drops large packets lets a peer connect, and then brings no answer."""
-    is_unanswered = attempt.outcome is Outcome.AMBIGUOUS and UNANSWERED in attempt.detail
-    return is_unanswered or attempt.outcome is Outcome.NOT_SENT
+def is_unanswered(attempt: Attempt) -> bool:
+    """That may be due to its sender's path: one that drops large packets lets a peer connect."""
+    return attempt.outcome is Outcome.AMBIGUOUS and UNANSWERED in attempt.detail
 
 
 def _unsent(item: Notification) -> list[Attempt]:

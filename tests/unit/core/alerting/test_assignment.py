@@ -311,6 +311,18 @@ def test_a_restarted_peer_does_not_take_over_its_own_claim(alerter: str, outcome
     assert not [x for x in book.decided(config, BOOT)[0] if isinstance(x, c.Assign)]
 
 
+@pytest.mark.parametrize(
+    ("detail", "senders"), [("sent, then no answer in time", ["b"]), ("sent, then HTTP 504", [])]
+)
+def test_an_attempt_without_an_answer_is_repeated_by_another_peer(detail: str, senders: list[str]) -> None:
+    """Every peer must wait for the claim to expire, so the change costs no time."""
+    book = Book()
+    item = waiting(book)
+    book.claim(item)
+    book.settle(item, Outcome.AMBIGUOUS, detail=detail)
+    assert [x.sender for x in book.decided(CONFIG, BOOT)[0] if isinstance(x, c.Assign)] == senders
+
+
 def test_a_restarted_peer_keeps_its_claim_if_it_alone_reaches_the_channel() -> None:
     """Later is better than never."""
     book = Book()
