@@ -173,8 +173,11 @@ def cause(seen: Iterable[VoteDoc | EvidenceDoc]) -> str:
 def headline(status: StatusDoc, knowledge_age_s: float) -> Headline:
     """The status in one sentence."""
     if not status.quorum:
+        is_linked = 2 * (1 + sum(bool(one.link) for one in status.peers if not one.is_me)) > len(status.peers)
+        lack = "is linked to a majority, but there is no leader"
+        lack = lack if is_linked else "cannot reach a majority of the peers"
         detail = (
-            f"Peer {status.peer} cannot reach a majority of the peers. The status below is "
+            f"Peer {status.peer} {lack}. The status below is "
             f"{duration(knowledge_age_s)} old. Incidents cannot be opened, acknowledged or silenced now."
         )
         if status.stall:

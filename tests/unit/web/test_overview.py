@@ -13,6 +13,7 @@ from watchtower.core.alerting.dependencies import graph_of
 from watchtower.core.formatting import duration
 from watchtower.core.model import Level, Opinion
 from watchtower.core.parts import Need
+from watchtower.core.status import Stall
 from watchtower.web.api.status import status_doc
 from watchtower.web.overview import Overview, headline, notices, overview
 from watchtower.web.service_list import Filter
@@ -59,6 +60,24 @@ def test_without_quorum_nothing_else_comes_first() -> None:
     tone, text, detail = _say(made)
     assert (tone, text) == ("blind", "Status unknown: no quorum")
     assert "2 min 14 s old" in detail
+
+
+@pytest.mark.parametrize(
+    ("is_linked", "stall", "why"),
+    [
+        (False, None, "cannot reach a majority"),
+        (True, None, "is linked to a majority, but there is no leader"),
+        (True, Stall(reason="no reports arrive", for_s=20.0), "is linked to a majority, but no reports"),
+    ],
+)
+def test_the_headline_blames_the_links_only_if_they_fail(
+    is_linked: bool, stall: Stall | None, why: str
+) -> None:
+    """Slow disks leave them up."""
+    snap = world().snap
+    links = dict.fromkeys(snap.cluster.links, is_linked)
+    cluster = replace(snap.cluster, links=links, leader="b" if stall else "", stall=stall)
+    assert why in headline(status_doc(replace(snap, cluster=cluster)), 20.0).detail
 
 
 def test_dissent_is_shown_although_the_verdict_is_up() -> None:
