@@ -175,6 +175,7 @@ class Announced:
         self._state = state
         self._left: dict[tuple[int, str], list[Notification]] = {}
         self._open: set[tuple[str, str]] = set()
+        self._unsettled: set[tuple[int, str]] = set()
         self._steps: dict[tuple[int, str], int] = {}
         self._ends: dict[tuple[str, str], list[Notification]] = {}
         for item in state.notifications.values():
@@ -191,7 +192,10 @@ class Announced:
         if not outbox.has_left(state, item):
             return
         self._left.setdefault((item.incident, item.channel), []).append(item)
-        if not (outbox.has_arrived(state, item) and outbox.is_open(state, item)):
+        if not outbox.is_open(state, item):
+            return
+        if not outbox.has_arrived(state, item):
+            self._unsettled.add((item.incident, item.channel))
             return
         self._open.add((item.service, item.channel))
         if item.notice.level is Level.DOWN and item.kind is not NoticeKind.FLAPPING:
@@ -202,6 +206,10 @@ class Announced:
     def covers(self, due: Due) -> bool:
         """True if the channel, or its fallback, has got this step."""
         return self._steps.get((due.incident.number, due.channel), -1) >= due.step
+
+    def may_cover(self, due: Due) -> bool:
+        """True if a peer has claimed an alert of this incident for the channel, with an unknown result."""
+        return (due.incident.number, due.channel) in self._unsettled
 
     def has_taken_over(self, service: str, alert: Alert) -> bool:
         """True if the ledger has delivered an alert or a recovery of `service` where `alert` went."""

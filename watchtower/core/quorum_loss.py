@@ -776,6 +776,7 @@ class QuorumLoss:
             is_again = is_announced or key in sent.perhaps
             if not (is_again or key in sent.forwarded):
                 self._unsent.wait(*key, (due.incident.since_wall, now.context.now.wall))
+            is_again |= now.ledger.may_cover(due)
             kind = due.channel != now.first, key in sent.forwarded, due.step, is_again, due.channel
             lacking.setdefault(kind, []).append(service)
         for (_, is_forwarded, step, is_again, channel), services in sorted(lacking.items()):

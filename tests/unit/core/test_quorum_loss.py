@@ -407,6 +407,17 @@ def test_what_the_ledger_had_notified_is_not_notified_again() -> None:
     assert peer.live(60, ALONE, "web", "db") == [LOSS, ("chat", Content.DOWN, "db")]
 
 
+def test_an_alert_that_another_peer_has_claimed_is_marked_as_a_possible_repeat() -> None:
+    """On slow disks it can leave seconds before its result is written."""
+    book = Book()
+    claimed, _ = book.opened("web"), book.opened("db")
+    book.claim(claimed[0])
+    peer = Peer(config(), book.state)
+    peer.live(5, WELL, "web", "db")
+    peer.live(60, ALONE, "web", "db")
+    assert {one.subjects: one.is_again for _, one in peer.sent[1:]} == {("web",): True, ("db",): False}
+
+
 def announced(wanted: Settings, *names: str) -> tuple[Peer, Book]:
     """A peer with a quorum, whose ledger has alerted chat of these services."""
     book = Book()
