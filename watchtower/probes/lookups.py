@@ -1,7 +1,7 @@
 """Tells a slow name from a slow resolver.
 
 One slow name is the fault of its service. So when a lookup is slow or gets no answer, the peer looks up a few
-other names. Only if all of them fail too is the resolver at fault.
+other names, several times. Only if none of them is quick each time is the resolver at fault.
 """
 
 from __future__ import annotations
@@ -22,14 +22,21 @@ from watchtower.proxies import is_loopback
 from watchtower.supervision import TaskSupervisor
 
 SAMPLE_MAX: Final = 4
-CONTROL: Final = "example.com."
+CONTROL: Final = "example.com"
 """Looked up in every check, as all configured names may be in one broken zone. Stub resolvers pass it on."""
 _ANSWERED_BY_STUBS: Final = (".invalid", ".localhost")
 PAUSE_S: Final = 0.5
 AGAIN_AFTER_S: Final = 2.0
+ROUNDS: Final = 3
+"""One quick lookup can be luck: with `options rotate`, every second one misses a dead nameserver."""
+ROUNDS_TO_RECOVER: Final = 20
+"""Far more, so that a resolver which loses a share of the questions is one incident, and does not flap."""
+_WAITS: Final = 5
+"""A round waits in parts. A stall of this process uses up only one, and is not held against the resolver."""
 
 SILENT: Final = "its resolver answers for no name"
 SLOW: Final = f"its resolver is slow or silent: no name is looked up within {SLOW_LOOKUP_S:g} s"
+UNRELIABLE: Final = f"its resolver is unreliable: lookups often fail or take more than {SLOW_LOOKUP_S:g} s"
 
 Ask = Callable[[str], Awaitable[bool]]
 """Looks up a name; True if the resolver responded. NXDOMAIN is a response."""
@@ -137,6 +144,14 @@ class ResolverCheck:
             await self._tasks.stop()
 
     async def _fault(self, names: tuple[str, ...]) -> str:
+        for number in range(ROUNDS_TO_RECOVER if self._lookups.fault else ROUNDS):
+            names, have_all_ended = await self._quick_names(names)
+            if not names:
+                return UNRELIABLE if number else SILENT if have_all_ended else SLOW
+        return ""
+
+    async def _quick_names(self, names: tuple[str, ...]) -> tuple[tuple[str, ...], bool]:
+        """Look each name up once. Returns those with a response in time, and whether no lookup hangs."""
         # A lookup cannot be interrupted. One that still hangs is not repeated, so it takes one thread only.
         hanging = {form: task for form, task in self._running.items() if not task.done()}
         forms = dict.fromkeys(form for name in names for form in _forms(name))
@@ -144,12 +159,11 @@ class ResolverCheck:
             form: self._tasks.once("a lookup", self._look_up(form)) for form in forms if form not in hanging
         }
         self._running, self._answered = hanging | started, set()
-        if started:
-            await asyncio.wait(started.values(), timeout=SLOW_LOOKUP_S)
+        for _ in range(_WAITS if started else 0):
+            await asyncio.wait(started.values(), timeout=SLOW_LOOKUP_S / _WAITS)
         quick = self._answered & started.keys()
-        if any(quick.issuperset(_forms(name)) for name in names):
-            return ""
-        return SILENT if all(form in started and started[form].done() for form in forms) else SLOW
+        have_all_ended = all(form in started and started[form].done() for form in forms)
+        return tuple(name for name in names if quick.issuperset(_forms(name))), have_all_ended
 
     async def _look_up(self, name: str) -> None:
         if await self._ask(name):
@@ -157,7 +171,7 @@ class ResolverCheck:
 
 
 def _forms(name: str) -> tuple[str, ...]:
-    """The name as probes ask for it, and with a final dot, which /etc/hosts does not answer."""
+    """With the search domains, as probes ask, and with a final dot, which /etc/hosts does not answer."""
     return (name, f"{name}.") if "." in name and not name.endswith(".") else (name,)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
+from collections import Counter
 from functools import partial
 from typing import Any
 
@@ -19,7 +20,7 @@ from watchtower.clock import SystemClock
 from watchtower.core.conditions import Clause, Condition
 from watchtower.core.model import Basis, Opinion, Result
 from watchtower.probes.kinds.http import HttpTarget
-from watchtower.probes.lookups import CONTROL, SILENT, SLOW, Lookups, ResolverCheck, responds
+from watchtower.probes.lookups import CONTROL, SILENT, SLOW, UNRELIABLE, Lookups, ResolverCheck, responds
 from watchtower.probes.net.connection import Resolver
 from watchtower.probes.prober import Prober
 
@@ -36,12 +37,20 @@ def control() -> str:
 @pytest.fixture(autouse=True)
 def resolver(monkeypatch: pytest.MonkeyPatch, control: str) -> None:
     """The first label says what a lookup does. `hosts` is in /etc/hosts, and slow at the nameserver."""
-    real = socket.getaddrinfo
+    real, asked = socket.getaddrinfo, Counter[str]()
 
     def ask(host: str, *rest: Any) -> Any:
         label = host.encode("idna").decode().partition(".")[0]
-        label = control if host == CONTROL else label
-        if label == "slow" or (label == "hosts" and host.endswith(".")):
+        label = control if host.rstrip(".") == CONTROL else label
+        asked[host] += 1
+        is_slow = {
+            "slow": True,
+            "hosts": host.endswith("."),
+            "searched": not host.endswith("."),
+            "rotating": asked[host] % 2 == 0,
+            "lossy": asked[host] % 10 == 0,
+        }
+        if is_slow.get(label):
             threading.Event().wait(1.2)
         if code := {"failing": socket.EAI_AGAIN, "missing": socket.EAI_NONAME}.get(label):
             raise socket.gaierror(code, "no address")
@@ -104,6 +113,10 @@ def test_what_a_lookup_explains(
         ("", "slow", "quick", ""),
         ("quick", "slow", "slow", ""),
         ("missing", "failing", "failing", ""),
+        ("searched", "searched", "searched", SLOW),
+        ("rotating", "rotating", "rotating", UNRELIABLE),
+        ("quick", "rotating", "quick", ""),
+        ("lossy", "lossy", "lossy", ""),
     ],
 )
 def test_the_check_tells_a_name_from_the_resolver(other: str, slow: str, fault: str) -> None:
@@ -125,3 +138,23 @@ def test_the_check_tells_a_name_from_the_resolver(other: str, slow: str, fault: 
 
     asyncio.run(run())
     assert lookups.fault == fault
+
+
+@pytest.mark.parametrize(("control", "fault"), [("lossy", UNRELIABLE), ("quick", "")])
+def test_a_resolver_recovers_only_when_it_is_reliable(fault: str) -> None:
+    """Losses that begin no fault do not end one either."""
+    lookups = Lookups()
+    lookups.fault = SLOW
+    check = ResolverCheck(lookups, SystemClock(), partial(responds, Resolver()))
+    assert asyncio.run(check._fault((CONTROL,))) == fault
+
+
+def test_a_stall_of_the_peer_is_not_held_against_the_resolver() -> None:
+    """The process stands still for a second, as under a CPU quota, and the answer follows at once."""
+    stalls_s = [1.0]
+
+    async def ask(_name: str) -> bool:
+        threading.Event().wait(stalls_s.pop() if stalls_s else 0.0)
+        return await asyncio.sleep(0.02, True)  # noqa: TID251 - the time of a lookup
+
+    assert asyncio.run(ResolverCheck(Lookups(), SystemClock(), ask)._fault((CONTROL,))) == ""
