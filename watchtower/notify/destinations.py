@@ -66,6 +66,10 @@ def _hosts_without_http(plugin: Any) -> set[str]:
     if hasattr(plugin, "smtp_host"):
         # apprise's own mail plugins greet with the address of this host's name.
         return {plugin.smtp_host} | (set() if isinstance(plugin, Mail) else {socket.gethostname()})
+    if hasattr(plugin, "xmpp_host"):
+        from watchtower.notify import xmpp  # noqa: PLC0415 - plugins are loaded when they are used
+
+        return {xmpp.host_of(plugin)}
     if "nostr" in plugin.schemas():
         return {urlsplit(relay).hostname or "" for relay in plugin.relays}
     if "aprs" in plugin.schemas():

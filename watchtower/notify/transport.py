@@ -57,6 +57,7 @@ from watchtower.notify.recorder import (
 )
 from watchtower.notify.slack import Slack
 from watchtower.notify.webhook import Webhook
+from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.threads import Threads
 
 log = logging.getLogger(__name__)
@@ -81,6 +82,7 @@ _TEXT_MESSAGES: Final = frozenset(
 )  # fmt: skip
 """Services that accept longer text but split it into several SMS."""
 _RSYSLOG: Final = frozenset(("rsyslog",))
+_XMPP: Final = frozenset(("xmpp", "xmpps"))
 _NTFY: Final = frozenset(("ntfy", "ntfys"))
 _NTFY_BYTES_MAX: Final = 3_900
 """ntfy turns a body over 4096 bytes into an attachment."""
@@ -279,8 +281,7 @@ def _send(plugin: NotifyBase, message: Message, recorder: Recorder, ended: str =
     first = fit(plugin, message)
     if channels.proof_of(plugin) is Proof.NONE and not isinstance(plugin, Mail):
         recorder.dialler.is_direct = True
-        if _is(plugin, _RSYSLOG):  # it hands the name to sendto, which no hook sees
-            plugin.host = recorder.dialler.ipv4(plugin.host)
+        _give_address(plugin, recorder.dialler)
         recorder.begin_unseen()
     if _notify(plugin, kind, first):
         return True
@@ -288,6 +289,16 @@ def _send(plugin: NotifyBase, message: Message, recorder: Recorder, ended: str =
     is_ours = isinstance(plugin, Slack | Mail | Webhook)
     bare = None if is_ours else simpler_fit(plugin, message, recorder.last, first)
     return bare is not None and _notify(plugin, kind, bare)
+
+
+def _give_address(plugin: Any, dialler: Dialler) -> None:
+    """For the plugins whose lookups no hook sees. Raises OSError."""
+    if _is(plugin, _RSYSLOG):  # it hands the name to sendto
+        plugin.host = dialler.ipv4(plugin.host)
+    elif _is(plugin, _XMPP):
+        from watchtower.notify import xmpp  # noqa: PLC0415 - plugins are loaded when they are used
+
+        xmpp.give_address(plugin, dialler)
 
 
 def _notify(plugin: NotifyBase, kind: NotifyType, what: Fit) -> bool:

@@ -1,0 +1,35 @@
+"""Corrections to apprise's XMPP plugin, which connects in a thread of its own, unseen by the recorder."""
+
+from __future__ import annotations
+
+import threading
+
+from apprise.plugins.xmpp import base
+from apprise.plugins.xmpp.adapter import SlixmppAdapter
+from apprise.plugins.xmpp.common import SECURE_MODES
+
+from watchtower.outbound.blocking import Dialler
+
+
+def host_of(plugin: base.NotifyXMPP) -> str:
+    """Where the plugin connects."""
+    return str(plugin.xmpp_host or plugin.host)
+
+
+def give_address(plugin: base.NotifyXMPP, dialler: Dialler) -> None:
+    """Spare the plugin its lookup. TLS still verifies the domain of the account. Raises OSError."""
+    port = plugin.port or SECURE_MODES[str(plugin.secure_mode)]["default_port"]
+    plugin.xmpp_host = dialler.reachable(host_of(plugin), port)
+
+
+class _Adapter(SlixmppAdapter):
+    """apprise takes a connection that ends before the login for a success, as after a bad certificate."""
+
+    def process(self) -> bool:
+        """Send one message. False if the session did not get as far."""
+        began = threading.Event()
+        self.before_message = began.set
+        return super().process() and began.is_set()
+
+
+base.SlixmppAdapter = _Adapter  # type: ignore[attr-defined] # a hook is put in on purpose
