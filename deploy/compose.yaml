@@ -14,7 +14,7 @@ x-peer: &peer
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   mem_limit: 512m
-  pids_limit: 256
+  pids_limit: 1024
   stop_grace_period: 30s
   secrets: [watchtower]
   logging:

@@ -1,7 +1,8 @@
 """Whether a name that getaddrinfo does not know is really gone.
 
 With a source after `dns` in nsswitch.conf, such as `myhostname` on RHEL, or with `resolve`, getaddrinfo also
-reports a timeout or SERVFAIL as an unknown name. Only a nameserver can tell them apart.
+reports a timeout or SERVFAIL as an unknown name. And glibc ignores a SERVFAIL for A if AAAA gets an answer,
+even an empty one, as from a cache that has lost its upstream. Only a nameserver can tell what has happened.
 """
 
 from __future__ import annotations
@@ -20,9 +21,11 @@ _NAMESERVER_S: Final = 5.0
 _HOSTS: Final = re.compile(r"^\s*hosts\s*:([^#\n]*)", re.MULTILINE)
 
 
-def is_gone(name: str, family: int = socket.AF_UNSPEC) -> bool:
+def is_gone(name: str, error: OSError, family: int = socket.AF_UNSPEC) -> bool:
     """For a lookup that has failed with one of NO_SUCH_NAME. It may block as long as that did."""
-    return not _hides_failures() or _is_denied(name, family)
+    may_be_half = error.errno != socket.EAI_NONAME and family == socket.AF_UNSPEC
+    # If it has an address, the lookup has met a failure that has ended since.
+    return not (may_be_half or _hides_failures()) or has_address(name, family) is False
 
 
 @cache
@@ -35,7 +38,8 @@ def _hides_failures() -> bool:
     return "resolve" in sources or "dns" in sources[:-1]
 
 
-def _is_denied(name: str, family: int) -> bool:
+def has_address(name: str, family: int) -> bool | None:
+    """What the nameservers of resolv.conf say; None if they fail. It may block for seconds."""
     import dns.exception  # noqa: PLC0415 - dnspython is large
     import dns.resolver  # noqa: PLC0415 - dnspython is large
 
@@ -44,8 +48,7 @@ def _is_denied(name: str, family: int) -> bool:
         resolver.timeout = max(resolver.timeout, _NAMESERVER_S)
         resolver.resolve_name(name, family, search=True, lifetime=3 * resolver.timeout)
     except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
-        return True
-    except (dns.exception.DNSException, ValueError):  # no answer, or no usable resolv.conf
         return False
-    # It has an address: the first lookup has met a failure that has ended since.
-    return False
+    except (dns.exception.DNSException, ValueError):  # no answer, or no usable resolv.conf
+        return None
+    return True

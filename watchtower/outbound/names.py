@@ -23,7 +23,7 @@ from msgspec import Meta, Struct
 
 from watchtower.clock import SystemClock
 from watchtower.core.status import Clock
-from watchtower.missing_names import NO_SUCH_NAME, is_gone
+from watchtower.missing_names import NO_SUCH_NAME, has_address, is_gone
 from watchtower.outbound.sockets import addresses_of
 from watchtower.outbound.threads import Job, Jobs
 
@@ -91,7 +91,7 @@ def system_lookup(name: str) -> tuple[str, ...]:
         return ()
     except socket.gaierror as error:
         socket.socket().close()
-        if error.errno in NO_SUCH_NAME and is_gone(name):
+        if error.errno in NO_SUCH_NAME and is_gone(name, error):
             return ()
         raise ResolverError(FAILS) from None
 
@@ -170,7 +170,19 @@ class Names:
         return None
 
     def _ask(self, name: str) -> None:
-        known = _Known(self._lookup(name)[:ADDRESSES_MAX], self._clock.now().boot)
+        fresh = _Known(self._lookup(name)[:ADDRESSES_MAX], self._clock.now().boot)
+        old = self._known.get(_key(name), fresh)
+        families = set(map(_family, fresh.addresses))
+        lacking = tuple(one for one in old.addresses if _family(one) not in families)
+        if families and lacking and fresh.at_boot - old.at_boot < UNVERIFIED_S:
+            # getaddrinfo does not say that it has failed for one family, which may be the only usable one.
+            half = ADDRESSES_MAX // 2
+            self._keep(name, _Known(fresh.addresses[:half] + lacking[:half], old.at_boot))
+            if has_address(name, _family(lacking[0])) is None:
+                return
+        self._keep(name, fresh)
+
+    def _keep(self, name: str, known: _Known) -> None:
         with self._lock:
             self._known[_key(name)] = known
             self._trim()
@@ -222,6 +234,10 @@ class Names:
 
 def _names(hosts: Iterable[str]) -> set[str]:
     return {host.lower() for host in hosts if host and not is_address(host)}
+
+
+def _family(address: str) -> int:
+    return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
 def _key(name: str) -> str:

@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 import requests.certs
+from apprise.plugins.xmpp.adapter import SlixmppAdapter
+from apprise.plugins.xmpp.base import NotifyXMPP
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from msgspec.structs import replace
@@ -177,6 +179,30 @@ def test_plugins_without_http_use_the_last_address(dns):
         for dns.is_failing in (False, True):
             assert send(f"rsyslog://hook.test:{server.getsockname()[1]}") == ""
             assert server.recv(4096)
+
+
+@pytest.mark.parametrize("where", ["hook.test/ops", "chat.test/ops?xmpp=hook.test"])
+def test_xmpp_is_given_the_last_address(dns, monkeypatch, where):
+    """The account keeps its domain, which TLS verifies. slixmpp is optional, so its caller is replaced."""
+    given = []
+
+    def process(adapter):
+        given.append(adapter.config)
+        adapter.before_message()
+        return True
+
+    monkeypatch.setattr(NotifyXMPP, "enabled", True)
+    monkeypatch.setattr(SlixmppAdapter, "process", process)
+    for dns.is_failing in (False, True):
+        assert send(f"xmpps://bot:password@{where}") == ""
+    assert [(one.host, one.jid) for one in given] == [("127.0.0.1", f"bot@{where.partition('/')[0]}")] * 2
+
+
+def test_an_xmpp_session_without_a_message_is_no_delivery(monkeypatch):
+    """After a failed TLS handshake, apprise's adapter returns True."""
+    monkeypatch.setattr(NotifyXMPP, "enabled", True)
+    monkeypatch.setattr(SlixmppAdapter, "process", lambda _: True)
+    assert send("xmpps://bot:password@hook.test/ops") != ""
 
 
 def test_a_name_that_is_passed_to_connect_has_its_last_address():
@@ -689,23 +715,24 @@ def serve():
         wire, client = server.recvfrom(512)
         reply = dns.message.make_response(dns.message.from_wire(wire), recursion_available=True)
         asked = reply.question[0]
-        if state == "works":
-            if asked.rdtype == 1:
-                reply.answer.append(dns.rrset.from_text(asked.name, 0, "IN", "A", "127.0.0.7"))
-        elif state == "silent":
+        # One state for both questions, or `A,AAAA`.
+        does = state.replace("works", "127.0.0.7,NOERROR").split(",")[0 if asked.rdtype == 1 else -1]
+        if does == "silent":
             continue
+        if does.isupper():
+            reply.set_rcode(dns.rcode.from_text(does))
         else:
-            reply.set_rcode(dns.rcode.from_text(state))
+            reply.answer.append(dns.rrset.from_text(asked.name, 0, "IN", asked.rdtype, does))
         server.sendto(reply.to_wire(), client)
 
 subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-configure("nsswitch.conf", "hosts: dns files\\n")
+configure("nsswitch.conf", f"hosts: {sys.argv[2]}\\n")
 configure("resolv.conf", "nameserver 127.0.0.1\\noptions timeout:1 attempts:1")
 server = socket.socket(type=socket.SOCK_DGRAM)
 server.bind(("127.0.0.1", 53))
 threading.Thread(target=serve, daemon=True).start()
 names = Names(SystemClock())
-for state in sys.argv[2:]:
+for state in sys.argv[3:]:
     if state == "unreachable":
         subprocess.run(["ip", "address", "flush", "lo"], check=True)
     names._jobs.join("hook.test").future.exception()
@@ -730,7 +757,25 @@ print(asyncio.run(responds(Resolver(), "hook.test")))
 )
 def test_only_a_nameserver_can_say_that_a_name_is_gone(tmp_path, states, last):
     """A source after `dns` in nsswitch.conf makes getaddrinfo report each failure as an unknown name."""
-    alone = ("unshare", "--map-root-user", "--net", "--mount")
-    lines = _output(*alone, sys.executable, "-c", NSSWITCH, tmp_path, *states.split())
+    lines = _looked_up(tmp_path, "dns files", states)
     assert (lines[0], lines[-2]) == ("127.0.0.7", last)
     assert lines[-1] == str(states.endswith(("NXDOMAIN", "NOERROR"))), "probes must tell them apart, too"
+
+
+@pytest.mark.parametrize(
+    ("states", "last", "responds"),
+    [
+        ("works SERVFAIL,NOERROR", "127.0.0.7", False),
+        ("works NOERROR", "the name does not resolve", True),
+        ("127.0.0.7,2001:db8::1 SERVFAIL,2001:db8::2", "2001:db8::2 127.0.0.7", True),
+        ("127.0.0.7,2001:db8::1 NOERROR,2001:db8::2", "2001:db8::2", True),
+    ],
+)
+def test_a_failure_for_one_family_erases_no_address(tmp_path, states, last, responds):
+    """A cache without its upstream still has the answer for AAAA, and getaddrinfo reports only that."""
+    assert _looked_up(tmp_path, "files dns", states)[-2:] == [last, str(responds)]
+
+
+def _looked_up(folder, sources, states):
+    alone = ("unshare", "--map-root-user", "--net", "--mount")
+    return _output(*alone, sys.executable, "-c", NSSWITCH, folder, sources, *states.split())

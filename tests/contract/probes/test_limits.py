@@ -89,7 +89,8 @@ async def quiet(socket: ServerConnection) -> None:
     await socket.wait_closed()
 
 
-def test_all_resolver_threads_hang() -> None:
+@pytest.mark.parametrize("timeout_s", [0.3, 60.0])
+def test_all_resolver_threads_hang(timeout_s: float) -> None:
     """When every thread waits for a dead name server, the next name is our trouble and not the service's."""
 
     async def run() -> Result:
@@ -101,7 +102,7 @@ def test_all_resolver_threads_hang() -> None:
         try:
             async with Listener(hang) as server:
                 probed = service("web", TcpTarget(host="localhost", port=server.port))
-                return await prober.probe(probed, clock.now().boot + 0.3)
+                return await prober.probe(probed, clock.now().boot + timeout_s)
         finally:
             gate.set()
             await prober.close()
@@ -109,6 +110,7 @@ def test_all_resolver_threads_hang() -> None:
     found = asyncio.run(run())
     assert (found.opinion, found.kind) == (Opinion.UNKNOWN, ResultKind.INCONCLUSIVE)
     assert found.text == f"all {THREADS} resolver threads of this peer are busy"
+    assert found.duration_ms < 30_000, "it must leave the queue to probes that still have their time"
 
 
 def test_one_hanging_name_is_that_names_trouble() -> None:

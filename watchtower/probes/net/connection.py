@@ -38,7 +38,10 @@ _SPARE_S: Final = 0.1
 
 Read = TypeVar("Read")
 
-THREADS: Final = 32
+THREADS: Final = 128
+"""Started as needed. Behind a dead first nameserver they make 25 lookups a second."""
+THREAD_WAIT_S: Final = 1.0
+"""In a longer queue, each probe would get its thread too late for the lookup, and none would succeed."""
 ADDRESSES_MAX: Final = 8
 _CACHE_SIZE: Final = 4_096
 
@@ -297,7 +300,7 @@ class TlsStream:
 class Resolver:
     """Resolves names with `getaddrinfo`, which honours /etc/hosts, search domains and nsswitch.
 
-    It blocks, so it runs in a dedicated thread pool. A probe that times out waiting for a thread is
+    It blocks, so it runs in a dedicated thread pool. A probe that gets no thread within THREAD_WAIT_S is
     inconclusive. Names are not cached, so a DNS failover is seen at once.
     """
 
@@ -319,8 +322,8 @@ class Resolver:
         run.enter("resolve")
         began_s, future = run.elapsed_s(), self._submit(host, port, family)
         try:
-            found = await asyncio.wrap_future(future)
-        except asyncio.CancelledError:
+            found = await _result_if_started(future)
+        except (asyncio.CancelledError, TimeoutError):
             if future.cancel():  # it was still waiting for a thread
                 run.local_error = f"all {THREADS} resolver threads of this peer are busy"
                 run.is_shortage_shared = False
@@ -345,6 +348,18 @@ class Resolver:
         self._threads.shutdown(wait=False, cancel_futures=True)
 
 
+async def _result_if_started(future: Future[list[AddressInfo]]) -> list[AddressInfo]:
+    """Raises TimeoutError if the lookup gets no thread in time."""
+    awaited = asyncio.wrap_future(future)
+    try:
+        await asyncio.wait([awaited], timeout=THREAD_WAIT_S)
+        if future.cancel():
+            raise TimeoutError
+        return await awaited
+    finally:
+        awaited.cancel()
+
+
 @lru_cache(_CACHE_SIZE)
 def is_address(host: str) -> bool:
     """True for an IP address, which needs no resolving."""
@@ -361,7 +376,7 @@ def _getaddrinfo(host: str, port: int, family: int, flags: int = 0) -> list[Addr
     except OSError as error:
         # Without a free descriptor getaddrinfo reports an unknown name. Raise the real error instead.
         socket.socket().close()
-        if error.errno in NO_SUCH_NAME and not flags and not is_gone(host, family):
+        if error.errno in NO_SUCH_NAME and not flags and not is_gone(host, error, family):
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution") from None
         raise
     return [(int(af), int(kind), proto, name, address) for af, kind, proto, name, address in found]
