@@ -56,14 +56,12 @@ def _repeat(step: Callable[[], None]) -> None:
 # Names
 
 
-def nameservers(
-    *, count: int = 2, rcode: str = "NOERROR", is_silent: bool = False, delay_s: float = 0
-) -> Fault:
-    """The first `count` nameservers answer like this."""
+def nameservers(*, count: int = 2, rcode: str = "NOERROR", **fault: object) -> Fault:
+    """The first `count` nameservers answer like this: `fault` has fields of their View."""
 
     def inject(hosts: Hosts, peer: str) -> None:
         for view in hosts.views[peer][:count]:
-            view.rcode, view.is_silent, view.delay_s = dns.rcode.from_text(rcode), is_silent, delay_s
+            vars(view).update(fault, rcode=dns.rcode.from_text(rcode))
 
     return on_each(inject)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import http.server
+import itertools
 import os
 import select
 import shutil
@@ -33,8 +34,7 @@ FOLDER = Path("/mnt")
 CHANNEL, WATCHDOG, PROXY, SERVICES = (f"{name}.site.test" for name in ("chat", "switch", "relay", "www"))
 CHANNEL_IPV6, REFUSING_IPV6, SILENT_IPV6 = (f"2001:db8::{number}" for number in (4, 8, 9))
 RAFT_PORT = 7700
-HEALTHY = ("blog", "wiki")
-PROBE_EVERY_S = 5
+HEALTHY = ("blog", "wiki", *(f"wiki{number}" for number in range(2, 401)))
 PING_EVERY_S = 10
 RESTART_S = 2.0
 """RestartSec of the systemd unit."""
@@ -51,14 +51,14 @@ cluster:
 notify:
   chat: ${{file:{secrets}/chat}}
 watchdog: {{ping: 'https://{watchdog}/ping', every: {ping_every_s}s}}
-defaults: {{interval: {probe_every_s}s}}
 http: {{listen: '${{WT_HTTP}}', tokens: {{ops: {{scope: admin, token: {token}}}}}}}
 storage: {{path: '${{WT_DISK}}'}}
 services:
   blog: http://{address}/blog
-  wiki: {{url: 'https://{services}/wiki', expect: ['status == 200', 'time < 800ms']}}
+{wikis}
 {failing}
 """
+_WIKI = "  {name}: {{url: '{url}/wiki', expect: ['status == 200', 'time < 800ms']}}"
 _SECRETS = FOLDER / "secrets"
 """Each peer has its own folder here: with different paths their configurations would differ."""
 _OWN_FILES = (
@@ -73,6 +73,12 @@ class Setup:
 
     failing: int = 1
     """How many services will answer 503."""
+    is_failing_named: bool = False
+    """Their probes need a lookup."""
+    wikis: int = 1
+    """How many healthy services need a lookup, each of its own name, and have a condition on time."""
+    resolv_conf: str = ""
+    """What follows the two nameservers in that file."""
     mount: str = ""
     """The folder of each peer that is a faulty mount: `data`, `ca` or `secrets`."""
     has_proxy: bool = False
@@ -217,6 +223,7 @@ class Hosts(Cluster):
     def __init__(self, setup: Setup) -> None:
         self.setup = setup
         self.failing = tuple(f"shop{number:02}" for number in range(setup.failing))
+        self.wikis = HEALTHY[1 : setup.wikis + 1]
         self.is_outage = False
         self.messages: list[Request] = []
         self.pings: list[Request] = []
@@ -228,6 +235,7 @@ class Hosts(Cluster):
         net = self.networks.gateway.removesuffix(".1")
         self.channel_address, self.silent_address = f"{net}.4", f"{net}.9"
         self._nameservers = (f"{net}.2", f"{net}.3")
+        self._servers = [f"{net}.{100 + number}" for number in range(min(setup.wikis - 1, 20))]
         self._connect()
         prefix = {peer: self._enter(peer) for peer in PEERS}
         super().__init__(FOLDER, services="", notify="", hosts=self.networks.address, prefix=prefix)
@@ -250,7 +258,7 @@ class Hosts(Cluster):
     def _connect(self) -> None:
         networks = self.networks
         others = (self.channel_address, self.silent_address, CHANNEL_IPV6, REFUSING_IPV6, SILENT_IPV6)
-        for address in (*self._nameservers, *others):
+        for address in (*self._nameservers, *self._servers, *others):
             networks.add_outside(address)
         for number, peer in enumerate(PEERS, 11):
             networks.add_inside(peer, f"2001:db8::{number}")
@@ -262,6 +270,8 @@ class Hosts(Cluster):
     def _view(self) -> View:
         addresses = {name_of(peer): [self.host[peer]] for peer in PEERS}
         addresses |= {name: [self.networks.gateway] for name in (WATCHDOG, PROXY, SERVICES)}
+        servers = itertools.cycle(self._servers)
+        addresses |= {f"{name}.site.test": [next(servers)] for name in self.wikis[1:]}
         return View({**addresses, CHANNEL: [self.channel_address]})
 
     def _enter(self, peer: str) -> list[str]:
@@ -278,7 +288,8 @@ class Hosts(Cluster):
         home = FOLDER / peer
         for name in ("data", "ca", "secrets"):
             (home / name).mkdir(parents=True)
-        (home / "resolv.conf").write_text("".join(f"nameserver {one}\n" for one in self._nameservers))
+        nameservers = "".join(f"nameserver {one}\n" for one in self._nameservers)
+        (home / "resolv.conf").write_text(f"{nameservers}{self.setup.resolv_conf}\n")
         (home / "hosts").write_text("127.0.0.1 localhost\n")
         (home / "secrets/chat").write_text(f"jsons://{CHANNEL}/hook")
         shutil.copy(FOLDER / "secret", home / "secrets/cluster")
@@ -296,22 +307,24 @@ class Hosts(Cluster):
             self.environ[peer]["HTTPS_PROXY"] = f"http://{PROXY}:{self.networks.forward(proxy.port)}"
 
     def configure(self, peer: str, **_: str) -> None:
-        """Write the peer's file. Only the times between probes and between pings are not the defaults."""
+        """Write the peer's file. Only the time between pings is not the default."""
         peers = (
             f"{one}: {{raft: '{name_of(one)}:{RAFT_PORT}', http: 'http://{name_of(one)}:{self.http[one]}'}}"
             for one in PEERS
         )
         address = self.networks.gateway
+        shop = SERVICES if self.setup.is_failing_named else address
+        # Only the first has TLS: hundreds of handshakes would be a fault of the CPU.
+        wikis = {name: f"http://{name}.site.test" for name in self.wikis} | {"wiki": f"https://{SERVICES}"}
         text = _CONFIGURATION.format(
             secrets=_SECRETS,
             peers=", ".join(peers),
             token=ADMIN_TOKEN,
             watchdog=WATCHDOG,
             ping_every_s=PING_EVERY_S,
-            probe_every_s=PROBE_EVERY_S,
             address=address,
-            services=SERVICES,
-            failing="\n".join(f"  {name}: http://{address}/{name}" for name in self.failing),
+            wikis="\n".join(_WIKI.format(name=name, url=url) for name, url in wikis.items()),
+            failing="\n".join(f"  {name}: http://{shop}/{name}" for name in self.failing),
         )
         self.file(peer).write_text(text)
 
@@ -323,7 +336,7 @@ class Hosts(Cluster):
         """Start all, and wait until everything is up and a ping has come. Returns the leader and alerter."""
         self.start()
         self.wait_ready(timeout_s=60)
-        for service in (*HEALTHY, *self.failing, *(f"peer/{peer}" for peer in PEERS)):
+        for service in ("blog", "wiki", *self.failing, *(f"peer/{peer}" for peer in PEERS)):
             self.wait_verdict(service, "up")
         wait_for(lambda: self.pings, 2 * PING_EVERY_S, "a ping")
         return wait_for(self._leading_alerter, 20, "healthy peers whose leader is the alerter")

@@ -116,6 +116,8 @@ STALLS = Expected(r"\bCPU\b|overloaded|\blate\b|\bstall|\bpaused\b")
 WORKER = Expected(r"\bworker")
 CLOCK = Expected(r"\bclock\b")
 FORTY = Setup(failing=40)
+NAMED = Setup(is_failing_named=True, wikis=20)
+DEAD_FIRST = f.nameservers(count=1, is_silent=True)
 
 # fmt: off
 row = _Row("resolver")
@@ -123,10 +125,20 @@ row.add(FAILS, "servfail", "SERVFAIL", f.nameservers(rcode="SERVFAIL"),
         one=_named(RESOLVER), all=_named(RESOLVER))
 row.add(FAILS, "servfail-restart", "SERVFAIL, and the peers restart",
         f.together(f.nameservers(rcode="SERVFAIL"), f.killed), all=_named(RESOLVER))
+row.add(FAILS, "half-cached", "SERVFAIL, but a cache still knows that there is no AAAA",
+        f.nameservers(rcode="SERVFAIL", only=r" A$|^example"), all=_named(RESOLVER))
 row.add(HANGS, "silent", "both nameservers are silent", f.nameservers(is_silent=True),
         one=_named(RESOLVER), all=_named(RESOLVER))
-row.add(SLOW, "dead-first", "the first nameserver is silent", f.nameservers(count=1, is_silent=True),
+row.add(SLOW, "dead-first", "the first nameserver is silent", DEAD_FIRST, NAMED,
         one=RESOLVER, all=_named(RESOLVER))
+row.add(SLOW, "dead-first-400", "the same, with 400 names to probe", DEAD_FIRST, replace(NAMED, wikis=400),
+        all=_named(RESOLVER))
+row.add(SLOW, "rotate", "one of two nameservers that take turns is silent", DEAD_FIRST,
+        replace(NAMED, resolv_conf="options rotate"), all=_named(RESOLVER))
+row.add(SLOW, "lossy", "three of ten questions are lost", f.nameservers(is_silent=True, share=0.3),
+        Setup(wikis=20), all=_named(RESOLVER))
+row.add(SLOW, "search", "a search domain takes 2 s", f.nameservers(delay_s=2, only=r"\.office\.test"),
+        replace(NAMED, resolv_conf="search office.test\noptions ndots:5"), all=_named(RESOLVER))
 row.add(SLOW, "late", "answers take 2 s", f.nameservers(delay_s=2), all=_named(RESOLVER))
 
 row = _Row("disk", Setup(mount="data"))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+import re
 import socketserver
 import threading
 import time
@@ -13,16 +15,19 @@ import dns.rdatatype
 import dns.rrset
 
 TTL_S = 5
+_random = random.Random(1)  # noqa: S311 - it chooses the questions that are lost
 
 
 @dataclass
 class View:
-    """What one client gets."""
+    """What one client gets. The fault hits the questions that `only` matches, as in `example.com. IN A`."""
 
     addresses: dict[str, list[str]] = field(default_factory=dict)
     rcode: dns.rcode.Rcode = dns.rcode.NOERROR
     is_silent: bool = False
     delay_s: float = 0.0
+    only: str = ""
+    share: float = 1.0
 
 
 class Nameserver(socketserver.ThreadingUDPServer):
@@ -39,10 +44,12 @@ class Nameserver(socketserver.ThreadingUDPServer):
 class _Handler(socketserver.BaseRequestHandler):
     def handle(self) -> None:
         wire, sock = self.request
-        view = self.server.views[self.client_address[0]]
+        view, query = self.server.views[self.client_address[0]], dns.message.from_wire(wire)
+        if not re.search(view.only, query.question[0].to_text()) or _random.random() >= view.share:
+            view = View(view.addresses)
         if not view.is_silent:
             time.sleep(view.delay_s)
-            sock.sendto(_answer(dns.message.from_wire(wire), view).to_wire(), self.client_address)
+            sock.sendto(_answer(query, view).to_wire(), self.client_address)
 
 
 def _answer(query: dns.message.Message, view: View) -> dns.message.Message:
