@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import re
 import socket
+from collections.abc import Sequence
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 NO_SUCH_NAME: Final = {
     getattr(socket, name, socket.EAI_NONAME) for name in ("EAI_NONAME", "EAI_NODATA", "EAI_ADDRFAMILY")
@@ -26,6 +28,16 @@ def is_gone(name: str, error: OSError, family: int = socket.AF_UNSPEC) -> bool:
     may_be_half = error.errno != socket.EAI_NONAME and family == socket.AF_UNSPEC
     # If it has an address, the lookup has met a failure that has ended since.
     return not (may_be_half or _hides_failures()) or has_address(name, family) is False
+
+
+def hides_ipv4(name: str, found: Sequence[tuple[Any, ...]]) -> bool:
+    """Whether these socket addresses are only IPv6 without a route, because the question for A has failed."""
+    if not found or any(":" not in one[0] for one in found):
+        return False
+    with suppress(OSError), socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as sock:
+        sock.connect(found[0])  # it sends nothing
+        return False
+    return has_address(name, socket.AF_INET) is not False
 
 
 @cache

@@ -136,7 +136,7 @@ row.add(SLOW, "dead-first-400", "the same, with 400 names to probe", DEAD_FIRST,
 row.add(SLOW, "rotate", "one of two nameservers that take turns is silent", DEAD_FIRST,
         replace(NAMED, resolv_conf="options rotate"), all=_named(RESOLVER))
 row.add(SLOW, "lossy", "three of ten questions are lost", f.nameservers(is_silent=True, share=0.3),
-        Setup(wikis=20), all=_named(RESOLVER))
+        NAMED, all=_named(RESOLVER))
 row.add(SLOW, "search", "a search domain takes 2 s", f.nameservers(delay_s=2, only=r"\.office\.test"),
         replace(NAMED, resolv_conf="search office.test\noptions ndots:5"), all=_named(RESOLVER))
 row.add(SLOW, "late", "answers take 2 s", f.nameservers(delay_s=2), all=_named(RESOLVER))

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import threading
+from typing import Final
 
 from apprise.plugins.xmpp import base
 from apprise.plugins.xmpp.adapter import SlixmppAdapter
 from apprise.plugins.xmpp.common import SECURE_MODES
 
+from watchtower.notify.recorder import current
 from watchtower.outbound.blocking import Dialler
+
+NO_SESSION: Final = "the connection ended before the login; check the server's certificate"
 
 
 def host_of(plugin: base.NotifyXMPP) -> str:
@@ -29,7 +33,10 @@ class _Adapter(SlixmppAdapter):
         """Send one message. False if the session did not get as far."""
         began = threading.Event()
         self.before_message = began.set
-        return super().process() and began.is_set()
+        has_ended = super().process()
+        if has_ended and not began.is_set() and (recorder := current()):
+            recorder.last.has_left, recorder.last.error = False, NO_SESSION
+        return has_ended and began.is_set()
 
 
 base.SlixmppAdapter = _Adapter  # type: ignore[attr-defined] # a hook is put in on purpose

@@ -60,18 +60,21 @@ class Dialler:
 
     def reachable(self, host: str, port: int) -> str:
         """The address for a library that must connect by itself. Among several, a connection finds it."""
-        first, *others = self.addresses(host, port, is_verified=False)
-        if not others:
-            return first
-        with self.connect(host, port, TRIAL_S, is_verified=False) as sock:
-            return str(sock.getpeername()[0])
+        return self._answering(self.addresses(host, port, is_verified=False), port)
 
-    def ipv4(self, host: str) -> str:
-        """An address for a library that knows only IPv4. Raises OSError."""
-        for address in self.addresses(host, 0, is_verified=False):
-            if ":" not in address:
-                return address
-        raise socket.gaierror(socket.EAI_NONAME, "the name does not resolve")
+    def ipv4(self, host: str, tcp_port: int = 0) -> str:
+        """The same for a library that knows only IPv4. With UDP, it is the first. Raises OSError."""
+        found = [one for one in self.addresses(host, tcp_port, is_verified=False) if ":" not in one]
+        if not found:
+            raise socket.gaierror(socket.EAI_NONAME, "the name does not resolve")
+        return self._answering(found, tcp_port) if tcp_port else found[0]
+
+    def _answering(self, addresses: list[str], port: int) -> str:
+        if len(addresses) == 1:
+            return addresses[0]
+        with sockets.connect(addresses, port, TRIAL_S) as sock:
+            self._connected = str(sock.getpeername()[0]), port
+        return self._connected[0]
 
     def failed(self) -> None:
         """The latest connection has brought no answer."""
@@ -168,7 +171,8 @@ def _hook_connect() -> None:
             and address[0]
             and not is_address(address[0])
         ):
-            address = dialler.ipv4(address[0]), address[1]
+            host, port = address
+            address = dialler.ipv4(host, port if self.type == socket.SOCK_STREAM else 0), port
         original(self, address)
 
     socket.socket.connect = connect  # type: ignore[method-assign,assignment] # a hook is put in on purpose

@@ -178,7 +178,7 @@ class Names:
             # getaddrinfo does not say that it has failed for one family, which may be the only usable one.
             half = ADDRESSES_MAX // 2
             self._keep(name, _Known(fresh.addresses[:half] + lacking[:half], old.at_boot))
-            if has_address(name, _family(lacking[0])) is None:
+            if has_address(name, _family(lacking[0])) is not False:
                 return
         self._keep(name, fresh)
 

@@ -30,7 +30,9 @@ AGAIN_AFTER_S: Final = 2.0
 ROUNDS: Final = 3
 """One quick lookup can be luck: with `options rotate`, every second one misses a dead nameserver."""
 ROUNDS_TO_RECOVER: Final = 20
-"""Far more, so that a resolver which loses a share of the questions is one incident, and does not flap."""
+"""Far more, so that a resolver which loses a share of the questions does not flap."""
+RELAPSES_MAX: Final = 5
+"""Each check that finds it unreliable must be made up for by a good one, up to this many."""
 _WAITS: Final = 5
 """A round waits in parts. A stall of this process uses up only one, and is not held against the resolver."""
 
@@ -50,6 +52,7 @@ class Lookups:
         """What is wrong with the resolver, or ""."""
         self.is_check_due = False
         self._has_hindered = False
+        self._relapses = 0
         self._faulty_boot = self._working_boot = -math.inf
         self._name_of: dict[str, str] = {}
         # The name that most recently had a quick answer comes last.
@@ -60,7 +63,7 @@ class Lookups:
         self._name_of = {one.name: name for one in settings.probed_by(settings.me) if (name := _name(one))}
         names = dict.fromkeys(self._name_of.values())
         if names.keys() != self._names.keys():  # the new names may need no nameserver
-            self._names, self.fault = names, ""
+            self._names, self.fault, self._relapses = names, "", 0
 
     def take(self, result: Result) -> None:
         """Note how the lookup of a probe went."""
@@ -92,6 +95,11 @@ class Lookups:
         """Record the outcome of a check that began at `began_boot`."""
         if fault and not (self.fault or self._has_hindered):
             return  # no probe has missed it: all names may be in /etc/hosts
+        if fault == UNRELIABLE:
+            self._relapses = min(self._relapses + 1, RELAPSES_MAX)
+        elif not fault and self._relapses:
+            self._relapses -= 1
+            fault = UNRELIABLE if self._relapses else ""
         if fault or self.fault:  # it may have lasted until this check
             self._faulty_boot = began_boot
         if not fault:
@@ -144,11 +152,21 @@ class ResolverCheck:
             await self._tasks.stop()
 
     async def _fault(self, names: tuple[str, ...]) -> str:
-        for number in range(ROUNDS_TO_RECOVER if self._lookups.fault else ROUNDS):
-            names, have_all_ended = await self._quick_names(names)
-            if not names:
-                return UNRELIABLE if number else SILENT if have_all_ended else SLOW
-        return ""
+        quick, have_all_ended = await self._quick_names(names)
+        if not quick:
+            return SILENT if have_all_ended else SLOW
+        # One name at a time, so that a resolver with a rate limit gets few questions.
+        for name in quick:
+            if await self._stays_quick(name):
+                return ""
+        return UNRELIABLE
+
+    async def _stays_quick(self, name: str) -> bool:
+        for _ in range(1, ROUNDS_TO_RECOVER if self._lookups.fault else ROUNDS):
+            quick, _have_all_ended = await self._quick_names((name,))
+            if not quick:
+                return False
+        return True
 
     async def _quick_names(self, names: tuple[str, ...]) -> tuple[tuple[str, ...], bool]:
         """Look each name up once. Returns those with a response in time, and whether no lookup hangs."""
@@ -162,6 +180,8 @@ class ResolverCheck:
         for _ in range(_WAITS if started else 0):
             await asyncio.wait(started.values(), timeout=SLOW_LOOKUP_S / _WAITS)
         quick = self._answered & started.keys()
+        if {form for form in quick if form.endswith(".")} == {f"{CONTROL}."}:
+            quick.add(CONTROL)  # the search domain may be the one broken zone that all other names are in
         have_all_ended = all(form in started and started[form].done() for form in forms)
         return tuple(name for name in names if quick.issuperset(_forms(name))), have_all_ended
 

@@ -131,7 +131,10 @@ async def run_probe(probe: Probe, service: Service, tools: Tools, deadline_boot:
     result = _result(service, observed, run)
     if result.opinion is Opinion.UP or not (run.is_lookup_unanswered or run.lookup_s >= SLOW_LOOKUP_S):
         return result
-    return replace(result, without_lookup=_without_lookup(service, observed, run, result))
+    other = _without_lookup(service, observed, run, result)
+    if run.local_error and other and other.opinion is Opinion.UNKNOWN:  # the lookup has had no thread
+        result = other = replace(other, text=clean(run.local_error))
+    return replace(result, without_lookup=other)
 
 
 def _without_lookup(service: Service, observed: Observation, run: ProbeRun, result: Result) -> Result | None:

@@ -51,6 +51,8 @@ _ANSWERED: Final = (
 """Results that prove a response from the other side, good or bad."""
 CONTROL_PROBES: Final = 3
 """How many services get an extra probe to check that the network works."""
+VOIDED_RECHECKS: Final = 3
+"""A failing service is probed again so often after a lost lookup, or its alert would wait for an interval."""
 
 VOTES_MAX: Final = 200
 VOTES_BYTES_MAX: Final = 48_000
@@ -120,7 +122,7 @@ class Track:
         self._inconclusive = ""
         self._unanswered = ""
         self._good, self._not_down, self._bad, self._down = _Streak(), _Streak(), _Streak(), _Streak()
-        self._same_findings = 0
+        self._same_findings = self._voided_count = 0
 
     @property
     def is_failing(self) -> bool:
@@ -171,7 +173,10 @@ class Track:
         seen = result.opinion
         if seen is Opinion.UNKNOWN:
             self._inconclusive = result.text
-            return None
+            self._voided_count += bool(self.voided)
+            is_repeated = self.voided and self.is_failing and self._voided_count <= VOIDED_RECHECKS
+            return self.service.confirm.recheck_s if is_repeated else None
+        self._voided_count = 0
         is_same = self._last is not None and self._last.finding == result.finding
         self._same_findings = self._same_findings + 1 if is_same else 1
         self._last, self._probed_boot, self._inconclusive = result, now_boot, ""

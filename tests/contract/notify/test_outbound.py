@@ -202,12 +202,12 @@ def test_an_xmpp_session_without_a_message_is_no_delivery(monkeypatch):
     """After a failed TLS handshake, apprise's adapter returns True."""
     monkeypatch.setattr(NotifyXMPP, "enabled", True)
     monkeypatch.setattr(SlixmppAdapter, "process", lambda _: True)
-    assert send("xmpps://bot:password@hook.test/ops") != ""
+    assert send("xmpps://bot:password@hook.test/ops").startswith("the connection ended before the login")
 
 
 def test_a_name_that_is_passed_to_connect_has_its_last_address():
-    """The libraries for SMPP and Growl connect in this way."""
-    answers = [("127.0.0.9",)]
+    """The libraries for SMPP and Growl connect in this way. Nothing listens at the first address."""
+    answers = [("127.0.0.8", "127.0.0.9")]
     NAMES._lookup = lambda _: answers.pop()
     with socket.create_server(("127.0.0.9", 0)) as server:
         for _ in ("answered", "failed"):
@@ -767,7 +767,8 @@ def test_only_a_nameserver_can_say_that_a_name_is_gone(tmp_path, states, last):
     [
         ("works SERVFAIL,NOERROR", "127.0.0.7", False),
         ("works NOERROR", "the name does not resolve", True),
-        ("127.0.0.7,2001:db8::1 SERVFAIL,2001:db8::2", "2001:db8::2 127.0.0.7", True),
+        ("127.0.0.7,2001:db8::1 SERVFAIL,2001:db8::2", "2001:db8::2 127.0.0.7", False),
+        ("127.0.0.7,::1 SERVFAIL,::1", "::1 127.0.0.7", True),
         ("127.0.0.7,2001:db8::1 NOERROR,2001:db8::2", "2001:db8::2", True),
     ],
 )

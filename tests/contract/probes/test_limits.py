@@ -20,6 +20,7 @@ from websockets.asyncio.server import ServerConnection, serve
 from watchtower.clock import SystemClock
 from watchtower.core.model import Opinion, Result, ResultKind
 from watchtower.core.targets import Target
+from watchtower.probes.kinds.dns import DnsTarget
 from watchtower.probes.kinds.grpc import GrpcTarget
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.icmp import IcmpTarget
@@ -90,7 +91,8 @@ async def quiet(socket: ServerConnection) -> None:
 
 
 @pytest.mark.parametrize("timeout_s", [0.3, 60.0])
-def test_all_resolver_threads_hang(timeout_s: float) -> None:
+@pytest.mark.parametrize("kind", ["tcp", "dns"])
+def test_all_resolver_threads_hang(kind: str, timeout_s: float) -> None:
     """When every thread waits for a dead name server, the next name is our trouble and not the service's."""
 
     async def run() -> Result:
@@ -101,8 +103,11 @@ def test_all_resolver_threads_hang(timeout_s: float) -> None:
             prober._tools.resolver._threads.submit(gate.wait)
         try:
             async with Listener(hang) as server:
-                probed = service("web", TcpTarget(host="localhost", port=server.port))
-                return await prober.probe(probed, clock.now().boot + timeout_s)
+                targets = {
+                    "tcp": TcpTarget(host="localhost", port=server.port),
+                    "dns": DnsTarget(name="www.example", servers=(f"localhost:{server.port}",)),
+                }
+                return await prober.probe(service("web", targets[kind]), clock.now().boot + timeout_s)
         finally:
             gate.set()
             await prober.close()

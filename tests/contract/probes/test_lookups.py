@@ -114,6 +114,7 @@ def test_what_a_lookup_explains(
         ("quick", "slow", "slow", ""),
         ("missing", "failing", "failing", ""),
         ("searched", "searched", "searched", SLOW),
+        ("slow", "slow", "searched", ""),
         ("rotating", "rotating", "rotating", UNRELIABLE),
         ("quick", "rotating", "quick", ""),
         ("lossy", "lossy", "lossy", ""),

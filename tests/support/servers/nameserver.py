@@ -6,7 +6,6 @@ import random
 import re
 import socketserver
 import threading
-import time
 from dataclasses import dataclass, field
 
 import dns.message
@@ -30,10 +29,8 @@ class View:
     share: float = 1.0
 
 
-class Nameserver(socketserver.ThreadingUDPServer):
+class Nameserver(socketserver.UDPServer):
     """Answers for A and AAAA, by the view of the client's address, until the process ends."""
-
-    daemon_threads = True
 
     def __init__(self, address: str, views: dict[str, View]) -> None:
         super().__init__((address, 53), _Handler)
@@ -47,9 +44,13 @@ class _Handler(socketserver.BaseRequestHandler):
         view, query = self.server.views[self.client_address[0]], dns.message.from_wire(wire)
         if not re.search(view.only, query.question[0].to_text()) or _random.random() >= view.share:
             view = View(view.addresses)
-        if not view.is_silent:
-            time.sleep(view.delay_s)
-            sock.sendto(_answer(query, view).to_wire(), self.client_address)
+        if view.is_silent:
+            return
+        datagram = _answer(query, view).to_wire(), self.client_address
+        if view.delay_s:
+            threading.Timer(view.delay_s, sock.sendto, datagram).start()
+        else:
+            sock.sendto(*datagram)
 
 
 def _answer(query: dns.message.Message, view: View) -> dns.message.Message:

@@ -88,6 +88,18 @@ def test_a_name_that_does_not_exist_is_forgotten(server):
     assert saved(names) == b"{}"
 
 
+@pytest.mark.parametrize(
+    ("nameservers_say", "age_s", "is_kept"),
+    [(None, 0, True), (True, 0, True), (False, 0, False), (None, UNVERIFIED_S, False)],
+)
+def test_a_missing_family_is_kept_until_it_is_denied(server, monkeypatch, nameservers_say, age_s, is_kept):
+    """The C library does not ask the second nameserver for A if the first has answered for AAAA."""
+    monkeypatch.setattr("watchtower.outbound.names.has_address", lambda *_: nameservers_say)
+    names = knowing(server, clock := Clock())
+    server.zone["hook.test"], clock.boot = ("::1",), clock.boot + age_s
+    assert names.resolve("hook.test", is_verified=False).addresses == ("::1", *(OLD if is_kept else ()))
+
+
 def test_a_slow_answer_is_waited_for_and_kept(server):
     """Without an address there is nothing else. A caller that gives up leaves the answer to the next."""
     names = Names(Clock(), server)

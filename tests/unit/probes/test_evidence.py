@@ -14,7 +14,7 @@ from watchtower.core.secret import Secret
 from watchtower.core.status import Recheck, Trouble
 from watchtower.probes.health import Cause, Reach, explanations
 from watchtower.probes.kinds.http import HttpTarget
-from watchtower.probes.lookups import CONTROL, SLOW, Lookups
+from watchtower.probes.lookups import CONTROL, SLOW, UNRELIABLE, Lookups
 from watchtower.probes.probe import Resources
 
 FAILED = result("web", DOWN)
@@ -195,6 +195,29 @@ def test_one_slow_name_is_the_fault_of_its_service(opinion: Opinion) -> None:
     check(watch, "")
     take(watch, failure, failure)
     assert (watch.vote("web").opinion, watch.vantage.unhealthy_reason(watch.now)) == (opinion, "")
+
+
+def test_a_lost_lookup_does_not_end_the_confirmation_of_a_failure() -> None:
+    """It is rechecked a few times. A service that was up is not."""
+    watch = all_up()
+    slow_resolver(watch)
+    assert take(watch, UNRESOLVED) is None
+    take(watch, FAILURES["status"])
+    assert [take(watch, UNRESOLVED) is not None for _ in range(4)] == [True, True, True, False]
+    take(watch, FAILURES["status"])
+    assert watch.vote("web").opinion is DOWN
+
+
+@pytest.mark.parametrize(("fault", "bad", "good"), [(SLOW, 9, 1), (UNRELIABLE, 1, 1), (UNRELIABLE, 9, 5)])
+def test_how_many_good_checks_end_a_fault(fault: str, bad: int, good: int) -> None:
+    """One lucky check does not end the incident of a resolver that keeps losing questions."""
+    watch = all_up()
+    slow_resolver(watch)
+    for found in [fault] * bad + [""] * (good - 1):
+        check(watch, found)
+    assert watch.vantage.lookups.fault == fault
+    check(watch, "")
+    assert watch.vantage.lookups.fault == ""
 
 
 def test_a_resolver_that_no_probe_needs_is_no_trouble() -> None:

@@ -19,7 +19,7 @@ from functools import lru_cache, partial
 from typing import Any, Final, TypeVar
 
 from watchtower.core.formatting import clean
-from watchtower.missing_names import NO_SUCH_NAME, is_gone
+from watchtower.missing_names import NO_SUCH_NAME, hides_ipv4, is_gone
 from watchtower.probes.failures import ProtocolError
 from watchtower.probes.probe import CURRENT, ProbeRun
 
@@ -50,6 +50,7 @@ AddressInfo = tuple[int, int, int, str, tuple[Any, ...]]
 
 NO_ANSWER: Final = (socket.EAI_AGAIN, socket.EAI_FAIL)
 """The errors of a lookup that got no response, or SERVFAIL."""
+_FAILED: Final = (socket.EAI_AGAIN, "Temporary failure in name resolution")
 
 NEXT_ADDRESS_AFTER_S: Final = 0.25
 """The delay before the next address of a host is tried (RFC 8305)."""
@@ -377,8 +378,10 @@ def _getaddrinfo(host: str, port: int, family: int, flags: int = 0) -> list[Addr
         # Without a free descriptor getaddrinfo reports an unknown name. Raise the real error instead.
         socket.socket().close()
         if error.errno in NO_SUCH_NAME and not flags and not is_gone(host, error, family):
-            raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution") from None
+            raise socket.gaierror(*_FAILED) from None
         raise
+    if not (flags or family) and hides_ipv4(host, [info[4] for info in found]):
+        raise socket.gaierror(*_FAILED)
     return [(int(af), int(kind), proto, name, address) for af, kind, proto, name, address in found]
 
 
