@@ -27,7 +27,7 @@ from watchtower.cluster.lease import Lease
 from watchtower.cluster.raft import Cluster
 from watchtower.core import selfcheck
 from watchtower.core.alerting import dependencies
-from watchtower.core.commands import Command, Found, Join, Leaving
+from watchtower.core.commands import Command, Found, Join, Leaving, Release
 from watchtower.core.decide import PASS_AT_LEAST_EVERY_S, decide, is_as_before, is_idle, may_claim
 from watchtower.core.ledger import peers
 from watchtower.core.model import COMMAND_VERSION, Instant, Opinion, Result, ResultKind, State
@@ -507,7 +507,9 @@ class Peer:
             may_claim=self._shutdown.phase or refusal,
             new_id=parts.new_id,
         )
-        if proposal is not None:
+        # Between two slow syncs a renewal can still get out. It would come too late to let this peer alert,
+        # but in time to keep the others from taking over.
+        if proposal is not None and (parts.cluster.status().can_write or isinstance(proposal, Release)):
             await parts.cluster.submit(proposal, timeout_s=1.0)
 
     async def _lag_loop(self) -> None:

@@ -199,8 +199,8 @@ class DiskTimes:
 
     @property
     def sync_s(self) -> float:
-        """The median of the latest syncs, since every disk has slow ones; or a wait that is much longer."""
-        wait_s = self.wait_s
+        """The median of the latest syncs, since every disk has slow ones; or a recent, far longer wait."""
+        wait_s = max(self.wait_s, self._syncs_s[-1])
         return max(median(self._syncs_s), wait_s if wait_s > WAIT_S else 0.0)
 
     def without_waits_s(self) -> float:

@@ -11,7 +11,7 @@ import pytest
 from support.raft.peers import PATIENCE_S, Trio, until
 
 from watchtower.cluster import link_thread, raft
-from watchtower.cluster.disk import FolderDisk
+from watchtower.cluster.disk import DiskTimes, FolderDisk
 from watchtower.core.commands import Ping
 
 
@@ -119,3 +119,13 @@ def test_what_waits_behind_a_disk_that_hangs_is_limited(
             await until(trio.equal)
 
     asyncio.run(scenario())
+
+
+def test_a_disk_is_not_fast_again_between_two_slow_syncs() -> None:
+    """The median needs several syncs to follow."""
+    now_s = 0.0
+    times = DiskTimes(lambda: now_s)
+    for took_s in (3.0, 0.0):
+        with times.waiting(is_sync=True):
+            now_s += took_s
+        assert times.sync_s == took_s
