@@ -11,7 +11,7 @@ import signal
 import socket
 import ssl
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from types import FrameType
@@ -53,6 +53,8 @@ LIMIT_S: Final = 0.1
 
 _HUNG: Final = ": it does not respond"
 SHORTAGE_REMEMBERED_S: Final = 10.0
+HANG_REMEMBERED_S: Final = 900.0
+"""A read that still hangs counts from one probe to the next, but not for ever: its service may be removed."""
 SLOW_LOOKUP_S: Final = 0.5
 """A working resolver seldom takes this long, and none gives up on a nameserver in less than a second."""
 
@@ -306,20 +308,24 @@ class Resources:
         self._shortage_boot = float("-inf")
         self._hung = ""
         self._hung_boot = float("-inf")
+        self._is_read: Callable[[], bool] = lambda: True
 
     def note_shortage(self, what: str, now_boot: float) -> None:
         """Record a shortage; `what` is the message."""
         self._shortage, self._shortage_boot = what, now_boot
 
-    def note_hung_file(self, which: str, now_boot: float) -> str:
-        """Record that a file does not respond, and return the message."""
+    def note_hung_file(self, which: str, now_boot: float, is_read: Callable[[], bool]) -> str:
+        """Record that a file does not respond until `is_read`, and return the message."""
         self._hung, self._hung_boot = f"this peer cannot read {which}{_HUNG}", now_boot
+        self._is_read = is_read
         return self._hung
 
     def reason(self, now_boot: float) -> str:
         """The current shortage, else a file that hangs, or ""."""
-        noted = ((self._shortage, self._shortage_boot), (self._hung, self._hung_boot))
-        return next((what for what, boot in noted if now_boot - boot < SHORTAGE_REMEMBERED_S), "")
+        if now_boot - self._shortage_boot < SHORTAGE_REMEMBERED_S:
+            return self._shortage
+        remembered_s = SHORTAGE_REMEMBERED_S if self._is_read() else HANG_REMEMBERED_S
+        return self._hung if now_boot - self._hung_boot < remembered_s else ""
 
 
 def is_hung_file(reason: str) -> bool:

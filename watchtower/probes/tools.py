@@ -85,7 +85,8 @@ class Tools:
     def system_trust(self) -> Trust:
         """The context with the system's roots. Raises LocalError until they have been read."""
         if self._verified is None:
-            raise LocalError(self.resources.note_hung_file("the system's CA file", self.clock.now().boot))
+            which, now_boot = "the system's CA file", self.clock.now().boot
+            raise LocalError(self.resources.note_hung_file(which, now_boot, lambda: bool(self._verified)))
         return self._verified
 
     async def check_files(self, target: Target, run: ProbeRun) -> None:
@@ -102,7 +103,7 @@ class Tools:
         run.overhead_s += run.elapsed_s() - began_s
         if not job.future.done():
             which = "the CA file, certificate or key of a service"
-            raise LocalError(self.resources.note_hung_file(which, self.clock.now().boot))
+            raise LocalError(self.resources.note_hung_file(which, self.clock.now().boot, job.future.done))
 
     def trust(self, *, verify: bool, pems: Pems = NO_PEMS) -> Trust:
         """The shared TLS context for these settings. Raises LocalError if a PEM file is unusable."""

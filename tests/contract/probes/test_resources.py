@@ -127,7 +127,8 @@ def test_a_file_of_a_service_that_hangs_stops_only_that_service(tmp_path: Path, 
                     *(prober.probe(service("web", one), clock.now().boot + 5.0) for one in (own, plain))
                 )
             assert [one.opinion for one in found] == [Opinion.UNKNOWN, Opinion.DOWN]
-            assert is_hung_file(prober.resources.reason(clock.now().boot))
+            later = (prober.resources.reason(clock.now().boot + after_s) for after_s in (0, 60, 3600))
+            assert [*map(is_hung_file, later)] == [True, True, False], "it lasts until the next probe"
             prober.resources.note_shortage("no descriptor", clock.now().boot - 1.0)
             assert prober.resources.reason(clock.now().boot) == "no descriptor"
         finally:
