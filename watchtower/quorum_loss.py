@@ -13,7 +13,6 @@ import logging
 import math
 import socket
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -51,6 +50,7 @@ from watchtower.core.status import (
 from watchtower.core.view import View
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.outbound.sessions import Resolver
+from watchtower.outbound.sockets import SMALL_SEGMENT_BYTES, limit_segments
 from watchtower.probes.votes import Vantage
 
 log = logging.getLogger(__name__)
@@ -67,8 +67,6 @@ PROBE_AGAIN_S: Final = 5.0
 TIMEOUT_S: Final = 2.0
 SLOW_TIMEOUT_S: Final = 12.0
 """For a peer that has not answered within TIMEOUT_S. No round waits for it."""
-SMALL_SEGMENT_BYTES: Final = 536
-"""What every host must accept (RFC 9293, 3.7.1)."""
 FORMAT: Final = 1
 _BAD_JSON: Final = (ValueError, RecursionError)
 
@@ -436,11 +434,9 @@ async def _times_out_when_large(session: aiohttp.ClientSession, peer: PeerSettin
 
 
 def _small_packet_socket(address: aiohttp.AddrInfoType) -> socket.socket:
-    """A socket that announces a small segment size, to which both ends keep."""
     family, kind, protocol, _, _ = address
     made = socket.socket(family, kind, protocol)
-    with suppress(OSError):  # macOS allows it only after connecting
-        made.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SMALL_SEGMENT_BYTES)
+    limit_segments(made, SMALL_SEGMENT_BYTES)
     return made
 
 

@@ -52,6 +52,8 @@ def run(cell: Cell, folder: Path, *, is_quick: bool) -> Result:
 
 
 def _run_inside(cell: Cell, *, is_quick: bool) -> None:
+    # The kernel shares the CPU among sessions. In one with the other cells, the nameservers would be slow.
+    os.setsid()
     hosts = Hosts(cell.setup)
     leader = hosts.start_well()
     followers = tuple(peer for peer in PEERS if peer != leader)

@@ -123,6 +123,8 @@ class _WebHandler(http.server.BaseHTTPRequestHandler):
         hosts = self.server.hosts
         if self.path == "/ping":
             hosts.pings.append(self._request(b""))
+        elif self.path == "/wiki":
+            hosts.probers.add(self.client_address[0])
         self._answer(503 if hosts.is_outage and self.path[1:] in hosts.failing else 200)
 
     def do_POST(self) -> None:
@@ -227,6 +229,7 @@ class Hosts(Cluster):
         self.is_outage = False
         self.messages: list[Request] = []
         self.pings: list[Request] = []
+        self.probers: set[str] = set()
         self.exits: list[str] = []
         self.stack = contextlib.ExitStack()
         """Holds what would end if nothing referred to it."""
@@ -338,6 +341,7 @@ class Hosts(Cluster):
         self.wait_ready(timeout_s=60)
         for service in ("blog", "wiki", *self.failing, *(f"peer/{peer}" for peer in PEERS)):
             self.wait_verdict(service, "up")
+        wait_for(lambda: len(self.probers) == len(PEERS), 40, "a probe by each peer")
         wait_for(lambda: self.pings, 2 * PING_EVERY_S, "a ping")
         return wait_for(self._leading_alerter, 20, "healthy peers whose leader is the alerter")
 

@@ -173,7 +173,7 @@ row.add(HANGS, "lost", "large packets between peers are lost", f.between(f"{f.LA
 row.add(HANGS, "lost-inbound", "large packets are lost only towards the leader", f.towards(f"{f.LARGE} drop"),
         one=PACKETS)
 row.add(HANGS, "lost-to-channel", "large packets to the channel are lost", f.to_channel(f"{f.LARGE} drop"),
-        one=CHANNEL, all=_cut_off(CHANNEL))
+        one=CHANNEL, all=CHANNEL)
 row.add(SLOW, "half-lost", "half of the large packets between peers are lost",
         f.between(f"{f.LARGE} numgen random mod 2 == 0 drop"), one=PACKETS, all=PACKETS)
 

@@ -317,9 +317,15 @@ def _dead(state: State, now_wall: float) -> set[str]:
         if not item.stage.finished
         and item.kind is not NoticeKind.TEST
         and now_wall - outbox.waits_since_wall(item, now_wall) > FAILING_S
-        and last_accepted_wall(rows, item.channel, now_wall) < item.created_wall
+        and not _is_disproved(item, last_accepted_wall(rows, item.channel, now_wall), now_wall)
         and outbox.has_failed(state, item)
     }
+
+
+def _is_disproved(item: Notification, accepted_wall: float, now_wall: float) -> bool:
+    """Whether a later delivery shows that the channel works. A short message can pass where alerts do not."""
+    is_lost_since = any(one.outcome in _UNREACHED and one.at_wall > accepted_wall for one in item.attempts)
+    return accepted_wall >= item.created_wall and not (is_lost_since and now_wall - accepted_wall > FAILING_S)
 
 
 # Readiness

@@ -20,6 +20,10 @@ from typing import Final
 NEXT_ADDRESS_AFTER_S: Final = 0.25
 _ALL_BEGUN_S: Final = 1.5
 """Many addresses follow one another faster, so that the last one still has time."""
+SEGMENT_BYTES: Final = 1_200
+"""Fits the smallest MTU of IPv6 (RFC 8200, 5), and so passes the tunnels that drop large packets."""
+SMALL_SEGMENT_BYTES: Final = 536
+"""What every host must accept (RFC 9293, 3.7.1)."""
 SPARE_DESCRIPTORS: Final = 8
 OUT_OF_DESCRIPTORS: Final = (errno.EMFILE, errno.ENFILE)
 
@@ -39,6 +43,12 @@ def note_failure(address: str, port: int) -> None:
 def failed_last(addresses: Sequence[str], port: int) -> list[str]:
     """`addresses` in the order in which to try them."""
     return sorted(addresses, key=lambda one: _failed_s.get((one, port), -math.inf))
+
+
+def limit_segments(sock: socket.socket, size_bytes: int) -> None:
+    """Before connecting: announce a segment size, to which both ends keep."""
+    with suppress(OSError):  # macOS allows it only after connecting
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, size_bytes)
 
 
 def keep_spare_descriptors() -> None:
@@ -94,6 +104,7 @@ def _begin(address: str, port: int, selector: selectors.BaseSelector, errors: li
     try:
         family, *_, goal = socket.getaddrinfo(address, port, flags=socket.AI_NUMERICHOST)[0]
         sock = _open(family)
+        limit_segments(sock, SMALL_SEGMENT_BYTES if (address, port) in _failed_s else SEGMENT_BYTES)
         sock.setblocking(False)
         with suppress(BlockingIOError):
             sock.connect(goal)

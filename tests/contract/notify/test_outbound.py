@@ -216,6 +216,20 @@ def test_a_name_that_is_passed_to_connect_has_its_last_address():
                 assert sock.getpeername() == server.getsockname()
 
 
+def test_messages_travel_in_segments_that_fit_through_tunnels():
+    """The server keeps to that size too. After an attempt without an answer it is the smallest."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = server.getsockname()[1]
+        for size_bytes in (1_200, 536):
+            with sockets.connect(HERE, port, 10), server.accept()[0] as accepted:
+                assert (
+                    size_bytes - 40
+                    <= accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG)
+                    <= size_bytes
+                )
+            sockets.note_failure(*HERE, port)
+
+
 def test_an_aws_probe_uses_no_stored_address(monkeypatch):
     """The stored address is dead. The probe asks the system's resolver, as a client would."""
     answers = [("127.0.0.9",)]

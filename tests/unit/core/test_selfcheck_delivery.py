@@ -61,6 +61,19 @@ def test_channels_that_take_nothing_for_a_minute() -> None:
     assert nobody_reached(seen(book, late_s + 1.0)) == ""
 
 
+@pytest.mark.parametrize(
+    ("outcome", "why"), [(Outcome.AMBIGUOUS, "no channel works"), (Outcome.REJECTED, "")]
+)
+def test_one_short_message_does_not_vouch_for_a_channel_that_loses_alerts(outcome: Outcome, why: str) -> None:
+    """It does for a minute. A channel that rejects one message has at least answered."""
+    book, config = Book(), settings(service("web"), channels={"chat": ""})
+    (item,) = book.opened("web")
+    refused(book, "chat", WALL + 20.0, Outcome.ACCEPTED)
+    book.claim(item)
+    book.settle(item, outcome, at_wall=WALL + 40.0)
+    assert [nobody_reached(seen(book, boot + FAILING_S, config)) for boot in (20.0, 22.0)] == ["", why]
+
+
 def test_without_a_majority_peers_notify_by_themselves() -> None:
     """What the ledger knows of the lease no longer counts, only whether a channel takes anything."""
     book, made = Book(), world()
