@@ -78,10 +78,14 @@ class Progress:
     def observe(self, state: State, view: View, timing: Timing, boot: float, *, can_write: bool) -> None:
         """Judge the progress at `boot`. `can_write` is that of ClusterStatus."""
         passed_s, self._observed_boot = boot - self._observed_boot, boot
+        if state.members and not self._members:
+            self._failures.clear()  # those of founding, which is not tried again
         if (passed_s > PAUSED_S and self.stall is None) or state.members != self._members:
             # It has not seen what happened meanwhile, and a new member needs time to report.
             self._watched_boot, self._members = boot, state.members
         if not state.members:
+            # After a lost disk it may follow a leader whose entries never arrive.
+            self.stall = self._failing_writes(timing, boot)
             return
         self._note_deliveries(state, boot)
         lease = state.lease

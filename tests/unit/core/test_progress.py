@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from support.core.builders import PEERS, WALL, Book, instant
 
 from watchtower.core import commands as c
-from watchtower.core.model import ChannelRow
+from watchtower.core.model import ChannelRow, State
 from watchtower.core.progress import Progress
 from watchtower.core.settings import LAN, WAN, Timing
 from watchtower.core.view import View, listen
@@ -54,6 +54,17 @@ class Watcher:
             self.view = listen(self.view, book.state, now)
             self.progress.observe(book.state, self.view, self.timing, self.boot, can_write=can_write)
         return self.progress.stall.reason if self.progress.stall else ""
+
+
+def test_a_peer_without_a_ledger_is_judged_by_its_writes() -> None:
+    """Otherwise it would tell the others that alerts come from it. The stall ends with the ledger."""
+    progress, view = Progress(), View(me="b", started_boot=0.0)
+    for boot in range(10):
+        progress.observe(State(), view, LAN, boot, can_write=True)
+        progress.note_write("Found", is_in_time=False)
+    assert progress.stall.reason == WRITES
+    progress.observe(Book().state, view, LAN, 10, can_write=True)
+    assert progress.stall is None
 
 
 def test_a_majority_must_report() -> None:
