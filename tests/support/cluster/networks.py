@@ -221,18 +221,22 @@ class Forward:
         self._server = asyncio.run_coroutine_threadsafe(start, self._loop).result(5)
 
     def close(self) -> None:
-        """Stop listening."""
+        """Stop listening, and close every connection: one that is left would fail some later test."""
         self._loop.call_soon_threadsafe(self._server.close)
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(5)
-        for task in asyncio.all_tasks(self._loop):
-            task.cancel()
+        while tasks := asyncio.all_tasks(self._loop):
+            for task in tasks:
+                task.cancel()
+            self._loop.run_until_complete(asyncio.wait(tasks))
         self._loop.run_until_complete(self._loop.shutdown_asyncgens())
         self._loop.close()
 
     async def _pass_on(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError, asyncio.CancelledError), contextlib.ExitStack() as opened:
+            opened.callback(writer.close)
             far_reader, far_writer = await asyncio.open_connection("127.0.0.1", self._to_port)
+            opened.callback(far_writer.close)
             await asyncio.gather(_copy(reader, far_writer), _copy(far_reader, writer))
 
 
