@@ -24,8 +24,8 @@ from watchtower.breaker import Purpose
 from watchtower.chaos.duties import Duties
 from watchtower.chaos.own_faults import OwnFaults
 from watchtower.clock import SteadyClock, SystemClock
+from watchtower.cluster.alert_file import AlertFile
 from watchtower.cluster.calls import Calls
-from watchtower.cluster.disk import AlertFile
 from watchtower.cluster.foreign_data import ForeignData
 from watchtower.cluster.lease import Lease
 from watchtower.cluster.raft import Cluster, RaftThread

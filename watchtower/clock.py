@@ -29,6 +29,9 @@ BELIEVED_S: Final = 60.0
 FOLLOWED_S: Final = 1_800.0
 """Any new time is accepted after this long: all peers may be holding back the same step."""
 
+IDLE_TICK_S: Final = 1.0
+"""Idle peers write at multiples of this on the wall clock, so that their entries can share one sync."""
+
 
 class SystemClock:
     """The machine's own clocks."""
@@ -91,6 +94,11 @@ def until_tick(now_s: float, every_s: float) -> float:
     """
     left_s = every_s - now_s % every_s
     return left_s if left_s > every_s / 4 else left_s + every_s
+
+
+async def next_tick(every_s: float) -> None:
+    """Sleep until the next tick of the event loop's clock."""
+    await asyncio.sleep(until_tick(asyncio.get_running_loop().time(), every_s))  # noqa: TID251 - for periodic tasks
 
 
 async def wait_event(event: asyncio.Event, timeout_s: float) -> bool:

@@ -1,11 +1,11 @@
-"""Turns what an admin sends into a plan or a revision. Texts leave it masked, and are parsed off the loop."""
+"""Turns what an admin sends into a plan or a revision. Texts are shown masked, parsed off the loop."""
 
 from __future__ import annotations
 
-from asyncio import to_thread
+from asyncio import create_task, gather, to_thread
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Final
 
 from watchtower.config.changes import Change, changes, ignored
@@ -38,13 +38,15 @@ class ConfigEditor:
         self._me = me
         self._state = state
         self._revisions = revisions
-        self._mask = lru_cache(maxsize=1)(mask)
+        self._parse = revisions.parse
+        # A change is planned and then proposed, with the same texts.
+        self._mask = lru_cache(maxsize=1)(partial(mask, parse=self._parse))
+        self._unmask = lru_cache(maxsize=1)(partial(unmask, parse=self._parse))
+        self._changes = lru_cache(maxsize=1)(partial(changes, parse=self._parse))
 
     async def text(self, revision: Revision | None = None) -> str:
         """The text of a revision; by default the current one."""
-        revision = revision or in_force(self._state().revisions)
-        text = await (self._revisions.text(revision) if revision else self._revisions.running_text())
-        return await to_thread(self._mask, text)
+        return await to_thread(self._mask, await self._text(revision))
 
     async def plan(self, change: ChangeBody) -> Plan:
         """Ask every peer whether it could run the change."""
@@ -56,14 +58,14 @@ class ConfigEditor:
             return Plan(base=base, refusal=refusal)
         old = await self._current()
         try:
-            new, settings = await self._checked(change, old)
+            new = await self._new_text(change, old)
+            settings, answers = await self._load_everywhere(None if change.release else new)
         except InvalidConfig as error:
             refusal = f"{self._me} cannot run it: {error.summary}"
             return Plan(base=base, error=str(error), problems=_problems(error), refusal=refusal)
-        answers = await self._revisions.check(None if change.release else new)
         summary, refusal = outcome(answers)
         local_keys = await to_thread(ignored, await self._revisions.text(None), new)
-        changed = await to_thread(changes, old, new)
+        changed = await to_thread(self._changes, old, new)
         return Plan(
             base=base,
             changes=tuple(one.text for one in changed),
@@ -80,10 +82,11 @@ class ConfigEditor:
     async def propose(self, change: ChangeBody, by: str) -> Revision:
         """Begin a revision, which the peers then accept or refuse."""
         base, old = self._base(change), await self._current()
-        new, _ = await self._checked(change, old)
+        new = await self._new_text(change, old)
+        await self._load(None if change.release else new)
         lines = [f"back to revision {change.rollback}"] if change.rollback else []
         lines += ["back to the local files"] if change.release else []
-        lines += (" ".join(one.text.split()) for one in await to_thread(changes, old, new))
+        lines += (" ".join(one.text.split()) for one in await to_thread(self._changes, old, new))
         shown = [clean(line, _SUMMARY_LINE_MAX) for line in lines[:_SUMMARY_LINES]]
         summary = "; ".join(with_more(shown, len(lines))) or "no setting changed"
         return await self._revisions.propose(
@@ -92,18 +95,25 @@ class ConfigEditor:
 
     async def service(self, name: str) -> ServiceKeys | None:
         """The keys of a service in the current text; None if there is none."""
-        return await to_thread(service_keys, await self.text(), name)
+        return await to_thread(service_keys, await self._text(), name, self._parse)
 
     async def with_service(self, name: str, keys: ServiceKeys | None) -> str:
-        """The current text with these keys set, or for None without the service."""
-        return await to_thread(with_service, await self.text(), name, keys)
+        """The current text with these keys set, or for None without the service. It is not masked."""
+        return await to_thread(with_service, await self._text(), name, keys, self._parse)
 
     async def try_service(self, text: str, name: str) -> dict[str, Result | str]:
         """One probe from each peer, or why there is none."""
-        return await self._revisions.try_service(await to_thread(unmask, text, await self._current()), name)
+        return await self._revisions.try_service(
+            await to_thread(self._unmask, text, await self._current()), name
+        )
 
     def _base(self, change: ChangeBody) -> int:
         return base_of(self._state().revisions) if change.base is None else change.base
+
+    async def _text(self, revision: Revision | None = None) -> str:
+        revision = revision or in_force(self._state().revisions)
+        text = await (self._revisions.text(revision) if revision else self._revisions.running_text())
+        return normalized(text)
 
     async def _current(self) -> str:
         """What a change is compared with. A revision whose text is lost can still be replaced."""
@@ -112,20 +122,31 @@ class ConfigEditor:
                 return await self._revisions.text(revision)
         return await self._revisions.running_text()
 
-    async def _checked(self, change: ChangeBody, old: str) -> tuple[str, Settings]:
-        """The new text with its secrets, and its settings. Raises InvalidConfig if it cannot run here."""
+    async def _new_text(self, change: ChangeBody, old: str) -> str:
+        """With its secrets."""
         if change.text is not None:
-            new = await to_thread(unmask, normalized(change.text), old)
-        elif change.release:
-            new = await self._revisions.text(None)
-        elif revision := by_number(self._state().revisions, change.rollback or 0):
-            new = await self._revisions.text(revision)
-        else:
-            raise ConfigError(f"revision {change.rollback} is not in the history")
-        settings = await self._revisions.load(None if change.release else new)
-        if not change.release and all(token.scope != "admin" for token in settings.http.tokens):
+            return await to_thread(self._unmask, normalized(change.text), old)
+        if change.release:
+            return await self._revisions.text(None)
+        if revision := by_number(self._state().revisions, change.rollback or 0):
+            return await self._revisions.text(revision)
+        raise ConfigError(f"revision {change.rollback} is not in the history")
+
+    async def _load(self, text: str | None) -> Settings:
+        """Raises InvalidConfig if it cannot run here."""
+        settings = await self._revisions.load(text)
+        if text is not None and all(token.scope != "admin" for token in settings.http.tokens):
             raise ConfigError("http.tokens needs a token of scope admin, or nobody could undo this revision")
-        return new, settings
+        return settings
+
+    async def _load_everywhere(self, text: str | None) -> tuple[Settings, dict[str, str | None]]:
+        """As `_load`, with the answers of all peers. A large text takes seconds, so they begin together."""
+        answers = create_task(self._revisions.check(text))
+        try:
+            return await self._load(text), await answers
+        finally:
+            answers.cancel()
+            await gather(answers, return_exceptions=True)
 
 
 def _unchecked_statuses(settings: Settings, changed: Sequence[Change]) -> tuple[str, ...]:

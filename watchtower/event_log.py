@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from watchtower.core.alerting.incidents import GONE, PAUSED
+from watchtower.core.changes import written
 from watchtower.core.formatting import span, utc
 from watchtower.core.model import DRILL_PREFIX, Incident, MuteReason, Opinion, PeerRow, State, finding_of
 from watchtower.core.revisions import RevisionStage
@@ -30,13 +31,11 @@ def log_changes(before: State, after: State, me: str) -> None:
     if (lease.epoch, lease.released) != (before.lease.epoch, before.lease.released):
         state = "no longer sends alerts" if lease.released else "sends alerts now"
         log.info("peer %s %s (epoch %d)", lease.holder, state, lease.epoch)
-    if after.incidents is before.incidents or lease.holder != me or lease.released:
+    if lease.holder != me or lease.released:
         return
-    for number, incident in after.incidents.items():
-        known = before.incidents.get(number)
-        if known is not incident:
-            for line in incident_lines(known, incident, after):
-                log.info("incident %d %s", number, line)
+    for number in written(before.incidents, after.incidents):
+        for line in incident_lines(before.incidents.get(number), after.incidents[number], after):
+            log.info("incident %d %s", number, line)
 
 
 def _log_revisions(before: State, after: State) -> None:

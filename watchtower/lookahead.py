@@ -16,7 +16,7 @@ from typing import Final
 
 from yarl import URL
 
-from watchtower.clock import until_tick
+from watchtower.clock import next_tick
 from watchtower.cluster.disk import WAIT_S, FolderDisk, reason
 from watchtower.core.settings import Settings
 from watchtower.notify import destinations, late
@@ -91,7 +91,7 @@ class _Lookahead:
                 looked_s = now_s
             if now_s - saved_s >= SAVE_EVERY_S and not NAMES.is_saved and (saving is None or saving.done()):
                 saving, saved_s = _threads.submit(partial(self._save, settings)), now_s
-            await asyncio.sleep(until_tick(asyncio.get_running_loop().time(), 1.0))  # noqa: TID251 - a periodic task
+            await next_tick(1.0)
 
     def _save(self, settings: Settings) -> None:
         trouble = ""

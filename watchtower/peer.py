@@ -14,21 +14,22 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from msgspec.structs import replace
 
 from watchtower import __version__
-from watchtower.clock import until_tick, wait_event
-from watchtower.cluster.disk import AlertFile
+from watchtower.clock import IDLE_TICK_S, until_tick, wait_event
+from watchtower.cluster.alert_file import AlertFile
 from watchtower.cluster.lease import Lease
 from watchtower.cluster.raft import Cluster
 from watchtower.core import selfcheck
-from watchtower.core.alerting import dependencies
-from watchtower.core.commands import Command, Found, Join, Leaving, Release
-from watchtower.core.decide import PASS_AT_LEAST_EVERY_S, decide, is_as_before, is_idle, may_claim
+from watchtower.core.agenda import Agenda
+from watchtower.core.batches import rounds
+from watchtower.core.commands import Command, Found, Join, Leaving, Release, Report
+from watchtower.core.decide import is_as_before, is_idle, may_claim
 from watchtower.core.ledger import peers
 from watchtower.core.model import COMMAND_VERSION, Instant, Opinion, Result, ResultKind, State
 from watchtower.core.settings import (
@@ -39,13 +40,15 @@ from watchtower.core.settings import (
     waits_for_start,
 )
 from watchtower.core.status import Clock, HistoryStats, ProbeStats, Snapshot, Submit, Trouble
-from watchtower.core.verdicts import evaluate, quorum, route53
+from watchtower.core.verdicts import quorum, route53
+from watchtower.core.verdicts.observer import Observer
 from watchtower.core.view import View, listen
 from watchtower.errors import ClusterError, ConfigError
 from watchtower.event_log import log_changes
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.probes.health import Reference
 from watchtower.probes.lookups import ResolverCheck
+from watchtower.probes.related import DependencyProbes
 from watchtower.probes.votes import Vantage
 from watchtower.quorum_loss import OtherPeers, QuorumLossNotices
 from watchtower.shutdown import Shutdown
@@ -54,23 +57,19 @@ from watchtower.web.server import WebServer
 
 log = logging.getLogger(__name__)
 
-PROPOSAL_BATCH: Final = 20
-
-DEPENDENCY_BATCH: Final = 50
-DEPENDENCY_PROBES_PER_S: Final = 200
-DEPENDENCY_PROBES_MAX: Final = 2_000
-"""Per change of state. Further services wait for their regular probe."""
-DEPENDENCY_REPEAT_S: Final = 1.0
-_BAD: Final = (Opinion.DOWN, Opinion.DEGRADED)
 
 PASS_EVERY_S: Final = 0.25
-REPORT_CHECK_EVERY_S: Final = 0.5
+REPORT_CHECK_EVERY_S: Final = 0.25
 GROUP_COMMIT_S: Final = 0.025
 PAUSE_FACTOR: Final = 3.0
 """A loop pauses this many times as long as it worked, so the peer stays responsive in a large outage."""
-PAUSE_S_MAX: Final = 0.5
-"""A longer pause would let the lease expire between two passes."""
-LAG_CHECK_EVERY_S: Final = 0.25
+PAUSE_S_MAX: Final = 0.25
+"""An alert waits for such a pause at each of its votes and passes."""
+STANDBY_PAUSE_FACTOR: Final = 10.0
+STANDBY_PAUSE_S_MAX: Final = 1.0
+MANY_VOTES: Final = 50
+"""No pause follows a report of so many, because more are likely to wait."""
+LAG_CHECK_EVERY_S: Final = 0.5
 
 
 class ProbeScheduler(Protocol):
@@ -134,6 +133,8 @@ class Parts:
     alert_file: AlertFile
     revision: Callable[[], int] = lambda: 0
     """The number of the revision that runs; 0 for the local file."""
+    observer: Observer = field(default_factory=Observer)
+    agenda: Agenda = field(default_factory=Agenda)
 
 
 class Peer:
@@ -146,7 +147,7 @@ class Peer:
         self._applied = State()
         self._results: dict[str, Result] = {}
         self._loop_lag_s = 0.0
-        self._lag_due = math.inf
+        self._lag_due_boot = math.inf
         self._reload_error = ""
         self._fatal = ""
         self._stopping = asyncio.Event()
@@ -154,7 +155,7 @@ class Peer:
         self._wake_report = asyncio.Event()
         self._tasks = TaskSupervisor(self._on_loop_end)
         self._deciding: asyncio.Task[None] | None = None
-        self._evaluated, self._idle_until_boot = State(), 0.0
+        self._is_idle = False
         self._parts: Parts
         self._reporter: Reporter
         self._dependencies: DependencyProbes
@@ -175,7 +176,7 @@ class Peer:
         """Connect the components, which were built with this peer's callbacks."""
         self._parts = parts
         self._reporter = Reporter(parts.cluster, parts.vantage, parts.dispatcher, parts.boot_id)
-        self._dependencies = DependencyProbes(parts.scheduler)
+        self._dependencies = DependencyProbes(parts.scheduler.probe_now)
         self._shutdown = Shutdown(
             self._settings.me,
             self._clock,
@@ -204,6 +205,7 @@ class Peer:
             log_changes(self._applied, state, self._settings.me)
         if state.readings is not self._applied.readings:
             self._follow_layouts(state)
+        is_renewal = state.lease is not self._applied.lease and is_as_before(self._applied, state)
         self._applied = state
         self._view = listen(self._view, state, now)
         parts.lease.observe(state, now)
@@ -217,8 +219,11 @@ class Peer:
         if unproven := parts.vantage.unproven(now):
             parts.scheduler.probe_now(unproven)
         self._shutdown.on_applied()
-        self._wake_pass.set()
-        self._wake_report.set()
+        if not is_renewal:
+            self._wake_report.set()
+        # After a slow write, the next renewal is due at once.
+        if not is_renewal or parts.lease.due_boot <= now.boot:
+            self._wake_pass.set()
 
     def _follow_layouts(self, state: State) -> None:
         """Give the probes the sides that were read from AWS. Votes are kept: the services are the same."""
@@ -227,18 +232,19 @@ class Peer:
             self._probed = probed
             self._parts.scheduler.reload(probed)
 
-    def on_result(self, result: Result) -> None:
-        """Pass a probe result to the votes and the history."""
+    def on_result(self, result: Result, age_s: float = 0.0) -> None:
+        """Pass the result of a probe that ended `age_s` ago to the votes and the history."""
         now = self._clock.now()
+        ended = Instant(wall=now.wall - age_s, boot=now.boot - age_s)
         # Restamp with the steady clock: a worker reads the system clock.
-        result = replace(result, at_wall=now.wall - result.duration_ms / 1000)
+        result = replace(result, at_wall=ended.wall - result.duration_ms / 1000)
         self._dependencies.seen(self._settings, result, self._results, now)
         self._results[result.service] = result
         if result.service.startswith(PEER_PREFIX):
             self._note_sections(result)
         with self._tasks.contained("the history"):
             self._parts.history.take(result)
-        recheck = self._parts.vantage.take(result, now)
+        recheck = self._parts.vantage.take(result, ended)
         if recheck is not None:
             self._parts.scheduler.probe_now((recheck.service,), recheck.in_s)
         if result.opinion in (Opinion.DOWN, Opinion.DEGRADED) and result.kind is not ResultKind.CONDITION:
@@ -356,7 +362,7 @@ class Peer:
         if state.config.hash != self._settings.reported_hash(state.gate):
             kinds |= self._view.kinds_before  # the previous configuration was never in force
         self._view = replace(self._view, kinds_before=kinds)
-        self._settings, self._reload_error, self._idle_until_boot = settings, "", 0.0
+        self._settings, self._reload_error = settings, ""
         self._results = {name: r for name, r in self._results.items() if name in settings.services}
         parts = self._parts
         parts.cluster.reload(settings)
@@ -371,6 +377,7 @@ class Peer:
         log.info("configuration %s loaded", settings.config_hash)
         if waiting := waits_for_start(self._started, settings):
             log.warning("changes that need a restart: %s", ", ".join(waiting))
+        self._wake_pass.set()
         self._wake_report.set()
 
     def _refused(self, reason: str) -> str:
@@ -420,16 +427,19 @@ class Peer:
 
     async def _report_loop(self) -> None:
         """Submit this peer's reports. Changes within GROUP_COMMIT_S share one."""
-        pause_s = 0.0
+        pause_s, command = 0.0, None
         while True:
-            await _debounce(self._wake_report, REPORT_CHECK_EVERY_S, pause_s)
+            may_sleep = command is None and self._may_sleep() and not self._parts.vantage.failing()
+            wait_s = self._until_tick_s(IDLE_TICK_S if may_sleep else REPORT_CHECK_EVERY_S)
+            await _debounce(self._wake_report, wait_s, pause_s)
             is_draining, begun = bool(self._shutdown.phase), self._clock.now()
             # After a suspension this loop may run first, and would report old votes as new.
-            self._parts.vantage.note_loop_lag(asyncio.get_running_loop().time() - self._lag_due, begun)
+            self._note_health(begun)
             command = self._reporter.next(
                 self._settings, begun, is_draining=is_draining, revision=self._parts.revision()
             )
-            pause_s = self._pause_s(begun)
+            is_large = isinstance(command, Report) and len(command.votes) >= MANY_VOTES
+            pause_s = 0.0 if is_large else self._pause_s(begun)
             if command is not None:
                 await self._parts.cluster.submit(command)
 
@@ -437,7 +447,7 @@ class Peer:
         """Evaluate verdicts, decide, then renew the lease. A failed pass does not renew it."""
         pause_s = 0.0
         while True:
-            await _debounce(self._wake_pass, PASS_EVERY_S, pause_s)
+            await _debounce(self._wake_pass, self._until_pass_s(), pause_s)
             begun = self._clock.now()
             try:
                 self._pass(begun)
@@ -445,23 +455,46 @@ class Peer:
                 log.exception(
                     "internal error while evaluating services; if it lasts, another peer sends the alerts"
                 )
-            pause_s = self._pause_s(begun)
+            pause_s = self._pass_pause_s(begun)
+            await asyncio.sleep(0)  # noqa: TID251 - the lease takes its step, which sets its next deadline
+
+    def _may_sleep(self) -> bool:
+        """True if whatever time alone can change may wait for the next idle tick."""
+        return self._is_idle and self._view.has_quorum and not self._shutdown.phase
+
+    def _until_tick_s(self, every_s: float) -> float:
+        return until_tick(self._clock.now().wall, every_s)
+
+    def _until_pass_s(self) -> float:
+        lease_s = self._parts.lease.due_boot - self._clock.now().boot
+        if lease_s <= 0:  # this peer must not claim the lease for now
+            return PASS_EVERY_S
+        return min(lease_s, self._until_tick_s(IDLE_TICK_S if self._may_sleep() else PASS_EVERY_S))
 
     def _pause_s(self, begun: Instant) -> float:
         worked_s = self._clock.now().boot - begun.boot
         return max(GROUP_COMMIT_S, min(PAUSE_FACTOR * worked_s, PAUSE_S_MAX))
 
+    def _pass_pause_s(self, begun: Instant) -> float:
+        """No alert waits for the verdicts of a peer without the lease, so its votes get the time."""
+        lease, now = self._parts.lease, self._clock.now()
+        if lease.is_held(now):
+            return self._pause_s(begun)
+        longer_s = min(
+            STANDBY_PAUSE_FACTOR * (now.boot - begun.boot), STANDBY_PAUSE_S_MAX, lease.due_boot - now.boot
+        )
+        return max(self._pause_s(begun), longer_s)
+
     def _pass(self, now: Instant) -> None:
         cluster, timing = self._parts.cluster, self._settings.cluster.timing
         state = cluster.state
         cluster.progress.observe(state, self._view, timing, now.boot, can_write=cluster.status().can_write)
-        if now.boot >= self._idle_until_boot or not is_as_before(self._evaluated, state):
-            self._evaluate(state, now)
+        self._evaluate(state, now)
         self._tasks.once("proposing the lease", self._step_lease(state, now))
 
     def _evaluate(self, state: State, now: Instant) -> None:
         parts = self._parts
-        self._evaluated, self._idle_until_boot = state, 0.0
+        self._is_idle = False
         status = parts.cluster.status()
         has_quorum = status.has_quorum
         if has_quorum is not self._view.has_quorum:
@@ -473,18 +506,20 @@ class Peer:
         self._view = replace(
             self._view, namesakes=self._namesakes(), has_quorum=has_quorum, alone_boot=alone_boot
         )
-        held_verdicts = evaluate.observe(state, self._settings, self._view, now)
+        held_verdicts = parts.observer.observe(state, self._settings, self._view, now)
         self._view = replace(self._view, held_verdicts=held_verdicts)
         with self._tasks.contained("the event stream"):
             parts.web.on_verdicts(held_verdicts)
         is_free = self._deciding is None or self._deciding.done()
         may_decide = parts.lease.is_held(now) and not self._shutdown.phase and is_free
-        commands = decide(state, self._settings, self._view, now) if may_decide else ()
+        commands = parts.agenda.decide(state, self._settings, self._view, now) if may_decide else ()
         if commands:  # nothing new is decided until all of them are applied or given up
-            work = propose(commands, parts.cluster.submit, lambda: bool(self._shutdown.phase))
+            work = propose(
+                rounds(commands, state.gate), parts.cluster.submit, lambda: bool(self._shutdown.phase)
+            )
             self._deciding = self._tasks.once("proposing decisions", work)
-        elif is_free and is_idle(state, held_verdicts):
-            self._idle_until_boot = now.boot + PASS_AT_LEAST_EVERY_S
+        elif is_free and not (may_decide and parts.agenda.is_behind):
+            self._is_idle = is_idle(state, held_verdicts)
 
     def _namesakes(self) -> dict[str, str]:
         """Peer names that two processes are using, as seen by any peer."""
@@ -517,12 +552,17 @@ class Peer:
         loop = asyncio.get_running_loop()
         while True:
             wait_s = until_tick(loop.time(), LAG_CHECK_EVERY_S)
-            self._lag_due = loop.time() + wait_s
+            self._lag_due_boot = self._clock.now().boot + wait_s
             await asyncio.sleep(wait_s)  # noqa: TID251 - the sleep is what is measured
-            self._loop_lag_s = max(0.0, loop.time() - self._lag_due)
-            self._parts.vantage.note_loop_lag(self._loop_lag_s, self._clock.now())
-            self._parts.vantage.note_trouble(self._parts.scheduler.trouble())
+            now = self._clock.now()
+            self._loop_lag_s = max(0.0, now.boot - self._lag_due_boot)
+            self._note_health(now)
             self._parts.vantage.slow_disk = self._parts.cluster.slow_disk
+
+    def _note_health(self, now: Instant) -> None:
+        # By the boot clock: that of the loop stands still while the host is suspended.
+        self._parts.vantage.note_loop_lag(now.boot - self._lag_due_boot, now)
+        self._parts.vantage.note_trouble(self._parts.scheduler.trouble())
 
     def _session(self, state: State) -> int:
         """Our session number; 0 while this boot has not joined."""
@@ -543,19 +583,13 @@ async def _debounce(event: asyncio.Event, timeout_s: float, pause_s: float) -> N
 # ---- Writing to the log
 
 
-async def propose(commands: Sequence[Command], submit: Submit, is_draining: Callable[[], bool]) -> None:
-    """Submit commands in batches, until one is not confirmed or this peer starts to drain.
+async def propose(work: Iterable[Sequence[Command]], submit: Submit, is_draining: Callable[[], bool]) -> None:
+    """Submit round after round, until a command is not confirmed or this peer starts to drain.
 
-    A batch shares the round trip to the leader and its fsync. One at a time, the failure of thousands of
-    services would take most of an hour. The next pass derives refused or lost commands again.
+    The next pass derives refused or lost commands again.
     """
-    for begin in range(0, len(commands), PROPOSAL_BATCH):
-        if is_draining():
-            return
-        known = await asyncio.gather(
-            *(_propose(one, submit) for one in commands[begin : begin + PROPOSAL_BATCH])
-        )
-        if not all(known):
+    for commands in work:
+        if is_draining() or not all(await asyncio.gather(*(_propose(one, submit) for one in commands))):
             return
 
 
@@ -630,62 +664,3 @@ class Reporter:
         if mismatch != self._mismatch:
             log.warning("%s", mismatch or "the configuration and the cluster have the same peers again")
         self._mismatch = mismatch
-
-
-# ---- Probing dependencies
-
-
-class DependencyProbes:
-    """Probes the dependencies and dependents of a service that starts failing or recovers.
-
-    The cause of a failure is then known before its alert is due, and dependents recover soon after it.
-    """
-
-    def __init__(self, scheduler: ProbeScheduler) -> None:
-        self._scheduler = scheduler
-        self._probed_boot: dict[str, float] = {}
-        self._free_boot = 0.0
-
-    def seen(self, settings: Settings, result: Result, results: Mapping[str, Result], now: Instant) -> None:
-        """Handle a new result; `results` are the latest ones before it."""
-        is_failing = result.opinion in _BAD
-        if result.opinion is not Opinion.UNKNOWN and is_failing is not _fails(results, result.service):
-            self.changed(settings, {result.service: is_failing}, results, now)
-
-    def suspected(
-        self, settings: Settings, names: tuple[str, ...], results: Mapping[str, Result], now: Instant
-    ) -> None:
-        """Handle services on which other peers disagree with this one."""
-        self.changed(settings, {name: not _fails(results, name) for name in names}, results, now)
-
-    def changed(
-        self, settings: Settings, changed: Mapping[str, bool], results: Mapping[str, Result], now: Instant
-    ) -> None:
-        """Handle services that started failing (True) or recovered (False)."""
-        if not dependencies.graph_of(settings).needs:
-            return
-        wanted: dict[str, None] = {}
-        for name, is_failing in changed.items():
-            if is_failing:
-                wanted.update(dict.fromkeys(dependencies.needed_by(settings, name)))
-            else:
-                related = dependencies.dependents_of(settings, name) + dependencies.needed_by(settings, name)
-                wanted.update((one, None) for one in related if _fails(results, one))
-        self._schedule(tuple(wanted), now)
-
-    def _schedule(self, names: tuple[str, ...], now: Instant) -> None:
-        """Schedule the probes, rate-limited and at most once a second per service."""
-        floor = now.boot - DEPENDENCY_REPEAT_S
-        self._probed_boot = {name: boot for name, boot in self._probed_boot.items() if boot > floor}
-        due = [name for name in names if name not in self._probed_boot][:DEPENDENCY_PROBES_MAX]
-        self._probed_boot.update(dict.fromkeys(due, now.boot))
-        for begin in range(0, len(due), DEPENDENCY_BATCH):
-            batch = tuple(due[begin : begin + DEPENDENCY_BATCH])
-            self._free_boot = max(self._free_boot, now.boot)
-            self._scheduler.probe_now(batch, self._free_boot - now.boot)
-            self._free_boot += len(batch) / DEPENDENCY_PROBES_PER_S
-
-
-def _fails(results: Mapping[str, Result], name: str) -> bool:
-    result = results.get(name)
-    return result is not None and result.opinion in _BAD

@@ -7,6 +7,7 @@ therefore run this file as a script: it loads the package that it belongs to and
 from __future__ import annotations
 
 import ctypes
+import gc
 import os
 import runpy
 import signal
@@ -19,6 +20,9 @@ from pathlib import Path
 from typing import Final
 
 PARENT_POLL_S: Final = 0.25
+SWITCH_INTERVAL_S: Final = 0.001
+GC_THRESHOLDS: Final = (10_000, 10, 100)
+"""A full collection after ten million new objects. Python 3.11 considers one after 70,000."""
 _PR_SET_PDEATHSIG: Final = 1
 
 
@@ -45,8 +49,25 @@ def _watch_parent(parent_pid: int, number: signal.Signals) -> None:
     os.kill(os.getpid(), number)
 
 
+def collect_garbage_rarely() -> None:
+    """Keep the collector from scanning, again and again, the objects of a large file or of a storm.
+
+    They form no cycles, so it finds nothing. A process that runs for long calls `trim_heap` regularly.
+    """
+    gc.set_threshold(*GC_THRESHOLDS)
+
+
+def switch_threads_often() -> None:
+    """Keep a thread that computes, as on a large configuration, from holding up the event loop and Raft.
+
+    After each system call these wait for the interpreter's lock, by default for 5 ms.
+    """
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+
+
 def trim_heap() -> None:
-    """Return freed heap memory to the system, which glibc otherwise retains. A no-op without glibc."""
+    """Collect all garbage, and return freed heap memory to the system, which glibc otherwise retains."""
+    gc.collect()
     with suppress(AttributeError, OSError):
         ctypes.CDLL(None).malloc_trim(0)
 

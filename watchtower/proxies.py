@@ -21,9 +21,10 @@ _HOST_AND_PORT: Final = re.compile(r"([\w.-]+|\[[0-9a-fA-F:.]+\])(:[0-9]{1,5})?"
 
 def is_loopback(host: str) -> bool:
     """Whether `host` is `localhost` or a loopback address. It resolves no name."""
-    with suppress(ValueError):
-        address = IPv6Address(host)
-        return (address.ipv4_mapped or address).is_loopback
+    if ":" in host:  # this runs for every probe result, and a failed parse is slow
+        with suppress(ValueError):
+            address = IPv6Address(host)
+            return (address.ipv4_mapped or address).is_loopback
     return _LOOPBACK.fullmatch(host) is not None
 
 

@@ -25,13 +25,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower import __version__
-from watchtower.clock import until_tick
-from watchtower.cluster.disk import AlertFile
+from watchtower.clock import next_tick
+from watchtower.cluster.alert_file import AlertFile
 from watchtower.cluster.raft import Cluster
-from watchtower.core.alerting.context import Context
+from watchtower.core.alerting.context import Context, severity
 from watchtower.core.commands import Retract
 from watchtower.core.formatting import clean, listed
-from watchtower.core.model import Outcome
+from watchtower.core.model import Instant, Level, Outcome, Severity
 from watchtower.core.quorum_loss import QuorumLoss
 from watchtower.core.settings import ClusterSettings, PeerSettings, Settings
 from watchtower.core.status import (
@@ -63,6 +63,9 @@ _CONTENT: Final = {
 }
 
 STEP_EVERY_S: Final = 1.0
+STEPS_SHARE: Final = 0.25
+STEP_EVERY_S_MAX: Final = 2.5
+"""A step goes over all outages. With thousands, steps are spread out so that the peer still answers."""
 PROBE_AGAIN_S: Final = 5.0
 TIMEOUT_S: Final = 2.0
 SLOW_TIMEOUT_S: Final = 12.0
@@ -111,7 +114,9 @@ class QuorumLossNotices:
         self._only_small: frozenset[str] = frozenset()
         self._awaited: set[str] = set()
         self._probed_boot = 0.0
-        self._quorum_boot = -math.inf
+        self._quorum_boot = self._next_step_boot = -math.inf
+        self._critical: set[str] | None = None
+        """The critical outages at the latest step; None if there was a quorum."""
         self.sealed = ""
 
     @property
@@ -143,18 +148,16 @@ class QuorumLossNotices:
             unsent=self._saved.unsent,
         )
         self._publish()
-        loop = asyncio.get_running_loop()
         async with asyncio.TaskGroup() as group:
             while True:
-                await asyncio.sleep(until_tick(loop.time(), STEP_EVERY_S))  # noqa: TID251 - a periodic task
+                await next_tick(STEP_EVERY_S)
                 self._step(group)
 
     def _step(self, group: asyncio.TaskGroup) -> None:
         loss, now, status = self._loss, self._clock.now(), self._cluster.status()
         self._quorum_boot = now.boot if status.has_quorum else self._quorum_boot
-        is_idle = status.has_quorum and loss.is_idle
-        watched = () if status.has_quorum else (service.name for service in self._settings().watched)
-        own = OwnVotes() if is_idle else self._vantage.own_votes(watched, now)
+        if (own := self._votes_if_due(now, has_quorum=status.has_quorum)) is None:
+            return
         if own.probe_again and not status.has_quorum and now.boot - self._probed_boot >= PROBE_AGAIN_S:
             self._probed_boot = now.boot
             self._probe_now(own.probe_again)
@@ -172,6 +175,20 @@ class QuorumLossNotices:
             self._is_retracting = True
             group.create_task(self._retract(retraction))
         self._publish()
+        took_s = self._clock.now().boot - now.boot
+        self._next_step_boot = now.boot + min(took_s / STEPS_SHARE, STEP_EVERY_S_MAX)
+
+    def _votes_if_due(self, now: Instant, *, has_quorum: bool) -> OwnVotes | None:
+        """None shortly after a long step, unless the quorum or the critical outages have changed."""
+        before, is_early, settings = self._critical, now.boot < self._next_step_boot, self._settings()
+        if has_quorum:
+            self._critical = None
+            if is_early and before is None:
+                return None
+            return OwnVotes() if self._loss.is_idle else self._vantage.own_votes((), now)
+        own = self._vantage.own_votes((service.name for service in settings.watched), now)
+        self._critical = {one for one in own.down if severity(one, Level.DOWN, settings) is Severity.CRITICAL}
+        return None if is_early and before == self._critical else own
 
     async def _retract(self, command: Retract) -> None:
         try:
@@ -205,14 +222,14 @@ class QuorumLossNotices:
         decoded = {peer: self._decode(doc, loses_large=peer in small) for peer, doc in answers.items()}
         self._loss.on_answers(decoded, self._clock.now())
         self._publish()
-        for peer in () if has_quorum else settings.cluster.peers:
+        for peer in () if self._loss.is_idle else settings.cluster.peers:
             if peer.name not in {settings.me, *answers, *self._awaited}:
                 self._awaited.add(peer.name)
                 group.create_task(self._await_answer(peer))
 
     async def _await_answer(self, peer: PeerSettings) -> None:
-        """Otherwise a peer behind a slow link would take itself for alone, and repeat every alert."""
-        doc, began_boot = None, self._clock.now().boot
+        """Otherwise every alert of a peer that is busy, or behind a slow link, would be repeated."""
+        doc, began_boot, had_quorum = None, self._clock.now().boot, self._cluster.status().has_quorum
         try:
             doc = await self._others.ask_patiently(peer)
         except Exception:  # task root: continue as if it had not answered
@@ -221,7 +238,8 @@ class QuorumLossNotices:
         now = self._clock.now()
         took_s = now.boot - began_boot
         # A quick peer is left to the next round, and an answer from before the loss says nothing about it.
-        counts = took_s > TIMEOUT_S and self._quorum_boot < began_boot
+        is_current = self._cluster.status().has_quorum if had_quorum else self._quorum_boot < began_boot
+        counts = took_s > TIMEOUT_S and is_current
         self._loss.on_slow_answer(peer.name, self._decode(doc) if doc and counts else None, took_s, now)
         self._publish()
 

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import threading
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from functools import lru_cache
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -26,9 +27,9 @@ from watchtower.cluster.raft import Cluster
 from watchtower.cluster.storage import located
 from watchtower.cluster.texts import Current, TextStore, hash_of_text
 from watchtower.config.changes import changes
-from watchtower.config.document import parse
-from watchtower.config.flatten import flatten, flatten_files
-from watchtower.config.loader import load
+from watchtower.config.document import TreeCache
+from watchtower.config.flatten import flatten_files, read_files
+from watchtower.config.loader import Loader
 from watchtower.config.masking import InvalidConfig
 from watchtower.config.placeholders import mask
 from watchtower.config.sources import Source, normalized
@@ -49,8 +50,8 @@ from watchtower.core.revisions import (
     pending,
     to_answer,
 )
-from watchtower.core.rollout import channels_to_notify
-from watchtower.core.settings import HistorySettings, Settings, Token, reload_refusal
+from watchtower.core.rollout import channels_to_notify, rerouted_channels
+from watchtower.core.settings import HistorySettings, Settings, Token, reload_refusal, sharing_services
 from watchtower.core.status import Clock, RunningRevision
 from watchtower.errors import ConfigError
 from watchtower.probes.permissions import check_permissions, missing_programs, unreadable_files
@@ -69,8 +70,9 @@ PROPOSE_FOR_S: Final = 10.0
 RETRY_S: Final = 0.5
 REVIEW_EVERY_S: Final = 30.0
 RECORD_EVERY_S: Final = 300.0
-"""Looking for local edits parses the file, which takes seconds with thousands of services."""
+"""Looking for local edits reads the file and its includes."""
 
+_COMPARED_AT_ONCE: Final = 100
 _LOADED_KEPT: Final = 3
 """The latest file that was read may have been refused."""
 _NO_SERVICES: Final = "services: {}\n"
@@ -93,39 +95,48 @@ class Start(Struct, frozen=True, kw_only=True):
     trouble: str = ""
 
 
-@dataclass(frozen=True, kw_only=True)
 class HostFile:
     """This host's configuration file and environment. Every method blocks, and raises ConfigError."""
 
-    path: Path
-    peer: str | None
-    environ: Mapping[str, str]
-    keep_history: bool = True
-    _loaded: dict[str, list[Source]] = field(default_factory=dict)
+    def __init__(
+        self, *, path: Path, peer: str | None, environ: Mapping[str, str], keep_history: bool = True
+    ) -> None:
+        self.path = path
+        self.parse = TreeCache().parse
+        self._environ = environ
+        self._keep_history = keep_history
+        self._loader = Loader(path, peer=peer, environ=environ, parse=self.parse)
+        self._loading = threading.Lock()
+        self._loaded: dict[str, tuple[Source, ...]] = {}
+        self._flattened = lru_cache(maxsize=1)(self._flatten)
 
     def load(self, text: str | None) -> Settings:
         """The settings of a revision's text on this host, or with None those of the local file."""
-        files: list[Source] = []
-        loaded = load(self.path, peer=self.peer, environ=self.environ, revision=text, files_read=files)
+        with self._loading:
+            loaded, files = self._loader.load(text)
         loaded = located(loaded, self.path)
         check_permissions(loaded)
         if text is None:
             self._loaded.pop(loaded.config_hash, None)
-            self._loaded[loaded.config_hash] = [replace(one, tree=None) for one in files]  # trees are large
+            self._loaded[loaded.config_hash] = files
             for old in list(self._loaded)[:-_LOADED_KEPT]:
                 self._loaded.pop(old, None)
-        return loaded if self.keep_history else replace(loaded, history=HistorySettings(is_on=False))
+        return loaded if self._keep_history else replace(loaded, history=HistorySettings(is_on=False))
 
     def text(self) -> str:
         """The local file with its includes."""
-        return flatten(self.path, self.environ)
+        files = read_files(self.path, self._environ, self.parse)
+        return self._flattened(tuple(replace(one, tree=None) for one in files))
 
     def text_as_loaded(self, settings: Settings | None = None) -> str:
         """The local file as it was when it gave `settings`, or was last loaded; else as it is now."""
         files = self._loaded.get(settings.config_hash if settings else ["", *self._loaded][-1])
-        if files is None:
-            return self.text()
-        return flatten_files([replace(one, tree=parse(one.text)[0]) for one in files])
+        return self.text() if files is None else self._flattened(files)
+
+    def _flatten(self, files: tuple[Source, ...]) -> str:
+        return flatten_files(
+            [replace(one, tree=self.parse(one.text, at)[0]) for at, one in enumerate(files)], self.parse
+        )
 
     def start(self) -> Start:
         """The revision that this peer ran last, which needs no quorum; else the local file.
@@ -208,6 +219,7 @@ class Revisions:
         clock: Clock,
         new_id: Callable[[], str],
     ) -> None:
+        self.parse = file.parse
         self._file = file
         self._settings = settings
         self._me = settings().me
@@ -236,7 +248,9 @@ class Revisions:
         while revision != (latest := in_force(self._cluster.state.revisions)):
             revision, masked = latest, ""
             with suppress(ConfigError):  # the restore says that the text is missing
-                masked = await asyncio.to_thread(mask, await self.text(revision)) if revision else ""
+                masked = (
+                    await asyncio.to_thread(mask, await self.text(revision), self.parse) if revision else ""
+                )
         return await self._cluster.backup(masked)
 
     async def load(self, text: str | None) -> Settings:
@@ -246,7 +260,7 @@ class Revisions:
         # Unlike a file, a revision is not empty by accident: its changes were confirmed.
         if refusal := reload_refusal(replace(self._settings(), services={}), new):
             raise ConfigError(refusal)
-        return new
+        return sharing_services(self._settings(), new)
 
     async def accept(self, text: str | None) -> Settings:
         """Check a proposed text on this host and store it durably."""
@@ -332,8 +346,8 @@ class Revisions:
         before = self._store.read(current.local_hash)
         if before is None or before == local.encode():
             return ()
-        edited = {change.path for change in changes(before.decode(), local)}
-        return tuple(change.path for change in changes(text, local) if change.path in edited)
+        edited = {change.path for change in changes(before.decode(), local, self.parse)}
+        return tuple(change.path for change in changes(text, local, self.parse) if change.path in edited)
 
     async def _runnable(self, text: str | None) -> Settings:
         """As `load`, but a program or certificate that only the new text misses is an error too."""
@@ -458,6 +472,16 @@ class Texts(Protocol):
         """Remove the other texts."""
 
 
+async def _channels_to_notify(old: Settings, new: Settings) -> tuple[str, ...]:
+    """In steps, because many routes and thousands of services take seconds."""
+    rerouted: set[str] = set()
+    for count, channels in enumerate(rerouted_channels(old, new), start=1):
+        rerouted |= channels
+        if count % _COMPARED_AT_ONCE == 0:
+            await asyncio.sleep(0)  # noqa: TID251 - only lets the other tasks run
+    return channels_to_notify(old, new, [rerouted])
+
+
 class RevisionFollower:
     """Answers proposed revisions and runs the one in force. `text` is what runs; None for the local file."""
 
@@ -496,7 +520,7 @@ class RevisionFollower:
 
     def load(self, file: HostFile) -> Settings:
         """The settings for a reload. Blocks."""
-        settings = file.load(self.text)
+        settings = sharing_services(self._settings(), file.load(self.text))
         return _without_revoked_tokens(settings, self._current) if self.text is None else settings
 
     async def reload(self, reload_peer: Callable[[], Awaitable[str]]) -> str:
@@ -566,7 +590,7 @@ class RevisionFollower:
                 text = None if revision.is_release else await self._texts.text(revision)
                 self._accepted = (revision.id, text, await self._texts.accept(text))
             new = self._accepted[2]
-            answer = PeerAnswer(notify=channels_to_notify(self._settings(), new))
+            answer = PeerAnswer(notify=await _channels_to_notify(self._settings(), new))
         except ConfigError as error:
             if isinstance(error, MissingTextError) and self._clock.now().boot < self._asked[1] + FETCH_FOR_S:
                 return False

@@ -6,12 +6,20 @@ checkpoints, and every peer votes on an outage that is notified once.
 
 from __future__ import annotations
 
+import contextlib
 from pathlib import Path
 
 import pytest
+from benchmarks.table import Build
+from click.testing import CliRunner
 from compat import stored
 from compat.mixed import Mixed
 from compat.release import RELEASES, Release
+from support.cluster.processes import Cluster, Target
+from support.ports import free_port
+from support.sinks.http import HttpSink
+
+from watchtower.cli.main import main
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.parametrize("release", RELEASES, ids=str)]
 
@@ -36,6 +44,21 @@ def test_an_upgrade_peer_by_peer(release: Release, tmp_path: Path, full: bool) -
         assert cluster.notified() == cluster.at_first + OUTAGE * 3
         for peer in cluster.names:
             assert stored.lost(cluster, peer, answers) == []
+
+
+def test_the_new_status_command_sees_an_outage_at_old_peers(release: Release, tmp_path: Path) -> None:
+    """In a pipe it asks only for what is not up, with a filter that 0.1.0 does not know."""
+    with contextlib.closing(Target()) as target, HttpSink() as sink:
+        services = f"up: {target.url}\ngone: tcp://127.0.0.1:{free_port()}"
+        cluster = Cluster(
+            tmp_path, names=("a",), services=services, notify=f"hook: json://127.0.0.1:{sink.port}/"
+        )
+        with Build.of_release(release.name, tmp_path).running(cluster):
+            cluster.wait_verdict("gone", "down")
+            cluster.wait_verdict("up", "up")
+            result = CliRunner().invoke(main, ["status", "--url", f"127.0.0.1:{cluster.http['a']}"])
+    assert result.exit_code == 2
+    assert "1 of 2 services not up: gone down" in result.output
 
 
 @pytest.mark.full

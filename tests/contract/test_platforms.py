@@ -67,7 +67,8 @@ async def main():
     fails = job("fails", 'cd "$0"; mkdir failed && exec 3> held && { sleep 100 & }; echo full; exit 2')
     results = asyncio.Queue()
     workers = supervisor.Workers(
-        settings(hangs, fails, probe=ProbeSettings(workers=1)), SystemClock(), results.put_nowait,
+        settings(hangs, fails, probe=ProbeSettings(workers=1)), SystemClock(),
+        lambda result, _age_s: results.put_nowait(result),
         first=lambda: ("hangs", "fails"), links=tuple, on_unanswered=len,
     )
     running = asyncio.create_task(workers.run())

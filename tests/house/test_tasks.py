@@ -14,6 +14,7 @@ STARTERS = ("create_task", "ensure_future", "Task", "Thread", "Timer", "run_coro
 UNSUPERVISED = (
     ("supervision.py", "the supervisor itself"),
     ("shutdown.py", "awaited after the handover"),
+    ("editor.py", "awaited by the plan"),
     ("chaos/runner.py", "awaited by the guard of the experiment"),
     ("cluster/links.py", "the writer of a link ends with its connection, which ends the reader"),
     ("history/shared.py", "awaited by every request for these latencies"),
@@ -21,7 +22,7 @@ UNSUPERVISED = (
     ("probes/net/authoritative.py", "awaited by the race"),
     ("web/heartbeats.py", "awaited by every request with this ping"),
     ("chaos/guardian.py", "thread: only reaps a process"),
-    ("cluster/disk.py", "thread: its result goes to the caller"),
+    ("cluster/alert_file.py", "thread: its result goes to the caller"),
     ("cluster/link_thread.py", "thread: an essential task watches it"),
     ("cluster/raft.py", "thread: an essential task watches it"),
     ("history/store.py", "thread: a failed pass is logged, shown as trouble, and followed by the next"),

@@ -20,7 +20,14 @@ from msgspec import Struct
 
 ROOT: Final = Path(__file__).resolve().parent.parent.parent
 MUTMUT: Final = Path(sys.executable).with_name("mutmut")
-FILES: Final = ("ledger/state_machine", "ledger/outbox", "verdicts/quorum", "ledger/incidents")
+FILES: Final = (
+    "ledger/state_machine",
+    "ledger/outbox",
+    "ledger/decisions",
+    "ledger/pruning",
+    "verdicts/quorum",
+    "ledger/incidents",
+)
 TESTS: Final = (
     "tests/unit/core",
     "tests/scenarios",

@@ -36,8 +36,9 @@ from watchtower.core.alerting import (
     queue,
 )
 from watchtower.core.commands import Answer, ClaimLease, Release
+from watchtower.core.ledger import decisions, outbox, pages, peers, pruning, state_machine
+from watchtower.core.ledger import digests as ledger_digests
 from watchtower.core.ledger import incidents as ledger_incidents
-from watchtower.core.ledger import outbox, pages, peers, state_machine
 from watchtower.core.model import (
     Arrival,
     NoticeKind,
@@ -57,8 +58,8 @@ from watchtower.notify import claims, digests, watchdog
 from watchtower.notify.claims import Claims, Timers
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.recorder import Ending, Found, Trace
-from watchtower.probes import votes
-from watchtower.probes.votes import Vantage
+from watchtower.probes import proof, votes
+from watchtower.probes.others import Others
 from watchtower.web import health
 from watchtower.web.api import status as status_api
 from watchtower.web.refused_pings import RefusedPings
@@ -101,7 +102,7 @@ def _(patch):
     patch(state_machine._EFFECTS, ClaimLease, claim)
 
 
-@fault("lease-by-epoch", Seed("ideal", 14))
+@fault("lease-by-epoch", Seed("ideal", 89))
 def _(patch):
     """A lease claim of the right epoch is granted without any other check."""
 
@@ -374,7 +375,7 @@ def _(patch):
     """A sender does not check silences again."""
     real = muting.unwanted
 
-    def faulty_unwanted(state, settings, item, now_wall):
+    def faulty_unwanted(state, settings, item, now_wall, _active=None):
         if item.kind is NoticeKind.DIGEST:
             return "" if outbox.worth_sending(state, item) else "nothing left"
         return real(State(incidents=state.incidents), settings, item, now_wall)
@@ -422,7 +423,7 @@ def _(patch):
         if item is not None and item.stage is Stage.CLAIMED and command.outcome is not Outcome.ACCEPTED:
             entry = replace(entry, by=item.owner, session=item.session)
             command = replace(command, attempt=item.attempt)
-        return outbox.settle(state, entry, command)
+        return state_machine._settle(state, entry, command)
 
     patch(state_machine._EFFECTS, c.Settle, settle)
 
@@ -441,10 +442,10 @@ def _(patch):
 def _(patch):
     """A resolution goes only to channels where the alert is known to be delivered."""
 
-    def faulty_notified_channels(state, incident):
+    def faulty_notified_channels(_state, mine):
         items = (
-            item for item in state.notifications.values()
-            if item.incident == incident and item.kind is not NoticeKind.RESOLVED
+            item for item in mine
+            if item.kind is not NoticeKind.RESOLVED
             and item.stage is Stage.DELIVERED
         )  # fmt: skip
         return tuple(dict.fromkeys(item.channel for item in sorted(items, key=lambda item: item.order)))
@@ -455,7 +456,7 @@ def _(patch):
 @fault("settling does not look again", Walk("protocol", 9))
 def _(patch):
     """Notifications of a closed incident are not reconsidered when an attempt is settled."""
-    patch(outbox, "tidy", lambda state: state)
+    patch(pruning, "tidy", lambda state: state)
 
 
 @fault("superseded counts as told", Walk("digests-silenced", 122))
@@ -479,8 +480,8 @@ def _(patch):
     """A digest is sent with members that are silenced."""
     real = muting._unwanted_digest
 
-    def faulty_unwanted_digest(state, settings, digest, now_wall):
-        found = real(state, settings, digest, now_wall)
+    def faulty_unwanted_digest(state, digest, active):
+        found = real(state, digest, active)
         return "" if found.startswith("part of it") else found
 
     patch(muting, "_unwanted_digest", faulty_unwanted_digest)
@@ -489,7 +490,7 @@ def _(patch):
 @fault("digests overtake", Walk("digests-bad-channel", 282))
 def _(patch):
     """A digest takes a notification that waits behind one that is being sent."""
-    patch(outbox, "_in_order", lambda _state, _members: True)
+    patch(ledger_digests, "_in_order", lambda _state, _members: True)
 
     def joining(items):
         return [item for item in items if outbox.is_waiting(item) and item.kind.is_of_incident]
@@ -500,7 +501,7 @@ def _(patch):
 @fault("digests are overtaken", Walk("digests-bad-channel", 9))
 def _(patch):
     """The members of a digest do not hold back later notifications."""
-    patch(outbox, "is_unfinished", lambda _state, item: not item.stage.finished)
+    patch(outbox, "unfinished", State.queued)
 
 
 @fault("closing does not look into digests", Walk("digests-stormy", 7))
@@ -521,14 +522,18 @@ def _(patch):
     def refusal(state, command, known, members):
         return digest_refusal(state, command, known and replace(known, stage=Stage.PENDING), members)
 
-    digest_refusal = outbox._refusal
-    patch(outbox, "_refusal", refusal)
+    digest_refusal = ledger_digests._refusal
+    patch(ledger_digests, "_refusal", refusal)
 
 
 @fault("told by itself and in a digest", Walk("digests", 15))
 def _(patch):
     """A notification that is being sent joins a digest too."""
-    patch(outbox, "_may_join", lambda item, channel: item.kind.is_of_incident and item.channel == channel)
+    patch(
+        ledger_digests,
+        "_may_join",
+        lambda item, channel: item.kind.is_of_incident and item.channel == channel,
+    )
 
     def joining(items):
         return [item for item in items if item.kind.is_of_incident]
@@ -595,19 +600,19 @@ def _(patch):
 @fault("transitions ignore votes that changed", Walk("protocol-stormy", 2))
 def _(patch):
     """A transition is not compared with the votes it was decided on."""
-    real = state_machine._transition_refusal
+    real = decisions._transition_refusal
 
     def refusal(state, entry, command, *, is_open):
         same = replace(command, rev=state.rev(command.service))
         return real(state, entry, same, is_open=is_open)
 
-    patch(state_machine, "_transition_refusal", refusal)
+    patch(decisions, "_transition_refusal", refusal)
 
 
 @fault("transitions ignore the incident", Walk("protocol", 1))
 def _(patch):
     """A transition is not compared with the incident it was decided on."""
-    real = state_machine._transition_refusal
+    real = decisions._transition_refusal
 
     def refusal(state, entry, command, *, is_open):
         row = state.service(command.service)
@@ -615,7 +620,7 @@ def _(patch):
         is_open = row.open if isinstance(command, c.Open) else is_open
         return real(state, entry, replace(command, incident=row.incident), is_open=is_open)
 
-    patch(state_machine, "_transition_refusal", refusal)
+    patch(decisions, "_transition_refusal", refusal)
 
 
 @fault("ineligible-counted", Seed("ideal", 9))
@@ -646,7 +651,7 @@ def _(patch):
     def mild(context_, subject, level):
         return context.severity(subject, level, context_.settings)
 
-    patch(context, "_severity_now", mild)
+    patch(context, "severity_now", mild)
 
 
 @fault("few-votes-end-nothing", PlanFile("without-ends-by-few"))
@@ -663,19 +668,15 @@ def _(patch):
 @fault("heeds-the-witness", PlanFile("without-overruling-the-witness"))
 def _(patch):
     """A witness, which probes nothing, counts as contradicting a peer that sees an outage."""
-    dissent = Vantage._dissent
+    compare = Others.compare
 
-    def by_all(self, state):
-        before = {track: track.service for track in self._tracks.values()}
-        for track, service in before.items():
-            track.service = replace(service, voters=self._settings.cluster.peer_names)
-        try:
-            return dissent(self, state)
-        finally:
-            for track, service in before.items():
-                track.service = service
+    def by_all(self, track):
+        service = track.service
+        track.service = replace(service, voters=self._settings.cluster.peer_names)
+        compare(self, track)
+        track.service = service
 
-    patch(Vantage, "_dissent", by_all)
+    patch(Others, "compare", by_all)
 
 
 @fault("late-peer-is-partial", Scenario("verdicts/one_peer_sees_the_recovery_late"))
@@ -687,7 +688,7 @@ def _(patch):
 @fault("stale-vote-is-a-failure", Scenario("verdicts/one_peer_probes_again_much_later"))
 def _(patch):
     """A vote from before the recovery counts although its peer has not probed since."""
-    patch(evaluate, "_probed_within_s", lambda _service: 0.0)
+    patch(evaluate, "probed_within_s", lambda _service: 0.0)
 
 
 @fault("old-report-is-a-recovery", Scenario("peers/dead_peer_loses_a_down_vote"))
@@ -711,7 +712,7 @@ def _(patch):
     patch(quorum, "runs_another_file", lambda *_: False)
 
 
-@fault("waits-for-agreement", PlanFile("without-a-file-in-force"))
+@fault("waits-for-agreement", Scenario("delivery/three_files_and_a_dead_alerter"))
 def _(patch):
     """With three different files nothing is decided."""
     patch(deciding, "_is_in_force_somewhere", lambda _context: True)
@@ -742,8 +743,8 @@ def _(patch):
 @fault("ends-by-own-file", PlanFile("without-waiting-for-agreement"))
 def _(patch):
     """Incidents of services that are not in the alerter's file end, whatever the others run."""
-    transitions = deciding._transitions
-    patch(deciding, "_transitions", lambda context_: chain(transitions(context_), deciding.orphans(context_)))
+    transitions = deciding.transitions
+    patch(deciding, "transitions", lambda context_: chain(transitions(context_), deciding.orphans(context_)))
 
 
 @fault("new-hash-at-once", PlanFile("without-the-old-hash"))
@@ -777,7 +778,7 @@ def _(patch):
     patch(announce, "_sent_without", lambda *_: None)
 
 
-@fault("one-channel-is-enough", PlanFile("alert-lost-for-one-channel"))
+@fault("one-channel-is-enough", Scenario("channels/broken_channel_is_replaced"))
 def _(patch):
     """A channel whose command was lost gets no alert if another one has it."""
     patch(announce, "_sent_without", lambda *_: None)
@@ -872,7 +873,7 @@ def _(patch):
 def _(patch):
     """Whatever fails mutes its dependents, without a limit."""
     patch(muting, "_may_suppress", lambda root, *_: root is not None)
-    patch(muting, "_limit_wall", lambda *_: math.inf)
+    patch(muting, "limit_wall", lambda *_: math.inf)
 
 
 @fault("believes-causes-of-no-route", Scenario("dependencies/a_cause_nobody_hears_hides_nothing"))
@@ -1037,7 +1038,7 @@ def _(patch):
 @fault("trusts-no-service", PlanFile("without-proof-by-services"))
 def _(patch):
     """Services that answer do not prove that the network works."""
-    patch(votes, "_ANSWERED", ())
+    patch(proof, "_ANSWERED", ())
 
 
 @fault("has-one-way-out", PlanFile("without-a-second-way"))
@@ -1133,7 +1134,13 @@ def _(patch):
     patch(QuorumLoss, "_in_doubt", lambda _self, _now, alert: alert)
 
 
-@fault("trusts-an-alert-that-it-could-not-end", PlanFile("ended-only-by-the-others"))
+@fault(
+    "trusts-an-alert-that-it-could-not-end",
+    UnitTest(
+        "unit.core.test_quorum_loss",
+        "test_an_alert_whose_end_could_not_be_sent_does_not_stand_for_the_next_outage",
+    ),
+)
 def _(patch):
     """An alert whose recovery a cut-off peer could not send stands for the next outage."""
     in_doubt, sent = QuorumLoss._in_doubt, QuorumLoss.sent
@@ -1186,21 +1193,32 @@ def _(patch):
     patch(retraction, "_deliveries", lambda *_: [])
 
 
-@fault("recoveries-cross-alerts", PlanFile("recovery-overtakes-an-alert"))
+@fault(
+    "recoveries-cross-alerts",
+    UnitTest("unit.core.test_quorum_loss", "test_an_alert_that_a_recovery_may_have_overtaken_is_retracted"),
+)
 def _(patch):
     """A late recovery stays the last word about a new outage."""
     patch(QuorumLoss, "_note_crossed", lambda *_: None)
 
 
 @fault(
-    "orders-by-two-clocks", PlanFile("alert-and-recovery-in-flight"), PlanFile("sent-after-its-retraction")
+    "orders-by-two-clocks",
+    UnitTest("unit.core.test_quorum_loss", "test_a_second_end_waits_for_a_slow_alert"),
+    PlanFile("sent-after-its-retraction"),
 )
 def _(patch):
     """An alert is taken for ended by a recovery that arrived before it, but is dated after it."""
     patch(retraction, "ended_again", lambda *_: None)
 
 
-@fault("trusts-an-end-in-flight", PlanFile("retracted-while-its-end-was-in-flight"))
+@fault(
+    "trusts-an-end-in-flight",
+    UnitTest(
+        "unit.core.test_quorum_loss",
+        "test_an_alert_that_is_delivered_while_its_retraction_is_under_way_is_ended_again",
+    ),
+)
 def _(patch):
     """A peer takes a recovery in flight for the last word after the alerts that it retracts."""
     again = retraction.ended_again
@@ -1229,8 +1247,8 @@ def _(patch):
 )
 def _(patch):
     """The key of a page is lost with the reminder that has opened it."""
-    outdated = outbox._outdated
-    patch(outbox, "_outdated", lambda state: outdated(replace(state, gate=outbox.OPENERS_SINCE - 1)))
+    outdated = pruning._outdated
+    patch(pruning, "_outdated", lambda state: outdated(replace(state, gate=pruning.OPENERS_SINCE - 1)))
 
 
 @fault("reminds-of-what-is-seen-up", Scenario("escalation/reminders_need_a_failure"))
@@ -1257,13 +1275,24 @@ def _(patch):
     patch(QuorumLoss, "recoveries", property(lambda _self: ()))
 
 
-@fault("repeats-need-no-end", PlanFile("repeated-after-its-end"))
+@fault(
+    "repeats-need-no-end",
+    UnitTest(
+        "unit.core.test_quorum_loss",
+        "test_a_later_attempt_elsewhere_does_not_hide_where_an_alert_may_have_arrived",
+    ),
+)
 def _(patch):
     """A page that a cut-off peer opens again after another has closed it stays open."""
     patch(unconfirmed, "has_unknown_attempt", lambda *_: False)
 
 
-@fault("leaves-the-end-to-the-idle", PlanFile("repeated-after-its-end"))
+@fault(
+    "leaves-the-end-to-the-idle",
+    UnitTest(
+        "unit.core.test_quorum_loss", "test_an_end_is_not_left_to_a_peer_that_has_ended_the_alert_before"
+    ),
+)
 def _(patch):
     """The end of a repeated alert is left to a peer that has ended it before, and asks no more."""
     complete_round = PeerAnswers.complete_round
@@ -1283,7 +1312,12 @@ def _(patch):
     patch(peers, "REDATES_SINCE", math.inf)
 
 
-@fault("yields-before-asking", PlanFile("taken-over-by-an-ended-alert"))
+@fault(
+    "yields-before-asking",
+    UnitTest(
+        "unit.core.test_quorum_loss", "test_the_ledger_takes_nothing_over_before_the_other_peers_are_asked"
+    ),
+)
 def _(patch):
     """An alert of the ledger takes over although another peer has sent its recovery."""
 
@@ -1313,7 +1347,12 @@ def _(patch):
     patch(QuorumLoss, "_draft", faulty_draft)
 
 
-@fault("one-channel-for-an-id", PlanFile("one-alert-two-channels"))
+@fault(
+    "one-channel-for-an-id",
+    UnitTest(
+        "unit.core.test_quorum_loss", "test_one_alert_that_two_peers_have_delivered_is_ended_on_both_channels"
+    ),
+)
 def _(patch):
     """Of two channels that have got one alert from different peers, one is forgotten."""
 
@@ -1329,7 +1368,12 @@ def _(patch):
     patch(alerts, "is_misdated", lambda *_: False)
 
 
-@fault("slows-a-takeover", PlanFile("claim-on-a-slowed-channel"))
+@fault(
+    "slows-a-takeover",
+    UnitTest(
+        "unit.core.alerting.test_delivery", "test_the_claim_of_a_dead_peer_is_taken_over_on_a_slow_channel"
+    ),
+)
 def _(patch):
     """The claim of a dead peer waits for the hourly slow-down, and all of its lane with it."""
     pause = delivery._pause
@@ -1343,7 +1387,10 @@ def _(patch):
     patch(RefusedPings, "keep", lambda *_: None)
 
 
-@fault("blames-the-silent", PlanFile("without-time-to-report"))
+@fault(
+    "blames-the-silent",
+    UnitTest("unit.core.test_view", "test_reports_that_begin_again_are_noticed"),
+)
 def _(patch):
     """A peer that could not report without a quorum counts as dead when it is back."""
     patch(views, "STILL_S", float("inf"))

@@ -148,7 +148,7 @@ class Dispatcher:
     def _due(
         self, state: State, session: int, channels: dict[str, ChannelState], now: Instant
     ) -> Iterator[Notification]:
-        items = queue.sendable(state)
+        items = queue.sendable(state, self._settings)
         for item in () if self.is_draining or session == 0 else items:
             is_mine = item.sender == self._me and not item.stage.finished and item.id not in self._held
             is_free = item.stage is Stage.PENDING or now.boot >= self._seen[item.id][1] + RIVAL_WAITS_S

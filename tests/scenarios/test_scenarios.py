@@ -14,7 +14,11 @@ from scenarios import index
 from scenarios.script import read
 from scenarios.world import World
 
+from watchtower.core.agenda import Agenda
+from watchtower.core.decide import decide
 from watchtower.core.model import Arrival, Stage
+from watchtower.core.verdicts import evaluate
+from watchtower.core.verdicts.observer import Observer
 
 SLOW_FROM_S = 200
 """The cost of a script grows with the time that it covers."""
@@ -28,8 +32,8 @@ SLOW_FROM_S = 200
     ],
     ids=lambda path: f"{path.parent.name}/{path.stem}",
 )
-def test_scenario(path: Path, full: bool) -> None:
-    """The script gives its golden trace and keeps the delivery guarantees; with --full, twice."""
+def test_scenario(path: Path, full: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The script gives its golden trace and keeps the delivery guarantees; so do full passes."""
     script = read(path)
     world = World(script)
     trace = "\n".join(world.run()) + "\n"
@@ -39,6 +43,8 @@ def test_scenario(path: Path, full: bool) -> None:
     else:
         assert trace == script.golden
     if full:
+        monkeypatch.setattr(Observer, "observe", staticmethod(evaluate.observe))
+        monkeypatch.setattr(Agenda, "decide", staticmethod(decide))
         assert "\n".join(World(read(path)).run()) + "\n" == trace
 
 

@@ -23,8 +23,9 @@ from support.core.builders import peer_services, service, settings
 from watchtower.config.loader import load
 from watchtower.core import commands as c
 from watchtower.core import matching, revisions
+from watchtower.core.agenda import Agenda
 from watchtower.core.commands import Answer, Command, Entry
-from watchtower.core.decide import decide, may_claim
+from watchtower.core.decide import may_claim
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import (
     HOUR_S,
@@ -42,7 +43,7 @@ from watchtower.core.model import (
 from watchtower.core.rollout import channels_to_notify
 from watchtower.core.settings import PEER_PREFIX, Service, Settings
 from watchtower.core.targets import HeartbeatTarget, Target
-from watchtower.core.verdicts import evaluate
+from watchtower.core.verdicts.observer import Observer
 from watchtower.core.view import View, listen
 from watchtower.probes.kinds.tcp import TcpTarget
 
@@ -74,6 +75,7 @@ class Process:
         self.settings = config
         self.dispatcher = dispatcher
         self.view = View(me=name, started_boot=boot)
+        self.observer, self.agenda = Observer(), Agenda()
         self.state = State()
         self.reported_boot = 0.0
         self.renewed_boot = 0.0
@@ -277,7 +279,7 @@ class World:
 
     def observe(self, process: Process, now: Instant) -> None:
         """Evaluate all verdicts, and trace those of the alerter that change."""
-        held_verdicts = evaluate.observe(process.state, process.settings, process.view, now)
+        held_verdicts = process.observer.observe(process.state, process.settings, process.view, now)
         process.view = replace(process.view, held_verdicts=held_verdicts)
         if process.state.lease.holder != process.name or process.name in self.silent:
             return
@@ -300,7 +302,7 @@ class World:
         absence = "leaving" if process.is_leaving else ""
         absence = absence or ("draining" if now.boot < process.drained_until_boot else "")
         if holds and now.boot < process.lease_until_boot and not absence:
-            for command in decide(process.state, process.settings, process.view, now):
+            for command in process.agenda.decide(process.state, process.settings, process.view, now):
                 self.submit(process, command)
         doubt = self.unhealthy.get(process.name, "")
         refusal = absence or may_claim(

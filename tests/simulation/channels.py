@@ -36,6 +36,7 @@ from watchtower.notify.text_formats import plain
 from watchtower.notify.transport import fit
 
 SENDS_MAX: Final = 2
+FILTERED: Final = Ending(outcome=Outcome.REJECTED, detail="spam", is_permanent=True, is_about_content=True)
 
 
 class Receipt(Struct, frozen=True, kw_only=True):
@@ -81,6 +82,8 @@ class SimChannel:
         self.mode_peers: tuple[str, ...] = ()
         self.wait_s = 0.0
         self.slow_s = 0.0
+        self.filtered = ""
+        """The service that no message may be about."""
         self.tried: set[str] = set()
         self.received: list[Receipt] = []
         self.amended: set[str] = set()
@@ -312,6 +315,8 @@ class SimTransport:
         """At the channel; whatever has become of the sender since."""
         channel, message = attempt.channel, attempt.message
         mode = channel.mode_for(self._sender.name)
+        if mode == "accepts" and channel.filtered and channel.filtered in dict(_about(message)):
+            mode, exchange.refused = "forbids", FILTERED
         if mode not in ("accepts", "hangs", "loses answers", "is away"):
             channel.refused += 1
         else:

@@ -279,9 +279,12 @@ class History:
             self.log[number] = Applied(number=number, entry=entry, at=self.now(), process=process, ok=ok)
             self.note(f"entry {number} {type(entry.command).__name__} of {entry.by} {ok}")
         elif known.entry != entry or known.ok != ok:
-            text = (
+            self.clash(
                 f"entry {number}: {process} applied {entry.command}, "
                 f"{known.process} had {known.entry.command}"
             )
-            if len(self.clashes) < 20:
-                self.clashes.append(f"{self.now():.2f} {text}")
+
+    def clash(self, text: str) -> None:
+        """Two computations that must agree do not."""
+        if len(self.clashes) < 20:
+            self.clashes.append(f"{self.now():.2f} {text}")

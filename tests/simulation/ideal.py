@@ -27,17 +27,18 @@ from watchtower.core.ledger import state_machine
 from watchtower.core.model import State
 from watchtower.core.settings import PeerSettings
 from watchtower.core.status import ClusterStatus
-from watchtower.probes import scheduler
+from watchtower.probes import schedule, scheduler
 
 PACE: Final = (
     (peer, "PASS_EVERY_S", 1.5),
     (peer, "REPORT_CHECK_EVERY_S", 2.0),
+    (peer, "IDLE_TICK_S", 1.5),
     (peer, "GROUP_COMMIT_S", 0.3),
     (quorum_loss, "STEP_EVERY_S", 3.0),
     (peer, "LAG_CHECK_EVERY_S", 3.0),
     (scheduler, "WAKE_AT_LEAST_S", 3.0),
-    (scheduler, "SLOT_S_MIN", 0.2),
-    (scheduler, "SLOT_S_MAX", 0.2),
+    (schedule, "SLOT_S_MIN", 0.2),
+    (schedule, "SLOT_S_MAX", 0.2),
 )
 """Whose pace is slower here, and what it is."""
 
@@ -128,7 +129,7 @@ class IdealRaft:
         return self._is_started
 
     is_alive = is_started
-    tick_gap_s = 0.0
+    tick_gap_s = commit_age_s = 0.0
 
     def start(self, on_tick: Callable[[int], None], on_fault: OnReason) -> Future[None]:
         """Begin with what this host held, or a little less: the rest is replayed."""

@@ -102,7 +102,7 @@ class Injector:
             self._right_file(host)
             world.start(host)
         for channel in world.channels.values():
-            channel.mode, channel.mode_peers = "accepts", ()
+            channel.mode, channel.mode_peers, channel.filtered = "accepts", (), ""
         world.prometheus.is_dead = False
         for service in world.targets.names:
             for peer in world.peers:
@@ -711,6 +711,13 @@ class Injector:
 
     def _willing(self, channel: SimChannel) -> None:
         channel.mode, channel.mode_peers = "accepts", ()
+
+    def filter(self, fault: Fault, who: tuple[str, ...]) -> str:
+        """A channel refuses every message about one service, for its content."""
+        channel = self._world.channels[who[0]]
+        channel.filtered = who[1]
+        self._later(fault, setattr, channel, "filtered", "")
+        return ""
 
     def slow(self, fault: Fault, who: tuple[str, ...]) -> str:
         """A channel takes `much` seconds for each request."""

@@ -26,6 +26,7 @@ from simulation.receivers import Delivery
 from simulation.stubs import HostFile, NoWeb, SimOtherPeers, SimReference, WatchedLease, no_reply
 from simulation.targets import Targets
 from simulation.texts import SimTexts, Stored
+from support.core.checked_passes import CheckedAgenda, CheckedObserver
 from support.raft.sim_disk import SimCrash, SimDisk
 
 from watchtower.chaos.duties import Duties
@@ -212,6 +213,8 @@ class Process:
                 ),
                 alert_file=self.host.alert_file,
                 revision=lambda: self.follower.running.number,
+                observer=CheckedObserver(world.history.clash),
+                agenda=CheckedAgenda(world.history.clash),
             )
         )
 

@@ -1,7 +1,7 @@
 """The Raft of one simulated process: the real engine, ticked by the world instead of by a thread.
 
 Stands in for cluster.raft.RaftThread. What arrives waits in an inbox while the process is paused or its
-disk is slow, and is taken in order, with one sync and one tick after it; otherwise it ticks every 50 ms.
+disk is slow, and is taken in order, with one sync and one tick after it; otherwise it ticks at its deadlines.
 Time spent on the disk passes for this peer's Raft alone: what it says meanwhile leaves later.
 """
 
@@ -21,7 +21,7 @@ from support.raft.sim_disk import SimCrash
 from watchtower.cluster import frames
 from watchtower.cluster.engine import Done, Engine
 from watchtower.cluster.frames import FrameError, Message
-from watchtower.cluster.raft import TICK_S, OnReason
+from watchtower.cluster.raft import HAND_OVER_AGAIN_S, OnReason
 from watchtower.core.commands import Answer
 from watchtower.core.model import Instant
 from watchtower.core.settings import PeerSettings
@@ -129,7 +129,7 @@ class SimRaft:
         self._answers: list[tuple[Done, Answer | None]] = []
         self._transfers: deque[Callable[[], object]] = deque()
         self._is_called = False
-        self._ticked_at = 0.0
+        self._due_at = 0.0
         self._engine: Engine | None = None
         self._on_tick: Callable[[int], None] = lambda _index: None
         self._on_fault: OnReason = lambda _reason: None
@@ -160,6 +160,11 @@ class SimRaft:
         """Of no use to anybody here."""
         return 0.0
 
+    @property
+    def commit_age_s(self) -> float:
+        """As the engine has it."""
+        return self._engine.commit_age_s if self._engine else 0.0
+
     def start(self, on_tick: Callable[[int], None], on_fault: OnReason) -> Future[None]:
         """Replay what is on the disk, then listen."""
         self._on_tick, self._on_fault = on_tick, on_fault
@@ -177,7 +182,6 @@ class SimRaft:
             started.set_exception(ClusterError(engine.replica.halted))
             return started
         self._network.attach(self._process.name, self)
-        self._time.after(TICK_S, self._timer)
         started.set_result(None)
         return started
 
@@ -206,7 +210,7 @@ class SimRaft:
         deadline = self._time.now + HAND_OVER_S
         while self.status.role == "leader" and any(self.status.links.values()) and self._time.now < deadline:
             self._put(self.engine.transfer)
-            await asyncio.sleep(TICK_S / 5)  # noqa: TID251 - ticks on while the successor is elected
+            await asyncio.sleep(HAND_OVER_AGAIN_S)  # noqa: TID251 - ticks on while the successor is elected
         # Meanwhile it may have been killed.
         engine = self._engine
         if engine is not None:
@@ -260,17 +264,12 @@ class SimRaft:
             self._is_called = True
             self._time.at(self.clock.busy_until, self._turn)
 
-    def _timer(self) -> None:
-        if self._engine is None:
-            return
-        due = self._ticked_at + TICK_S / self._host_clock.rate
-        if self._time.now + 1e-6 >= due:
+    def _timer(self, due_at: float) -> None:
+        if due_at == self._due_at:
             self.call()
-            due = self._time.now + TICK_S
-        self._time.at(due, self._timer)
 
     def _turn(self) -> None:
-        """Take everything that has arrived, then tick once."""
+        """Take everything that has arrived, then tick if that is due."""
         self._is_called = False
         if self._engine is None or self._process.is_paused:
             return
@@ -285,7 +284,8 @@ class SimRaft:
                     call(*arguments)
             while self._transfers:
                 self._transfers.popleft()()
-            self._tick()
+            if self._time.now >= self._due_at or not self.engine.sleep_s:
+                self._tick()
         except SimCrash:
             pass
         if not self._process.has_power:
@@ -294,7 +294,8 @@ class SimRaft:
     def _tick(self) -> None:
         engine = self.engine
         is_good = engine.tick()
-        self._ticked_at = self.clock.true
+        self._due_at = self.clock.true + engine.sleep_s / self._host_clock.rate
+        self._time.at(self._due_at, self._timer, self._due_at)
         answers, self._answers = self._answers, []
         if self.clock.busy_until > self._time.now:
             # Nobody sees what this tick did before the disk has let it go on.

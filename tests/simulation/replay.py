@@ -117,22 +117,29 @@ class Replay:
         command = applied.entry.command
         self._check_session(before, applied)
         self._check_runs(applied)
-        if isinstance(command, c.Open):
-            self._open(before, command, applied)
-        elif isinstance(command, c.Close):
-            self._close(before, command, applied)
-        elif isinstance(command, c.Shift):
-            self.shifts.append((applied.at, command.service))
-        elif isinstance(command, c.Claim):
+        for one in members(command):
+            self._transition(before, one, applied)
+        if isinstance(command, c.Claim):
             self._claim(command, applied)
         elif isinstance(command, c.Settle):
             self._settle(command, applied)
-        elif isinstance(command, c.Coalesce):
-            self.digest_of |= dict.fromkeys(command.members, command.draft.id)
         elif isinstance(command, c.ClaimLease):
             self._lease(before, applied)
         if self.state.notifications is not before.notifications:
             self._write(before)
+
+    def _transition(self, before: State, command: c.Command, applied: Applied) -> None:
+        """A batch is accepted although some of it may be refused."""
+        if not isinstance(command, c.Transition):
+            return
+        if before.open_incident(command.service) is self.state.open_incident(command.service):
+            return
+        if isinstance(command, c.Open):
+            self._open(before, command, applied)
+        elif isinstance(command, c.Close):
+            self._close(before, command, applied)
+        else:
+            self.shifts.append((applied.at, command.service))
 
     def _check_runs(self, applied: Applied) -> None:
         active = [run.id for run in self.state.runs or () if run.is_active]
@@ -150,7 +157,7 @@ class Replay:
             )
 
     def _open(self, before: State, command: c.Open, applied: Applied) -> None:
-        number = self.state.last_incident
+        number = self.state.service(command.service).incident
         voters = self._voters(before)
         alert = self.state.incidents[number].alert
         self.opened[number] = Opened(
@@ -218,6 +225,8 @@ class Replay:
         for identifier, item in self.state.notifications.items():
             if item.stage is Stage.CANCELLED:
                 self.cancelled.add(identifier)
+            if item.digest:
+                self.digest_of[identifier] = item.digest
             if item.is_retracted:
                 self.retracted.add(identifier)
             if identifier not in before.notifications:
@@ -230,6 +239,11 @@ class Replay:
                     incident=item.incident,
                     instead_of=item.notice.instead_of,
                 )
+
+
+def members(command: c.Command) -> tuple[c.Command, ...]:
+    """The commands of a batch, or else the command."""
+    return command.commands if isinstance(command, c.Batch) else (command,)
 
 
 def votes_on(state: State, service: str, voters: list[str]) -> dict[Opinion, int]:

@@ -19,7 +19,9 @@ HEAD = "seed 1\npeers 3\n"
     ("faults", "stages"),
     [
         ("8 crash c for 45; 14 revise a", "applied without c"),
-        ("10 revise follower much 1; 10.03 crash alerter for 45", "applied"),
+        ("10 revise follower much 1; 10.03 crash alerter for 45", "applied without c"),
+        # Only on a whole second does the proposal wait for other entries, so here the alerter has answered.
+        ("10.5 revise follower much 1; 10.53 crash alerter for 45", "applied"),
         ("8 lack b for 10; 10 revise a; 25 revise a", "refused, applied"),
         ("10 revise a; 10 revise b", "applied"),
         ("10 revise a much 1; 15 wipe a for 2; 30 power-cut for 2; 45 release b", "applied, applied"),

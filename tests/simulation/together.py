@@ -19,6 +19,8 @@ SLOWED: Final = 0.15
 """The share of plans whose channels soon reach their hourly limit."""
 SPARED: Final = 0.25
 """The share of plans in which one peer sees a recovery that the others do not."""
+FILTERED: Final = 0.35
+"""The share of plans in which a channel refuses some messages for their content."""
 NEEDS: Final = {"shop": "db", "login": "db", "cart": "cache"}
 FEATURES: Final = (
     "dependencies", "silences", "maintenance", "acknowledgements", "rotations", "heartbeats", "alerts",
@@ -41,6 +43,7 @@ def draw_plan(seed: int, peers: int, level: str) -> Plan:
         faults.append(_at(random.uniform(15, 45), kind, who, random.uniform(60, 120)))
     faults += _dependents(random, lasts) + _waves(random, lasts) + _others(draw, random, lasts)
     faults += _spared(Random(f"spared {seed}"), draw.peers, faults)  # noqa: S311 - as above
+    faults += _filtered(Random(f"filtered {seed}"), faults)  # noqa: S311 - as above
     shape = replace(
         plan.shape,
         features="all",
@@ -102,6 +105,16 @@ def _spared(random: Random, peers: Sequence[str], faults: list[Fault]) -> list[F
         (0.5, _at(at + random.uniform(0, for_s), "acknowledge", (service,))),
     )
     return [fault for share, fault in wanted if random.random() < share]
+
+
+def _filtered(random: Random, faults: list[Fault]) -> list[Fault]:
+    """A channel refuses what names one service of a wave, as that begins or ends."""
+    outage = random.choice([one for one in faults if one.kind == "fail" and one.who[0] in NODES])
+    at, who = (
+        outage.at + random.choice((0, 0, outage.for_s)),
+        (random.choice(("chat", "pager")), outage.who[0]),
+    )
+    return [_at(at, "filter", who, random.uniform(10, 25))] if random.random() < FILTERED else []
 
 
 def _others(draw: Draw, random: Random, lasts: float) -> list[Fault]:

@@ -8,8 +8,9 @@ from itertools import count
 
 import pytest
 
+from watchtower.core.batches import ROUND_ENTRIES_MAX, rounds
 from watchtower.core.commands import Answer, Command, Gate
-from watchtower.peer import PROPOSAL_BATCH, propose
+from watchtower.peer import propose
 
 LOST, TOO_LONG, REFUSED = 3, 5, 7
 
@@ -43,25 +44,25 @@ def proposed(log: Log, number: int, batches: int = 1000) -> list[int]:
     """The commands that were proposed if the peer starts draining after some batches."""
     commands = tuple(Gate(epoch=1, version=n) for n in range(number))
     asked = count()
-    asyncio.run(propose(commands, log.submit, lambda: next(asked) >= batches))
+    asyncio.run(propose(rounds(commands, 1), log.submit, lambda: next(asked) >= batches))
     return log.proposed
 
 
 def test_commands_go_together_but_not_all_at_once() -> None:
     """A batch is submitted concurrently, and batches follow in order."""
     log = Log()
-    assert proposed(log, 3 * PROPOSAL_BATCH + 1) == list(range(3 * PROPOSAL_BATCH + 1))
-    assert log.most_under_way == PROPOSAL_BATCH
+    assert proposed(log, 3 * ROUND_ENTRIES_MAX + 1) == list(range(3 * ROUND_ENTRIES_MAX + 1))
+    assert log.most_under_way == ROUND_ENTRIES_MAX
 
 
 def test_after_one_whose_fate_is_unknown_no_more_follow(caplog: pytest.LogCaptureFixture) -> None:
     """What was under way with it is waited for; the rest is left to the next pass."""
     with caplog.at_level(logging.WARNING):
-        assert proposed(Log(lost=LOST), 2 * PROPOSAL_BATCH) == list(range(PROPOSAL_BATCH))
+        assert proposed(Log(lost=LOST), 2 * ROUND_ENTRIES_MAX) == list(range(ROUND_ENTRIES_MAX))
     assert "gate was not confirmed in time, it is checked again" in caplog.text
 
 
 def test_a_draining_peer_proposes_no_more() -> None:
     """No further command is submitted."""
-    assert proposed(Log(), 3 * PROPOSAL_BATCH, batches=1) == list(range(PROPOSAL_BATCH))
-    assert proposed(Log(), PROPOSAL_BATCH, batches=0) == []
+    assert proposed(Log(), 3 * ROUND_ENTRIES_MAX, batches=1) == list(range(ROUND_ENTRIES_MAX))
+    assert proposed(Log(), ROUND_ENTRIES_MAX, batches=0) == []

@@ -11,13 +11,13 @@ from unittest.mock import AsyncMock, Mock
 import msgspec
 import pytest
 from msgspec.structs import replace
-from support.core.builders import instant, service, settings, view
+from support.core.builders import down, instant, service, settings, view
 
-from watchtower.cluster import disk
-from watchtower.cluster.disk import FILE, AlertFile
-from watchtower.core.model import State
+from watchtower.cluster import alert_file, disk
+from watchtower.cluster.alert_file import FILE, AlertFile
+from watchtower.core.model import Severity, State
 from watchtower.core.status import Alert, ClusterStatus, OwnVotes, PeerAnswer
-from watchtower.quorum_loss import FORMAT, QuorumLossNotices, SavedAlerts, kept
+from watchtower.quorum_loss import FORMAT, QuorumDoc, QuorumLossNotices, SavedAlerts, kept
 
 ALERT = Alert(id="m1", by="a", channel="chat", subjects=("web",), at_wall=1.0, taken_by="chat")
 WHOLE = msgspec.json.encode(SavedAlerts(format=FORMAT, cluster="test", alerts=(ALERT,)))
@@ -42,32 +42,76 @@ def test_what_was_saved_is_there_after_a_restart(tmp_path: Path) -> None:
     assert [path.name for path in (tmp_path / "a").iterdir()] == [FILE]
 
 
-def test_the_alerts_of_other_peers_are_saved_once_for_each_change() -> None:
-    """Otherwise a peer that restarts alone repeats them, or takes a new outage for the old one."""
-    config, file = settings(service("web"), me="b"), AsyncMock()
-    notices = QuorumLossNotices(
-        Mock(now=lambda: instant(100.0)),
+def notices_of_b(clock, file, *, own=OwnVotes, leader="", ask_patiently=None) -> QuorumLossNotices:
+    """Peer b, to which no other answers in time."""
+    config = settings(service("web"), service("minor", severity=Severity.WARNING), me="b")
+    return QuorumLossNotices(
+        clock,
         lambda: "m2",
         lambda: config,
         lambda: view("b", 100.0),
-        cluster=Mock(state=State(), status=lambda: ClusterStatus(had_quorum=True)),
+        cluster=Mock(state=State(), status=lambda: ClusterStatus(had_quorum=True, leader=leader)),
         dispatcher=Mock(),
-        vantage=Mock(own_votes=lambda *_: OwnVotes()),
+        vantage=Mock(own_votes=lambda *_: own()),
         probe_now=Mock(),
         others=Mock(
             ask=AsyncMock(return_value={}),
-            ask_patiently=AsyncMock(return_value=None),
+            ask_patiently=ask_patiently or AsyncMock(return_value=None),
             unanswered_when_large=AsyncMock(return_value=frozenset()),
         ),
         file=file,
     )
+
+
+async def step(notices: QuorumLossNotices) -> None:
+    """One step, and all that it begins."""
+    async with asyncio.TaskGroup() as group:
+        notices._step(group)
+
+
+@pytest.mark.parametrize(
+    ("takes_s", "stepped"), [(0.1, [100, 101, 102, 103, 104, 105]), (0.9, [100, 103, 104])]
+)
+def test_long_steps_are_spread_out_except_for_a_critical_outage(takes_s: float, stepped: list[int]) -> None:
+    """A warning fails at 101, and a critical service at 104."""
+    clock = Mock(now=lambda: instant(clock.boot), boot=100)
+
+    def own() -> OwnVotes:
+        clock.boot += takes_s
+        return OwnVotes(
+            down={name: down(0.0) for name, at in (("minor", 101), ("web", 104)) if at < clock.boot}
+        )
+
+    notices = notices_of_b(clock, AsyncMock(), own=own)
+    notices._loss.step = Mock(wraps=notices._loss.step)
+    for clock.boot in range(100, 106):
+        asyncio.run(step(notices))
+    assert [call.args[0].now.boot for call in notices._loss.step.call_args_list] == stepped
+
+
+def test_the_new_majority_learns_the_alerts_of_a_peer_that_answers_slowly() -> None:
+    """The peer that has reported a storm alone is the busiest."""
+    clock = Mock(now=lambda: instant(clock.boot), boot=100)
+
+    async def ask_patiently(_peer) -> QuorumDoc:
+        clock.boot += 3
+        return QuorumDoc(status="pass", alerts=notices._seal.encrypt((ALERT,)))
+
+    notices = notices_of_b(clock, AsyncMock(), leader="c", ask_patiently=ask_patiently)
+    asyncio.run(step(notices))
+    notices._dispatcher.on_notified.assert_called_with({("web", "chat"): ALERT.at_wall})
+
+
+def test_the_alerts_of_other_peers_are_saved_once_for_each_change() -> None:
+    """Otherwise a peer that restarts alone repeats them, or takes a new outage for the old one."""
+    file = AsyncMock()
+    notices = notices_of_b(Mock(now=lambda: instant(100.0)), file)
     resolved = replace(ALERT, subjects=())
 
     async def main() -> None:
         for alerts in ((), (ALERT,), (ALERT,), (resolved,), (resolved,)):
             notices._loss.on_answers({"a": PeerAnswer(has_quorum=False, alerts=alerts)}, instant(100.0))
-            async with asyncio.TaskGroup() as group:
-                notices._step(group)
+            await step(notices)
 
     asyncio.run(main())
     assert [kept(call.args[0], "test").alerts for call in file.save.await_args_list] == [
@@ -93,7 +137,7 @@ def test_a_disk_that_takes_nothing_is_reported_once_and_costs_nothing(
 
 def test_a_disk_that_hangs_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """`save` returns after two seconds, and the file is written when the disk recovers."""
-    monkeypatch.setattr(disk, "WAIT_S", 0.1)
+    monkeypatch.setattr(alert_file, "WAIT_S", 0.1)
     os.mkfifo(tmp_path / "slow")
 
     class Slow(disk.FolderDisk):
@@ -102,7 +146,7 @@ def test_a_disk_that_hangs_is_not_waited_for(tmp_path: Path, monkeypatch: pytest
                 (tmp_path / "slow").read_bytes()  # until somebody writes
             super().sync(name)
 
-    monkeypatch.setattr(disk, "FolderDisk", Slow)
+    monkeypatch.setattr(alert_file, "FolderDisk", Slow)
 
     async def main() -> None:
         file = file_in(tmp_path)

@@ -19,6 +19,7 @@ from watchtower.aws import route53
 from watchtower.aws.client import RATE_PER_S, AwsClient, AwsError
 from watchtower.aws.inventory import Inventory, Record, Zone
 from watchtower.aws.route53 import CheckHealth
+from watchtower.clock import next_tick
 from watchtower.core.addresses import parse_dns_name
 from watchtower.core.commands import SetReadings
 from watchtower.core.formatting import clean
@@ -233,7 +234,7 @@ class Poller:
                     polled_for = wanted
                     if wanted is not None:
                         tasks.restarted("reading from AWS", partial(self._poll, wanted), POLL_MAX_S)
-                await asyncio.sleep(_TICK_S)  # noqa: TID251 - a periodic task
+                await next_tick(_TICK_S)
         finally:
             await tasks.stop()
 

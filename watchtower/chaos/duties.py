@@ -5,12 +5,12 @@ It acts only on experiments of its own file. Of a run in the ledger it takes the
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from watchtower.clock import next_tick
 from watchtower.core.chaos import builtin_runs
 from watchtower.core.chaos.alerts import due_wall, may_start
 from watchtower.core.chaos.experiments import BUILT_IN, AwsAction, Experiment
@@ -69,7 +69,7 @@ class Duties:
     async def run(self, is_used: Callable[[], bool]) -> None:
         """Until cancelled. `is_used` spares a cluster without experiments the snapshots."""
         while True:
-            await asyncio.sleep(STEP_EVERY_S)  # noqa: TID251 - a periodic task
+            await next_tick(STEP_EVERY_S)
             if is_used():
                 await self.step()
 

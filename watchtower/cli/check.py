@@ -63,7 +63,9 @@ class Outcome(Struct, frozen=True):
 @config_option
 @peer_option
 @click.option("--connect", is_flag=True, help="Also test peers, host names and channels from this machine.")
-@click.option("--send", is_flag=True, help="Also send a test message to every channel.")
+@click.option(
+    "--send", is_flag=True, help="Also send a test message to every channel but those of status pages."
+)
 @json_option
 def check(*, config_path: Path, peer: str | None, connect: bool, send: bool, as_json: bool) -> None:
     """Validate the configuration file. Shows how soon a failure of each service is detected.
@@ -395,7 +397,10 @@ async def send_test_messages(settings: Settings) -> list[Outcome]:
             transport=transport,
             has_lost_lease=lambda _: False,
         )
-        lines = ("This is a test of the channel. Nothing is wrong, and nothing needs to be done.",)
+        lines = (
+            "This is a test of the channel. Nothing is wrong, and nothing needs to be done.",
+            f"watchtower check --send has sent it to channel {name}.",
+        )
         refusal = await dispatcher.send_notice(name, "Test message", lines)
         outcomes.append(
             Outcome(f"test message on {name}", not refusal, refusal or "accepted; check that it arrived")

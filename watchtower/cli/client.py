@@ -22,6 +22,7 @@ from typing import Any, Final
 from urllib.parse import urlencode, urlsplit
 
 import click
+import msgspec
 
 from watchtower.cli.demo_socket import Access, find_demo
 from watchtower.cli.options import (
@@ -113,22 +114,28 @@ class Client:
 
     @functools.cached_property
     def settings(self) -> Settings | None:
-        """The configuration; None with `--url`, or if no file is named and the default one is absent."""
-        return None if self.urls else self.file_settings
+        """How to reach the peers, without services or channels; None with `--url`, or without a file."""
+        if self.urls or (path := self._file()) is None:
+            return None
+        from watchtower.cli.stored_revision import running_access  # noqa: PLC0415 - slow; --url needs none
+
+        return running_access(path)
 
     @functools.cached_property
     def file_settings(self) -> Settings | None:
-        """The configuration, also beside `--url`."""
-        path = self._config_path or Path(DEFAULT_CONFIG)
-        if self._config_path is None and not path.exists():
+        """The whole configuration, also beside `--url`."""
+        if (path := self._file()) is None:
             return None
-        from watchtower.cli.stored_revision import running_settings  # noqa: PLC0415 - slow; --url needs none
+        from watchtower.cli.stored_revision import running_settings  # noqa: PLC0415 - as above
 
         return running_settings(path)
 
+    def _file(self) -> Path | None:
+        return self._config_path or (Path(DEFAULT_CONFIG) if Path(DEFAULT_CONFIG).exists() else None)
+
     def fall_back_to(self, path: Path) -> None:
         """Use the peers in the file at `path` if there is no other file."""
-        if self._config_path is None and not Path(DEFAULT_CONFIG).exists():
+        if self._file() is None:
             self._config_path = path
 
     @functools.cached_property
@@ -334,8 +341,8 @@ def _refusal(error: urllib.error.HTTPError) -> str:
 
 def _json(body: bytes) -> Any:
     try:
-        return json.loads(body)
-    except ValueError:
+        return msgspec.json.decode(body)
+    except (msgspec.DecodeError, ValueError):
         raise NoAnswerError("the answer is not JSON; is this a watchtower peer?") from None
 
 

@@ -28,6 +28,7 @@ from watchtower.cli.client import (
 )
 from watchtower.cli.options import FILE, combine, confirm, limit_option, yes_option
 from watchtower.cli.output import Cell, Row, fail, print_json, print_table, time_text
+from watchtower.config.access import parse_short_sections
 from watchtower.config.document import Scalar, find
 from watchtower.config.flatten import flatten
 from watchtower.config.masking import parsed
@@ -63,7 +64,7 @@ def apply(*, client: Client, file: Path, **options: Any) -> None:
     Lists the changes and asks each peer whether it can run them. Needs an admin token.
     """
     text = flatten(file, os.environ)
-    tree = parsed(text)
+    tree = parsed(text, parse_short_sections)
     if not tree.entries:
         fail(f"{file} is empty")
     if file.is_file() and not PLACEHOLDER.search(text):
@@ -72,7 +73,7 @@ def apply(*, client: Client, file: Path, **options: Any) -> None:
     with _admin(client) as peers:
         # The peers would ignore the name, like every local key, and run staging's file in production.
         if isinstance(name, Scalar) and name.text and "${" not in name.text:
-            cluster = peers.get("/api/v1/status")["cluster"]
+            cluster = peers.get("/api/v1/cluster")["cluster"]
             if cluster != name.text:
                 fail(_line(f"{file} is for cluster {name.text}, but these peers are cluster {cluster}"))
         is_joined = file.is_file() and normalized(file.read_text("utf-8")) != text

@@ -22,10 +22,11 @@ from watchtower.config.sources import Sources
 from watchtower.config.values import weakness
 from watchtower.core import matching
 from watchtower.core.alerting import muting, routing
+from watchtower.core.alerting.context import severity
 from watchtower.core.channels import read_by_people
 from watchtower.core.formatting import listed, plural
 from watchtower.core.ledger.peers import HEARTBEATS_MAX_AT_FIRST
-from watchtower.core.model import Matcher, Severity, State
+from watchtower.core.model import Level, Matcher, Severity, State
 from watchtower.core.prometheus import USUAL_LABELS
 from watchtower.core.response_status import unchecked_status_warning
 from watchtower.core.secret import Secret
@@ -220,11 +221,22 @@ def _unused_matchers(settings: Settings) -> Iterator[str]:
     of_alerts = (
         {*USUAL_LABELS, *settings.prometheus.labels, "severity", "level"} if settings.prometheus else ()
     )
+    possible = _possible_facts(settings) if rules else []
     for where, matchers in rules:
         if all(one.label in of_alerts for one in matchers):
             continue
-        if matchers and not muting.preview(State(), settings, matchers).subjects:
+        if matchers and not any(matching.fits(matchers, facts) for facts in possible):
             yield f"{where} ({matching.shown(matchers)}) matches no service of this file."
+
+
+def _possible_facts(settings: Settings) -> list[matching.Facts]:
+    """The labels of an incident of each subject at each level."""
+    subjects = muting.preview(State(), settings, ()).subjects
+    return [
+        matching.facts(subject, level, severity(subject, level, settings), settings)
+        for level in (Level.DOWN, Level.DEGRADED, Level.PARTIAL)
+        for subject in subjects
+    ]
 
 
 def _failover_loops(settings: Settings) -> Iterator[str]:

@@ -18,6 +18,7 @@ from click.shell_completion import CompletionItem
 
 from watchtower import __version__
 from watchtower.errors import WatchtowerError
+from watchtower.process import collect_garbage_rarely
 
 COMMANDS: Final = {
     "ack": ("incidents", "Acknowledge incident NUMBER."),
@@ -97,6 +98,7 @@ class Root(LazyGroup):
         if signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN:
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
+        collect_garbage_rarely()
         return super().main(*args, **kwargs)
 
     def invoke(self, ctx: click.Context) -> Any:

@@ -36,6 +36,7 @@ from watchtower.cli.output import (
     time_text,
 )
 from watchtower.core.formatting import clean
+from watchtower.core.model import DEFERRED, REFUSED
 
 TEST_TIMEOUT_S: Final = 150.0
 """Longer than the two minutes after which a test that its peer has not begun to send is cancelled."""
@@ -104,15 +105,16 @@ def _response(item: dict[str, Any]) -> str:
     last = item["attempts"][-1] if item["attempts"] else {"detail": "", "outcome": ""}
     if item["stage"] == "delivered":
         return str(item["receipt"] or last["detail"])
-    reason = item["dropped"] or item["waits"] or ("sent in a digest" if item["digest"] else "")
-    outcome = "" if last["outcome"] == item["stage"] else str(last["outcome"]).replace("_", " ")
+    reason = item["dropped"] or item["waits"] or ("part of a digest" if item["digest"] else "")
+    is_said = last["outcome"] == item["stage"] or last["detail"].startswith((REFUSED, DEFERRED))
+    outcome = "" if is_said else str(last["outcome"]).replace("_", " ")
     attempt = f"{outcome} {last['detail']}".strip()
     return "; ".join(part for part in (attempt, reason) if part)
 
 
 def _print_notification(item: dict[str, Any]) -> None:
     instead = f" instead of {item['instead_of']}" if item["instead_of"] else ""
-    notes = {"dropped": "cancelled:", "waits": "waiting:", "digest": "sent in digest"}
+    notes = {"dropped": "cancelled:", "waits": "waiting:", "digest": "part of digest"}
     head = [
         f"{item['id']}: {item['kind']} {item['title']} to {item['channel']}{instead} ({item['schema']})",
         str(item["reason"]),

@@ -13,6 +13,7 @@ import sys
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from enum import IntEnum
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
@@ -28,6 +29,8 @@ CELL_MAX: Final = 200
 DETAIL_MAX: Final = 1_100
 """Room for the longest note on an incident, with its time and author."""
 NAGIOS_TEXT_MAX: Final = 1000
+DRAWN_ROWS_MAX: Final = 1_000
+"""Drawing takes about a millisecond a row, so a longer table is printed as in a pipe."""
 GAP: Final = 2
 """Spaces between two columns."""
 
@@ -122,15 +125,23 @@ def print_table(
     title: str, columns: Sequence[str], rows: Iterable[Row], *, optional: Sequence[str] = ()
 ) -> None:
     """Print a table. On a narrow terminal, `optional` columns are dropped in the given order."""
-    if sys.stdout.isatty():
+    rows = list(rows)
+    if sys.stdout.isatty() and len(rows) <= DRAWN_ROWS_MAX:
         _draw(title, columns, rows, optional)
     else:
         _align(title, columns, _cleaned(rows))
 
 
 def _cleaned(rows: Iterable[Row]) -> list[list[Cell]]:
-    cells = [[cell if isinstance(cell, Cell) else Cell(cell) for cell in row] for row in rows]
-    return [[Cell(clean(cell.text, CELL_MAX), cell.style) for cell in row] for row in cells]
+    @cache  # most columns repeat a few texts
+    def cleaned(cell: Cell | str) -> Cell:
+        return (
+            Cell(clean(cell, CELL_MAX))
+            if isinstance(cell, str)
+            else Cell(clean(cell.text, CELL_MAX), cell.style)
+        )
+
+    return [list(map(cleaned, row)) for row in rows]
 
 
 def _draw(title: str, columns: Sequence[str], rows: Iterable[Row], optional: Sequence[str]) -> None:
@@ -195,9 +206,7 @@ def _align(title: str, columns: Sequence[str], rows: Sequence[Sequence[Cell]]) -
     click.echo(f"\n{clean(title)}")
     texts = [[name.upper() for name in columns], *([cell.text for cell in row] for row in rows)]
     widths = [max(len(row[at]) for row in texts) for at in range(len(columns))]
-    for row in texts:
-        padded = (text.ljust(width) for text, width in zip(row, widths, strict=True))
-        click.echo("  ".join(padded).rstrip())
+    click.echo("\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in texts))
 
 
 # Nagios

@@ -21,7 +21,7 @@ import click
 from watchtower import log_output
 from watchtower.cli.options import config_option, peer_option
 from watchtower.core.formatting import clean, redact
-from watchtower.process import end_with
+from watchtower.process import end_with, switch_threads_often
 
 MESSAGE_MAX: Final = 2_000
 TRACE_MAX: Final = 8_000
@@ -71,6 +71,7 @@ def run(
     if end_with_parent:
         end_with(parent_pid or os.getppid())
     raise_open_files_limit()
+    switch_threads_often()
     running = run_peer(config_path, peer, os.environ, keep_history=not no_history)
     raise click.exceptions.Exit(asyncio.run(running))
 

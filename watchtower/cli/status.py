@@ -103,14 +103,16 @@ def status(*, client: Client, watch: bool, as_json: bool) -> None:
         if watch:
             _watch(peers, as_json=as_json)
             return
-        reading = _read(peers)
+        reading = _read(peers, only_failing=not as_json and not sys.stdout.isatty())
     _print(reading, as_json=as_json)
     raise click.exceptions.Exit(reading.health.value)
 
 
-def _read(peers: Peers) -> Reading:
+def _read(peers: Peers, *, only_failing: bool = False) -> Reading:
     try:
-        doc = peers.get("/api/v1/status")
+        doc = peers.get("/api/v1/status" + "?match=level!=up" * only_failing)
+        if only_failing and "paused" not in doc:  # 0.1.0 takes `level` for a label that no service has
+            return _read(peers)
         return Reading(*summarize(doc, _peer_details(doc, peers)), doc)
     except NoAnswerError as error:
         return Reading(Health.UNKNOWN, failure_text(error))
@@ -156,18 +158,20 @@ def summarize(doc: dict[str, Any], details: dict[str, dict[str, Any]] | None = N
     eligible = [peer["name"] for peer in peers if peer["eligible"]]
     problems = [f"{name}: {unhealthy[name]['reason']}" for name in eligible if name in unhealthy]
     active = [name for name in eligible if name not in unhealthy or unhealthy[name]["verdict"] != "down"]
+    total = doc["summary"]["services"]  # those that are up may be left out
     healths = [_HEALTH_OF.get(service["verdict"], Health.UNKNOWN) for service in services]
+    healths += [Health.OK] * bool(total)
     if absent or problems:
         healths.append(Health.WARNING)
     if doc["cluster_verdict"] in ("down", "degraded"):
         healths.append(_HEALTH_OF[doc["cluster_verdict"]])
-    watched, accepts_alerts = _services_text(services), doc.get("config", {}).get("accepts_alerts")
+    watched, accepts_alerts = _services_text(services, total), doc.get("config", {}).get("accepts_alerts")
     if accepts_alerts:
         levels = _alert_levels(doc)
         healths += [Health.OK, *(_HEALTH_OF[level] for level in levels)]
-        watched = f"{watched}, " * bool(services) + f"{plural(len(levels), 'alert')} firing"
+        watched = f"{watched}, " * bool(total) + f"{plural(len(levels), 'alert')} firing"
     health = worst(healths)
-    if (not doc["quorum"] or not (services or accepts_alerts)) and health is not Health.CRITICAL:
+    if (not doc["quorum"] or not (total or accepts_alerts)) and health is not Health.CRITICAL:
         health = Health.UNKNOWN
     if not doc["quorum"]:
         names = [peer["name"] for peer in doc["peers"] if peer["link"] is False]
@@ -249,15 +253,15 @@ def is_peer(service: dict[str, Any]) -> bool:
     return str(service["name"]).startswith(PEER_PREFIX)
 
 
-def _services_text(services: Sequence[dict[str, Any]]) -> str:
-    if not services:
+def _services_text(services: Sequence[dict[str, Any]], total: int) -> str:
+    if not total:
         return "no services configured, nothing is monitored"
     failing = sorted((one for one in services if one["verdict"] != "up"), key=_rank)
     if not failing:
-        return f"{plural(len(services), 'service')} up"
+        return f"{plural(total, 'service')} up"
     shown = [f"{service['name']} {service['verdict']}" for service in failing[:_NAMED_MAX]]
     more = [f"{len(failing) - _NAMED_MAX} more"] if len(failing) > _NAMED_MAX else []
-    return f"{len(failing)} of {plural(len(services), 'service')} not up: {', '.join(shown + more)}"
+    return f"{len(failing)} of {plural(total, 'service')} not up: {', '.join(shown + more)}"
 
 
 def _rank(service: dict[str, Any]) -> int:

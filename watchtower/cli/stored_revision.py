@@ -5,6 +5,8 @@ It is read from the data folder, so no token is needed. Where that cannot be rea
 
 from __future__ import annotations
 
+import os
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,25 +16,35 @@ from msgspec.structs import replace
 from watchtower.cli.options import read_settings
 from watchtower.cluster.storage import located
 from watchtower.cluster.texts import TextStore
+from watchtower.config.access import load_access
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 
 
 def running_settings(path: Path) -> Settings:
     """The settings of the stored revision, else those of the file. Raises ConfigError."""
+    return _running(path, lambda text: read_settings(path, revision=text))
+
+
+def running_access(path: Path) -> Settings:
+    """As `running_settings`, but only with what `load_access` reads."""
+    return _running(path, lambda text: load_access(path, os.environ, text))
+
+
+def _running(path: Path, read: Callable[[str | None], Settings]) -> Settings:
     try:
-        local = read_settings(path)
+        local = read(None)
     except ConfigError:
         with suppress(ConfigError):  # the error may be in a part that the revision replaces
-            number, text = _stored(path, read_settings(path, revision=""))
+            number, text = _stored(path, read(""))
             if number:
-                return read_settings(path, revision=text)
+                return read(text)
         raise
     number, text = _stored(path, local)
     if not number:
         return local
     try:
-        revised = read_settings(path, revision=text)
+        revised = read(text)
     except ConfigError:
         click.echo(
             f"Note: revision {number} needs variables or files that are missing here; using {path}.", err=True

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from typing import Final
 
+from watchtower.clock import IDLE_TICK_S
 from watchtower.cluster.frames import Message
 from watchtower.cluster.inside import Tail, now_s
 from watchtower.cluster.library import Consensus, SnapshotExchange
@@ -32,13 +33,25 @@ _HEAL_EVERY_S: Final = 0.5
 _ERRORS_PER_LINE: Final = 100
 _HAND_OVER_S: Final = 0.5
 """A leader refuses proposals for this long after a handover, so that the successor's log stays complete."""
+SLEEP_S_MAX: Final = 1.25 * IDLE_TICK_S
+"""For the work that has no deadline, such as snapshots. Usually a renewal of the lease comes first."""
+_RETRY_S: Final = 0.05
+_PAST_S: Final = 0.001
+"""A timer of pysyncobj fires only after its deadline."""
+_APPLY_S: Final = 0.1
+"""A tick applies entries for this long at most, so that heartbeats are sent and answered in a storm."""
+GATHER_S: Final = 0.03
+"""Entries that reach the leader this close to an idle tick are replicated together."""
+_PROMPT_S: Final = 0.1
+_IDLE_HEARTBEATS: Final = 1.5
+"""The factor on the period of heartbeats: two fit between idle ticks instead of three."""
 
 Done = Callable[[Answer | None], None]
 Send = Callable[[str, Message], bool]
 
 
 class Engine:
-    """Raft of peer `settings.me`. Only `status` may be read outside the thread that ticks it.
+    """Raft of peer `settings.me`. Other threads may read only `status` and `commit_age_s`.
 
     `send(peer, message)` transmits a message. Raises ClusterError if the files belong to another cluster or
     cannot be replayed.
@@ -49,6 +62,7 @@ class Engine:
     ) -> None:
         self._me = settings.me
         self._clock = clock
+        self._timing = settings.cluster.timing
         self._storage = storage
         self.replica = replica
         cluster = settings.cluster
@@ -71,9 +85,12 @@ class Engine:
         self._committed_boot = clock.now().boot
         self._heal_at_s = self._compact_at_s = self._hand_over_until_s = 0.0
         self._errors = 0
+        self._contact_s: dict[str, float] = {}
+        self._due_s = 0.0
         self.rejected = 0
         self.namesakes: dict[str, str] = {}
         self.status = ClusterStatus()
+        self._consensus.inside.limit_applying(_APPLY_S)
         self._begin()
 
     def _begin(self) -> None:
@@ -98,11 +115,14 @@ class Engine:
 
     def tick(self) -> bool:
         """Run one pass. False if it failed or was skipped."""
+        began_s = now_s()
+        self._due_s = began_s + _RETRY_S
         if self.replica.halted or not self._is_disk_writable():
             self.status = self._current_status()
             return False
         try:
-            self._consensus.tick()
+            self._consensus.tick(self._gather_s())
+            self._note_commit()
             self._follow_members()
             if self._storage.journal.size_bytes > LOG_BYTES_MAX and now_s() >= self._compact_at_s:
                 self._compact_at_s = now_s() + _COMPACT_AGAIN_S
@@ -118,7 +138,57 @@ class Engine:
                     _log.exception("A Raft tick failed (%d so far).", self._errors)
             return False
         self.status = self._current_status()
+        self._due_s = self._next_deadline_s(began_s)
         return True
+
+    @property
+    def sleep_s(self) -> float:
+        """The time until the next tick is due. Whatever arrives or is proposed may shorten it."""
+        return max(0.0, self._due_s - now_s())
+
+    @property
+    def commit_age_s(self) -> float:
+        """The time since the commit index last grew."""
+        return max(0.0, self._clock.now().boot - self._committed_boot)
+
+    def _next_deadline_s(self, began_s: float) -> float:
+        """The earliest deadline that the tick which began at `began_s` may not have seen."""
+        inside, status = self._consensus.inside, self.status
+        # A sole member gets no acknowledgement that would make it commit.
+        is_sole = status.role == "leader" and not status.links
+        if status.applied_index < (inside.tail.index if is_sole else status.commit_index):
+            return began_s
+        deadlines_s = (*inside.deadlines_s(), self._consensus.guard.leader_silent_at_s, began_s + SLEEP_S_MAX)
+        return min(at_s for at_s in deadlines_s if at_s >= began_s) + _PAST_S
+
+    def _gather_s(self) -> float:
+        """What is left of the time around an idle tick; 0.0 outside it."""
+        return max(0.0, 2 * GATHER_S - (self._clock.now().wall + GATHER_S) % IDLE_TICK_S)
+
+    def _note_commit(self) -> None:
+        """Send fewer heartbeats while entries come only at idle ticks, and are committed promptly."""
+        inside = self._consensus.inside
+        if inside.commit_index == self._committed:
+            return
+        now = self._clock.now()
+        is_idle = (
+            now.boot - self._committed_boot > IDLE_TICK_S - _PROMPT_S and now.wall % IDLE_TICK_S < _PROMPT_S
+        )
+        inside.set_heartbeat(self._timing.heartbeat_s * (_IDLE_HEARTBEATS if is_idle else 1))
+        self._committed, self._committed_boot = inside.commit_index, now.boot
+
+    def note_pause(self, pause_s: float) -> None:
+        """This peer has not listened for `pause_s`, so that time does not count as silence of the others.
+
+        All peers hash the state at the same entry, for one. After an election timeout, they have moved on.
+        """
+        timing = self._timing
+        if not timing.heartbeat_s < pause_s < timing.raft_max_s:
+            return
+        for peer, contact_s in self._contact_s.items():
+            # Otherwise a peer that always wakes late would wait for a dead one without end.
+            if now_s() - contact_s < timing.raft_min_s + timing.raft_max_s:
+                self._consensus.inside.extend_timeout(peer, pause_s)
 
     def batch(self) -> AbstractContextManager[None]:
         """What is received within the block shares one sync, at its end. Do not tick there."""
@@ -129,22 +199,27 @@ class Engine:
         if self.replica.halted or self._storage.journal.trouble or self._hands_over() or not self._leader():
             done(None)
             return
+        self._due_s = 0.0
         self._consensus.propose(text, done)
 
     def connected(self, peer: str) -> None:
         """A link to `peer` is up."""
-        self._links[peer] = True
+        self._links[peer], self._due_s = True, 0.0
         self._consensus.guard.connected(peer)
 
     def disconnected(self, peer: str) -> None:
         """The link to `peer` is gone."""
-        self._links[peer] = False
+        self._links[peer], self._due_s = False, 0.0
         if peer == self._consensus.inside.leader:
             self._consensus.inside.give_up_replies()
         self._consensus.guard.disconnected(peer)
 
     def received(self, peer: str, message: Message) -> None:
         """`peer` sent `message`."""
+        if message["type"] in ("append_entries", "next_node_idx"):
+            self._contact_s[peer] = now_s()
+        if not self._is_routine(peer, message):
+            self._due_s = 0.0
         if message["type"] == "apply_command" and self._hands_over():
             self._consensus.guard.refuse(peer, message["request_id"])
             return
@@ -153,12 +228,22 @@ class Engine:
         except OSError as error:
             _log.error("Cannot write to disk what peer %s sent: %s.", peer, error.strerror or error)
 
+    def _is_routine(self, peer: str, message: Message) -> bool:
+        """True for a heartbeat, or the answer to one, that leaves a tick nothing to do."""
+        status = self.status
+        if status.quarantine or status.applied_index != self._consensus.inside.log[-1][1]:
+            return False
+        is_heartbeat = "entries" in message and not message["entries"]
+        is_from_leader = (peer, message.get("term")) == (status.leader, status.term)
+        return message["type"] == "next_node_idx" or (is_heartbeat and is_from_leader)
+
     def transfer(self, to: str = "") -> str:
         """Hand leadership to `to` or the most up-to-date follower. Returns "" or why it cannot.
 
         Proposals are refused until the handover completes or times out (Raft dissertation, 3.10).
         """
         self.tick()
+        self._due_s = 0.0  # the caller has not seen the outcome of that tick
         reason = self._consensus.hand_over(to)
         if not reason:
             self._hand_over_until_s = now_s() + _HAND_OVER_S
@@ -169,6 +254,7 @@ class Engine:
 
     def compact(self) -> None:
         """Write a snapshot and shorten the log."""
+        self._due_s = 0.0
         self._consensus.compact()
 
     def rewrite(self) -> None:
@@ -237,8 +323,7 @@ class Engine:
 
     def _current_status(self) -> ClusterStatus:
         inside, journal, guard = self._consensus.inside, self._storage.journal, self._consensus.guard
-        if inside.commit_index != self._committed:
-            self._committed, self._committed_boot = inside.commit_index, self._clock.now().boot
+        partners = inside.partners
         is_out = bool(journal.trouble or self.replica.halted)
         return ClusterStatus(
             role="follower" if is_out else inside.role,
@@ -246,16 +331,15 @@ class Engine:
             term=inside.term,
             commit_index=inside.commit_index,
             applied_index=inside.applied_index,
-            links={name: self._links.get(name, False) for name in inside.partners},
+            links={name: self._links.get(name, False) for name in partners},
             tick_errors=self._errors + self.replica.failures,
             rejected_connections=self.rejected,
             namesakes=self.namesakes,
-            last_commit_age_s=self._clock.now().boot - self._committed_boot,
             # The first entry is written by every peer alone; a second one only a leader commits.
             had_quorum=inside.commit_index > 1 or inside.applied_index > 1,
             trouble=journal.trouble or self._exchange.trouble,
             quarantine=guard.waits_for,
-            members=tuple(sorted({self._me, *inside.partners})),
+            members=tuple(sorted({self._me, *partners})),
             findings=self._storage.findings,
             snapshot_s=self._exchange.stall_s,
             log_bytes=journal.size_bytes,

@@ -19,6 +19,7 @@ PINNED: Final = "0.3.17"
 Role = Literal["follower", "candidate", "leader"]
 _ROLES: Final[tuple[Role, ...]] = ("follower", "candidate", "leader")
 _ON_THE_OBJECT: Final = (
+    "applyLogEntries",
     "connectedNodes",
     "doChangeCluster",
     "forceLogCompaction",
@@ -26,6 +27,7 @@ _ON_THE_OBJECT: Final = (
     "lastResponseTime",
     "loadDumpFile",
     "needLoadDumpFile",
+    "newAppendEntriesTime",
     "onLeaderChanged",
     "otherNodes",
     "raftCommitIndex",
@@ -34,6 +36,7 @@ _ON_THE_OBJECT: Final = (
     "raftLog",
     "raftMatchIndex",
     "raftState",
+    "sendAppendEntries",
     "serializer",
     "setCurrentTerm",
     "setState",
@@ -128,6 +131,60 @@ class Inside:
         self._get("setState")(0)
         self._set("raftLeader", None)
 
+    def limit_applying(self, budget_s: float) -> None:
+        """Let each tick stop applying entries after `budget_s`. pysyncobj would apply all at once."""
+        apply_committed = self._get("applyLogEntries")
+
+        def apply_some() -> None:
+            committed, until_s = self.commit_index, now_s() + budget_s
+            try:
+                for index in range(self.applied_index + 1, committed + 1):
+                    self.commit_index = index
+                    apply_committed()
+                    if now_s() > until_s:
+                        break
+            finally:
+                self.commit_index = committed
+
+        self._set("applyLogEntries", apply_some)
+
+    def take_proposals(self) -> None:
+        """Append the queued proposals as leader, or else forward them."""
+        self._object._checkCommandsToApply()  # noqa: SLF001 - the purpose of this module
+
+    def replicate(self, in_s: float = 0.0) -> None:
+        """As leader, send new entries and the commit index now, or with the first tick after `in_s`."""
+        if in_s:
+            self._set("newAppendEntriesTime", now_s() + in_s)
+        else:
+            self._get("sendAppendEntries")()
+
+    # Timers
+
+    def deadlines_s(self) -> list[float]:
+        """When a leader sends heartbeats or misses an answer, or when another peer begins an election."""
+        if self.role != "leader":
+            return [self._get("raftElectionDeadline")]
+        fallback_s = self._object.conf.leaderFallbackTimeout
+        missed_s = [at_s + fallback_s for at_s in self._get("lastResponseTime").values()]
+        return [self._get("newAppendEntriesTime"), *missed_s] if self._get("otherNodes") else []
+
+    def set_heartbeat(self, every_s: float) -> None:
+        """Change the period of heartbeats, including the one that has begun."""
+        conf = self._object.conf
+        self._set(
+            "newAppendEntriesTime", self._get("newAppendEntriesTime") + every_s - conf.appendEntriesPeriod
+        )
+        conf.appendEntriesPeriod = every_s
+
+    def extend_timeout(self, peer: str, by_s: float) -> None:
+        """Wait this much longer for `peer`: for its heartbeat if it leads, else for its answer."""
+        answered, node = self._get("lastResponseTime"), self.partners.get(peer)
+        if peer == self.leader:
+            self._set("raftElectionDeadline", self._get("raftElectionDeadline") + by_s)
+        elif node in answered:
+            answered[node] = min(answered[node] + by_s, now_s())
+
     # Roles and elections
 
     @property
@@ -180,7 +237,7 @@ class Inside:
     @property
     def partners(self) -> dict[str, Node]:
         """The other members by name, sorted."""
-        return {str(node.id): node for node in sorted(self._get("otherNodes"), key=lambda node: str(node.id))}
+        return dict(sorted((str(node.id), node) for node in self._get("otherNodes")))
 
     def change_partner(self, change: Literal["add", "rem"], name: str) -> None:
         """Add or remove one member of the consensus."""

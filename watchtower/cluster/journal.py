@@ -83,7 +83,7 @@ class Journal:
         self._pending: list[Note] = []
         self._needs_rewrite = True
         self._first_on_disk = first_on_disk
-        self._salt = self._end = 0
+        self._salt = self._end = self._synced_index = 0
         self._size = self._measure()
 
     # Called by pysyncobj
@@ -117,6 +117,7 @@ class Journal:
         """Drop the entries from position `entryFrom` on."""
         if entryFrom < len(self._entries):
             self._note(cut_note(self._entries[entryFrom][1]))
+            self._synced_index = min(self._synced_index, self._entries[entryFrom][1] - 1)
             del self._entries[entryFrom:]
 
     def deleteEntriesTo(self, entryTo: int) -> None:  # noqa: N802, N803 - pysyncobj's names
@@ -126,11 +127,12 @@ class Journal:
             self._schedule_rewrite()
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:  # noqa: N802, N803 - pysyncobj's names
-        """Set the commit index, flushing first if it grows. Raises OSError.
+        """Set the commit index, flushing first if it grows beyond what is durable. Raises OSError.
 
         The index itself is written with the next batch: it is only a hint for the next start.
         """
-        if raftCommitIndex > self._commit_index and not self.defers_flush:
+        is_durable = raftCommitIndex <= self._synced_index and not self._needs_rewrite
+        if raftCommitIndex > self._commit_index and not (is_durable or self.defers_flush):
             self.flush()
         self._commit_index = raftCommitIndex
 
@@ -232,6 +234,7 @@ class Journal:
         self._pending.clear()
         self._written_commit = self._commit_index
         self._first_on_disk = self._entries[0][1] if self._entries else 0
+        self._synced_index = self._entries[-1][1] if self._entries else 0
         self._needs_rewrite, self.trouble = False, ""
         # An unsynced hint that lets a later start detect a truncated journal.
         with suppress(OSError):

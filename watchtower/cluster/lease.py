@@ -7,6 +7,7 @@ they applied it. So two peers never hold the lease at once, as long as clock rat
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Final
 
@@ -18,6 +19,8 @@ from watchtower.core.model import Lease as LeaseRow
 from watchtower.core.settings import LAN, Timing
 
 _REMEMBERED_MAX: Final = 64
+_RENEWAL_SLACK: Final = 1.5
+"""A renewal may wait this many times its period for a step that is taken anyway."""
 
 Proposal = ClaimLease | Renew | Release
 
@@ -78,6 +81,16 @@ class Lease:
         if self._my_session != mine.session:
             return 0.0
         return mine.t0 + row.length_ms / 1000
+
+    @property
+    def due_boot(self) -> float:
+        """The latest time for the next `step`, unless the lease changes by more than a renewal."""
+        if self._pending is not None:
+            return self._pending.until
+        mine = self._proposed.get(self._row.entry_id)
+        if mine is not None and self.valid_until:
+            return mine.t0 + _RENEWAL_SLACK * self._renew_every_s
+        return self._free_boot()
 
     def is_held(self, now: Instant) -> bool:
         """True while this peer is the alerter. Check right before every action that needs the lease."""
@@ -146,12 +159,15 @@ class Lease:
 
     def _is_free(self, now: Instant) -> bool:
         """Whether the lease, which this session does not hold, may be claimed."""
+        return now.boot >= self._free_boot()
+
+    def _free_boot(self) -> float:
         row = self._row
         # An earlier boot of ours is dead: the lock on the data folder proves it.
         if not row.holder or row.released or row.holder == self._me:
-            return True
+            return -math.inf
         stretched = row.length_ms / 1000 * (1 + self._drift) / (1 - self._drift)
-        return now.boot >= self._seen_boot + stretched + self._margin_s
+        return self._seen_boot + stretched + self._margin_s
 
     def _remember(self, identifier: str, proposed: _Proposed) -> None:
         """Record a proposal. Evicting the oldest can lose the lease, but never grant it."""

@@ -86,9 +86,16 @@ class Consensus:
         self.guard: GuardTransport = self.inside.transport
         self.guard.attach(self.inside)
 
-    def tick(self) -> None:
-        """One pass: elections, commits, applying, sending. Raises OSError if the disk is not writable."""
-        committed = self.inside.commit_index
+    def tick(self, gather_s: float = 0.0) -> None:
+        """One pass: elections, commits, applying, sending. Raises OSError if the disk is not writable.
+
+        New entries leave in one message. They wait `gather_s` for others, unless a commit must be sent.
+        """
+        committed, tail = self.inside.commit_index, self.inside.tail
+        # Before the commit, which waits for the disk: they share its sync, and followers write meanwhile.
+        self.inside.take_proposals()
+        if self.inside.tail != tail:
+            self.inside.replicate(gather_s)
         self.guard.before_tick()
         try:
             self._object.doTick(0)
@@ -96,6 +103,8 @@ class Consensus:
             # Roll back: this peer's copy of the entries does not count until it is durable.
             self.inside.commit_index = max(committed, self.inside.applied_index)
             raise
+        if self.inside.commit_index != committed and self.inside.role == "leader":
+            self.inside.replicate()
 
     def propose(self, text: str, done: Callable[[Answer | None], None]) -> None:
         """Queue a command. `done` gets the answer once it is applied here, or None if that is unknown.
@@ -143,7 +152,7 @@ def _configuration(journal: Journal, exchange: SnapshotExchange, timing: Timing)
         raise ClusterError("the leader's fallback must not be longer than the shortest election timeout")
     return SyncObjConf(
         autoTick=False,
-        appendEntriesUseBatch=False,
+        appendEntriesUseBatch=True,  # Consensus.tick sends them
         commandsWaitLeader=False,
         commandsQueueSize=_QUEUE_MAX,
         appendEntriesPeriod=timing.heartbeat_s,

@@ -12,16 +12,16 @@ import logging
 import math
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import count
 from typing import Final, Protocol
 
 from msgspec.structs import replace
 
-from watchtower.clock import until_tick
+from watchtower.clock import next_tick
 from watchtower.cluster import snapshot
 from watchtower.cluster.disk import DiskTimes, TimedDisk
 from watchtower.cluster.engine import Done, Engine
@@ -41,13 +41,12 @@ from watchtower.supervision import TaskSupervisor
 
 _log = logging.getLogger(__name__)
 
-TICK_S: Final = 0.05
-TICK_ALONE_S: Final = 0.25
-"""A sole member has no heartbeats or elections to keep up with, and a proposal ticks at once."""
-FOLDER_CHECK_EVERY_S: Final = 1.0
+FOLDER_CHECK_EVERY_S: Final = 0.9
+"""Below the idle tick, so that no tick of a sole member is missed."""
 SLOW_DISK_REPORTED_AFTER_S: Final = 60.0
 _GAP_WINDOW_S: Final = 30.0
 _HAND_OVER_S: Final = 0.5
+HAND_OVER_AGAIN_S: Final = 0.01
 _STOP_S: Final = 5.0
 
 OnReason = Callable[[str], None]
@@ -115,6 +114,7 @@ class Cluster:
         status = replace(
             raft.status,
             tick_gap_s=raft.tick_gap_s,
+            last_commit_age_s=raft.commit_age_s,
             sync_s=times.sync_s,
             stall=self.progress.stall,
             alerter=self.progress.alerter,
@@ -268,8 +268,7 @@ class Cluster:
         """
         progress, stuck = (-1, -1, 0.0), 0
         while not self._fatal:
-            await asyncio.sleep(until_tick(self._loop.time(), _CHECK_S))  # noqa: TID251 - the watchdog paces itself
-            # A peer that catches up applies all that it has missed in a single tick.
+            await next_tick(_CHECK_S)
             waited_s = self._raft.disk_times.waited_s // _CHECK_S
             before, progress = progress, (self._raft.ticks, self._replica.state.entries, waited_s)
             self._watch_disk()
@@ -309,7 +308,11 @@ class Raft(Protocol):
 
     @property
     def tick_gap_s(self) -> float:
-        """The longest recent interval between two ticks, without the waits for the disk."""
+        """The longest recent interval between two ticks, without sleep and the waits for the disk."""
+
+    @property
+    def commit_age_s(self) -> float:
+        """The time since the commit index last grew."""
 
     def start(self, on_tick: Callable[[int], None], on_fault: OnReason) -> Future[None]:
         """Start. The future completes when this peer listens, or fails with ClusterError."""
@@ -328,7 +331,7 @@ class Raft(Protocol):
 
 
 class RaftThread:
-    """Ticks the engine after everything that arrives, and at least every TICK_S.
+    """Passes to the engine what arrives, ticks it when that is due, and sleeps in between.
 
     `on_tick` and `on_fault` are called in this thread. `status` and `ticks` may be read from any thread.
     """
@@ -346,6 +349,7 @@ class RaftThread:
         self._transfers: deque[tuple[str, OnReason]] = deque()
         self._is_stopping = False
         self._folder_check_s = 0.0
+        self._awaited_index = 0
         self._links: LinkThread | None = None
         self.status = ClusterStatus()
         self.ticks = 0
@@ -361,6 +365,11 @@ class RaftThread:
         """The longest recent interval between two ticks, including the current one."""
         return self._gaps.worst_s
 
+    @property
+    def commit_age_s(self) -> float:
+        """The time since the commit index last grew; 0.0 before the first tick."""
+        return self._engine.commit_age_s if self.ticks else 0.0
+
     def start(self, on_tick: Callable[[int], None], on_fault: OnReason) -> Future[None]:
         """Start. The future completes when this peer listens, or fails with ClusterError."""
         self._on_tick, self._on_fault = on_tick, on_fault
@@ -372,7 +381,7 @@ class RaftThread:
 
         False when the thread has ended or takes nothing.
         """
-        return self._put(partial(self._propose, text, done), len(text))
+        return self._put(lambda: self._engine.propose(text, done), len(text))
 
     def transfer(self, to: str, on_reason: OnReason) -> bool:
         """Hand leadership to `to` (or the most up-to-date peer); `on_reason` gets "" or why not."""
@@ -452,8 +461,9 @@ class RaftThread:
             self._engine.close()
 
     def _tick_until_stopped(self) -> None:
-        """Tick until stopped or halted. The first tick replays the journal."""
-        self._tick()
+        """Tick until stopped or halted. The first ticks replay the journal."""
+        while self._tick() and self.status.applied_index < self.status.commit_index:
+            pass
         if self._is_halted():
             raise ClusterError(self._replica.halted)
         if self._links is not None:
@@ -462,22 +472,25 @@ class RaftThread:
         self._tick()
         while not self._is_stopping and not self._is_halted():
             self._restore_deleted_folder()
-            self._turn(TICK_S if self._links is not None else TICK_ALONE_S)
+            self._turn(self._engine.sleep_s)
         if self._is_halted():
             self._on_fault(self._replica.halted)
             return
         self._hand_over()
 
     def _turn(self, wait_s: float) -> None:
-        """Take everything that has arrived, with one sync for all of it, and tick."""
-        if arrived := self._inbox.take(wait_s):
+        """Take everything that has arrived, with one sync for all of it, and tick if that is due."""
+        with self._gaps.sleeping(wait_s):
+            arrived = self._inbox.take(wait_s)
+        if arrived:
             with self._engine.batch():
                 for work in arrived:
                     work()
         while self._transfers:  # outside the batch, because a transfer ticks
             to, on_reason = self._transfers.popleft()
             on_reason(self._engine.transfer(to))
-        self._tick()
+        if not self._engine.sleep_s:
+            self._tick()
 
     def _restore_deleted_folder(self) -> None:
         """Recreate the data folder if it was deleted. Raises ClusterError if another process has taken it."""
@@ -505,13 +518,7 @@ class RaftThread:
             if self._clock.now().boot > deadline:
                 return
             self._engine.transfer()
-            self._turn(TICK_S / 5)
-
-    def _propose(self, text: str, done: Done) -> None:
-        self._engine.propose(text, done)
-        if self._links is None:
-            # No acknowledgement will trigger the second tick, which commits what the first appends.
-            self._inbox.put(lambda: None)
+            self._turn(HAND_OVER_AGAIN_S)
 
     def _receive(self, peer: str, message: Message) -> None:
         try:
@@ -521,8 +528,8 @@ class RaftThread:
             if self._links is not None:
                 self._links.call(self._links.links.drop, peer)
 
-    def _tick(self) -> None:
-        self._gaps.note()
+    def _tick(self) -> bool:
+        self._engine.note_pause(self._gaps.note())
         if self._links is not None:
             links = self._links.links
             self._engine.rejected, self._engine.namesakes = links.rejected, links.namesakes
@@ -531,8 +538,12 @@ class RaftThread:
         # A disk error is reported separately; the thread itself is still making progress.
         if is_good or self.status.trouble:
             self.ticks += 1
-        if is_good:
+        # The application does not see the outdated states that a peer passes while it catches up.
+        self._awaited_index = self._awaited_index or self.status.commit_index
+        if is_good and self.status.applied_index >= min(self._awaited_index, self.status.commit_index):
+            self._awaited_index = 0
             self._on_tick(self.status.applied_index)
+        return is_good
 
 
 class _Arrivals:
@@ -566,13 +577,22 @@ class _Gaps:
         self._last = self._window = now_s()
         self._current = self._previous = 0.0
 
-    def note(self) -> None:
-        """A tick begins."""
+    @contextmanager
+    def sleeping(self, at_most_s: float) -> Iterator[None]:
+        """Leave the block out, as far as it keeps to `at_most_s`."""
+        last, began = self._last, self._now_s()
+        self._last += at_most_s
+        yield
+        self._last = last + min(at_most_s, self._now_s() - began)
+
+    def note(self) -> float:
+        """A tick begins. Returns the gap before it."""
         now = self._now_s()
         if now - self._window > _GAP_WINDOW_S:
             self._window, self._previous, self._current = now, self._current, 0.0
-        self._current = max(self._current, now - self._last)
-        self._last = now
+        gap_s, self._last = now - self._last, now
+        self._current = max(self._current, gap_s)
+        return gap_s
 
     @property
     def worst_s(self) -> float:

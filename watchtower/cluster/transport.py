@@ -88,9 +88,14 @@ class GuardTransport(Transport):  # type: ignore[misc] # pysyncobj is untyped
         self._inside = inside
 
     @property
+    def leader_silent_at_s(self) -> float:
+        """When a whole election timeout will have passed without leader contact."""
+        return self._prevote.contact_s + self._silence_s
+
+    @property
     def is_leader_silent(self) -> bool:
         """True if there was no leader contact for a whole election timeout."""
-        return now_s() - self._prevote.contact_s > self._silence_s
+        return now_s() > self.leader_silent_at_s
 
     @property
     def waits_for(self) -> str:

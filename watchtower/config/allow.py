@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Hashable, Iterator, Mapping
-from functools import cached_property
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote
@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from watchtower.config.chaos_grammar import ActionType
 from watchtower.config.document import Table, as_content
-from watchtower.config.services import ServiceType
+from watchtower.config.services import ValidService
 from watchtower.config.sources import Expansion, at_home, is_local
 from watchtower.core.chaos.experiments import BuiltIn, Command, HttpCall
 from watchtower.core.keys import Fault, InvalidValue, Key, KeyPath, ListOf, Section, Value
@@ -60,7 +60,7 @@ ALLOW: Final = Section(
 )
 
 
-class _Use(Struct, frozen=True):
+class Use(Struct, frozen=True):
     """A program to run or a file to read. `listed_in` is the key of `allow:` that can permit `path`."""
 
     at: KeyPath
@@ -76,34 +76,41 @@ class Allowance:
 
     def __init__(self, local: Table, environ: Mapping[str, str], folders: list[Path]) -> None:
         expansion = Expansion(environ, folders)
-        self._content = as_content(expansion.expand_table(local), expanded=True)
+        self._local = expansion.expand_table(local)
         self._folder = folders[0]
-        inserted = [(at, _identity(source)) for at, source in expansion.inserted]
+        self._identity = cache(_identity)
+        inserted = [(at, self._identity(source)) for at, source in expansion.inserted]
         self._inserted = {source for at, source in inserted if not is_local(at)}
         # A revision could send the secret anywhere, and whoever has it can act as a peer.
         self._secret = {source for at, source in inserted if at[:2] == ("cluster", "secret")}
-        self._lists = ALLOW.read(self._content.get("allow", {}), (), []) or ALLOW.read({}, (), [])
+        lists = self._local.entries.get("allow")
+        self._lists = ALLOW.read(
+            as_content(lists.value, expanded=True) if lists else {}, (), []
+        ) or ALLOW.read({}, (), [])
 
     def check_insertion(self, source: Path | str) -> None:
         """Raises InvalidValue unless `${}` may insert this file or variable."""
-        identity = _identity(source)
+        identity = self._identity(source)
         if identity in self._secret:
             raise InvalidValue(*_SECRET_NOT_ALLOWED)
         is_new_file = isinstance(source, Path) and identity not in self._inserted
         if is_new_file and not self._is_listed("files", str(Path(source).absolute())):
             raise InvalidValue(*_FILE_NOT_ALLOWED)
 
-    def faults(self, content: Mapping[str, Any]) -> Iterator[Fault]:
-        """Everything in the expanded `content` of a revision that is not allowed."""
-        for use in _uses(content, self._folder):
-            if (error := self._error(use)) and use.exactly not in self._own:
-                yield Fault(use.at, error)
+    def faults(self, wanted: Iterable[Use], uses_of: Callable[[Any], Iterable[Use]]) -> list[Fault]:
+        """The uses of a revision that are not allowed. `uses_of` finds those in the local file's content."""
+        errors: dict[Hashable, InvalidValue | None] = {}
+        unlisted = []
+        for use in wanted:
+            key = use.listed_in, use.path, use.variables  # thousands of services may name one file
+            if key not in errors:
+                errors[key] = self._error(use)
+            if error := errors[key]:
+                unlisted.append((use, error))
+        own = {use.exactly for use in uses_of(as_content(self._local, expanded=True))} if unlisted else ()
+        return [Fault(use.at, error) for use, error in unlisted if use.exactly not in own]
 
-    @cached_property
-    def _own(self) -> set[Hashable]:
-        return {use.exactly for use in _uses(self._content, self._folder)}
-
-    def _error(self, use: _Use) -> InvalidValue | None:
+    def _error(self, use: Use) -> InvalidValue | None:
         if self._is_listed(use.listed_in, use.path):
             if _resolved(Path(use.path)) in self._secret:
                 return InvalidValue(*_SECRET_NOT_ALLOWED)
@@ -137,10 +144,12 @@ def _resolved(path: Path) -> Path:
     return Path(os.path.realpath(path))
 
 
-def _uses(content: Mapping[str, Any], folder: Path) -> Iterator[_Use]:
-    for name, entry in _entries(content, "services"):
-        if values := ServiceType().read(entry, (), []):
-            yield from _of_target(values["target"], ("services", name))
+def uses(content: Mapping[str, Any], folder: Path) -> Iterator[Use]:
+    """The programs and files in expanded `content`, as a ServiceReader returns it."""
+    services = content.get("services")
+    for name, entry in services.items() if isinstance(services, dict) else ():
+        if isinstance(entry, ValidService):
+            yield from _of_target(entry.values["target"], ("services", name))
     for name, entry in _entries(content, "notify"):
         yield from _of_channel(str(entry.get("url")), ("notify", name, "url"))
         yield from _of_authority(entry, ("notify", name))
@@ -148,13 +157,13 @@ def _uses(content: Mapping[str, Any], folder: Path) -> Iterator[_Use]:
     for name, entry in _entries(content, "status_pages"):
         if logo := entry.get("logo"):
             path = str(folder.absolute() / str(logo))
-            yield _Use(("status_pages", name, "logo"), "files", path, ("logo", path))
+            yield Use(("status_pages", name, "logo"), "files", path, ("logo", path))
     for name, entry in _entries(content, "chaos"):
         for key in ("action", "restore", "check"):
             action = ActionType().read(entry.get(key), (), [])
             if action and not isinstance(action, (BuiltIn, HttpCall)):
                 program = action.argv[0] if isinstance(action, Command) else ""
-                yield _Use(("chaos", name, key), "exec", program, (action, str(entry.get("on", "local"))))
+                yield Use(("chaos", name, key), "exec", program, (action, str(entry.get("on", "local"))))
 
 
 def _entries(content: Mapping[str, Any], section: str) -> Iterator[tuple[str, dict[str, Any]]]:
@@ -163,23 +172,23 @@ def _entries(content: Mapping[str, Any], section: str) -> Iterator[tuple[str, di
         yield name, entry if isinstance(entry, dict) else {"url": entry}
 
 
-def _of_target(target: Target, at: KeyPath) -> Iterator[_Use]:
+def _of_target(target: Target, at: KeyPath) -> Iterator[Use]:
     argv, env = target.invocation()
     if argv:
-        yield _Use(at, "exec", argv[0], (*argv, *env.items()), tuple(env))
+        yield Use(at, "exec", argv[0], (*argv, *env.items()), tuple(env))
     if isinstance(target, Trusting):
         for key, path in (("ca", target.ca), ("cert", target.cert), ("key", target.key)):
             if path:
-                yield _Use((*at, key), "files", path, ("tls", path))
+                yield Use((*at, key), "files", path, ("tls", path))
 
 
-def _of_authority(entry: object, at: KeyPath) -> Iterator[_Use]:
+def _of_authority(entry: object, at: KeyPath) -> Iterator[Use]:
     if isinstance(entry, dict) and (path := PEM_FILE.read(entry.get("ca"), (), [])):
-        yield _Use((*at, "ca"), "files", path, ("tls", path))
+        yield Use((*at, "ca"), "files", path, ("tls", path))
 
 
-def _of_channel(url: str, at: KeyPath) -> Iterator[_Use]:
+def _of_channel(url: str, at: KeyPath) -> Iterator[Use]:
     for option in re.finditer(r"(?=[?&;]([^?&;=]*)=([^&]+))", url):
         name, value = unquote(option[1]).strip().strip("+ ").lower(), unquote(option[2])
         if name in _FILE_OPTIONS and not (name == "template" and _TEMPLATE_IS_AN_ID.match(url)):
-            yield _Use(at, "files", value if _PLAIN_PATH.fullmatch(value) else "", (name, value))
+            yield Use(at, "files", value if _PLAIN_PATH.fullmatch(value) else "", (name, value))

@@ -8,7 +8,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from watchtower.config.document import as_content, path_text
+from watchtower.config.access import parse_short_sections
+from watchtower.config.document import Parse, as_content, parse, path_text
 from watchtower.config.masking import mask_value, parsed
 from watchtower.config.sources import LOCAL_KEYS, is_local
 from watchtower.core.formatting import clean, listed
@@ -33,9 +34,9 @@ class Change(Struct, frozen=True):
         return f"{self.sign} {self.path}  {self.detail}".rstrip()
 
 
-def changes(old: str, new: str) -> list[Change]:
+def changes(old: str, new: str, parse: Parse = parse) -> list[Change]:
     """What `new` changes, apart from comments, formatting and local keys. Raises ConfigError."""
-    before, after = as_content(parsed(old)), as_content(parsed(new))
+    before, after = as_content(parsed(old, parse)), as_content(parsed(new, parse))
     found: list[Change] = []
     for section in after | before:
         was, now = before.get(section) or {}, after.get(section) or {}
@@ -53,7 +54,15 @@ def changes(old: str, new: str) -> list[Change]:
 
 def ignored(local: str, new: str) -> list[str]:
     """The local keys to which `new` gives another value than the `local` file. Raises ConfigError."""
-    own, given = as_content(parsed(local)), as_content(parsed(new))
+    sections = {key[0] for key in LOCAL_KEYS}
+    own, given = (
+        {
+            key: as_content(one.value)
+            for key, one in parsed(text, parse_short_sections).entries.items()
+            if key in sections
+        }
+        for text in (local, new)
+    )
     return [path_text(key) for key in LOCAL_KEYS if _at(given, key) not in (None, _at(own, key))]
 
 

@@ -1,4 +1,4 @@
-"""YAML text as a tree of nodes with their positions; hints for syntax errors; the configuration hash.
+"""YAML text as a tree of nodes with their positions, and the configuration hash.
 
 The format is YAML 1.2: one document, no duplicate keys, tags or merge keys, bounded in size and depth.
 Scalars stay the text that was written.
@@ -11,74 +11,43 @@ import hmac
 import json
 import re
 import threading
-import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
 from cachetools import LRUCache
+from isal import isal_zlib
 from msgspec import Struct, msgpack
-from msgspec.structs import replace
-from ruamel.yaml import YAML
-from ruamel.yaml.composer import ComposerError
-from ruamel.yaml.error import MarkedYAMLError, StreamMark, YAMLError
-from ruamel.yaml.nodes import MappingNode, Node, ScalarNode, SequenceNode
-from ruamel.yaml.parser import ParserError
-from ruamel.yaml.scanner import Scanner
+from yaml import (
+    AliasEvent,
+    DocumentStartEvent,
+    MappingEndEvent,
+    MappingStartEvent,
+    ScalarEvent,
+    SequenceEndEvent,
+)
 
+from watchtower.config import syntax
+from watchtower.config.syntax.events import (
+    NBSP,
+    NBSP_HINT,
+    NULLS,
+    BeyondLimit,
+    ForbiddenCharacter,
+    InvalidYaml,
+    is_null,
+)
 from watchtower.core.formatting import shown_key
 from watchtower.core.keys import KeyPath
 
-_LINE_ENDS: Final = "\0\r\n\x85\u2028\u2029"
-
-Hint = tuple[str, str]
-"""What is wrong, and the fix."""
-
-_QUOTE_BRACES: Final = (
-    "`${` inside [ ] or { } ends up as YAML syntax",
-    'put the whole value in quotes: "${VAR}", or write it on a line of its own',
-)
-_TABS: Final = ("a tab where YAML wants spaces", "indent with spaces")
-_COLON: Final = (
-    "a second `: ` in one value",
-    "put the whole value in quotes, as in 'body contains \"ok: true\"'",
-)
-_ESCAPE: Final = (
-    "a backslash in double quotes begins an escape, and this is none",
-    "write it in single quotes, or write the backslash twice",
-)
-_BRACKET_FIRST: Final = (
-    "a value that starts with [ is a list, and text follows the list",
-    "conditions start with a word, as in `status == 200`; quote other text that starts with [",
-)
-_QUOTE_FIRST: Final = (
-    "text follows the closing quote",
-    "quotes must go round the whole value, as in '\"a\" == b'",
-)
-_INDENT: Final = (
-    "this line does not fit the indentation above it",
-    "indent keys of one mapping alike; check the line before it, too",
-)
-_ALIAS: Final = ("a value that starts with * is an alias", 'write it in quotes: "*..."')
-_SECOND: Final = ("a second document starts here (`---`)", "one file is one document; remove the line")
-_NBSP_HINT: Final = (
-    "a no-break space where YAML wants a plain one",
-    "type it anew; it came with copied text",
-)
-_NBSP: Final = re.compile("[ -]*(?:[^ :#]+:)?[\u00a0\u2007\u202f\u3000]")
-"""A no-break space in the indentation, or directly after a key."""
-_LIST: Final = (
-    "a list cannot start on the line of its key",
-    "write each `- ` on a line of its own, or all in [ ]",
-)
-_NOTHING: Final = ("a value is missing before this", "write one, or put what begins here in quotes")
-_RESERVED: Final = "!&%@`|>?"
-"""Characters that an unquoted value cannot start with."""
-_CLOSED: Final = re.compile(r"""'(?:[^']|'')*'|"(?:[^"\\]|\\.)*\"""", re.DOTALL)
-
 DEPTH_MAX: Final = 24
 ALIASED_MAX: Final = 200_000
-"""Most nodes that aliases may add; what is written out is limited by the size of the file."""
+"""Most nodes that aliases may add."""
+ALIASED_CHARACTERS_MAX: Final = 2**28
+ENTRIES_MAX: Final = 10_000
+"""No key takes a longer list or mapping, so the rest of such a file need not be read."""
+VALUES_MAX: Final = 1_000_000
+_TOO_DEEP: Final = ("nested too deeply, or too many aliases", "write it out, or flatten it")
 _PLAIN_TAG: Final = "tag:yaml.org,2002:"
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 
@@ -120,7 +89,7 @@ class Scalar(Struct, frozen=True, array_like=True, tag=True, gc=False):
     quoted: bool = False
 
 
-class Sequence(Struct, frozen=True, array_like=True, tag=True):
+class Sequence(Struct, frozen=True, array_like=True, tag=True, gc=False):
     """A list."""
 
     items: tuple[Tree, ...]
@@ -128,14 +97,14 @@ class Sequence(Struct, frozen=True, array_like=True, tag=True):
     flow: bool = False
 
 
-class Entry(Struct, frozen=True, array_like=True):
+class Entry(Struct, frozen=True, array_like=True, gc=False):
     """A value in a mapping, with the position of its key."""
 
     key: Span
     value: Tree
 
 
-class Table(Struct, frozen=True, array_like=True, tag=True):
+class Table(Struct, frozen=True, array_like=True, tag=True, gc=False):
     """A mapping. Invalid entries are kept in `refused` and `refused_keys`, so that they can be masked."""
 
     entries: dict[str, Entry]
@@ -146,60 +115,61 @@ class Table(Struct, frozen=True, array_like=True, tag=True):
 
 
 Tree = Scalar | Sequence | Table
+Parse = Callable[[str, int], tuple[Tree | None, list[Problem]]]
+"""`parse`, or that of a TreeCache."""
 _PACKED_BYTES_MAX: Final = 8 * 2**20
 _PACKED_TEXT_MIN: Final = 1_000
 _PACKED_CHARACTERS_MAX: Final = 2**24
-_PACKED: Final = LRUCache[bytes, bytes](_PACKED_BYTES_MAX, getsizeof=len)
-"""Recent valid trees by the hash of their text. One change reads the same texts many times, and parsing takes
-seconds with thousands of services. They are compressed, because a tree is many times the size of its text."""
-_PACKED_LOCK: Final = threading.Lock()
 
 
 def parse(text: str, file: int = 0) -> tuple[Tree | None, list[Problem]]:
     """The tree of `text` and its YAML errors. An empty file is an empty mapping."""
-    key = hashlib.sha256(text.encode(errors="surrogatepass")).digest()
-    with _PACKED_LOCK:
-        packed = _PACKED.get(key)
-    if packed is not None:
-        return _in_file(msgpack.decode(zlib.decompress(packed), type=Tree), file), []
-    start = Span(1, 1, 1, 2, file)
+    return _read(text, file)[:2]
+
+
+def _read(text: str, file: int) -> tuple[Tree | None, list[Problem], int]:
     try:
-        node = _composed(text)
-    except RecursionError:
-        return None, [problem_at(start, (), "nested too deeply", "flatten it")]
-    except MarkedYAMLError as error:
-        return None, [replace(_explain(error, text), file=file)]
-    except YAMLError:
-        what = "a character that YAML does not allow"
-        line, column = _first_forbidden(text)
-        fix = "remove it, or write it as an escape in double quotes"
-        return None, [problem_at(Span(line, column, line, column + 1, file), (), what, fix)]
-    reader = _Reader(file)
-    if node is None:
-        return Table({}, start), []
-    tree = reader.tree(node, ())
-    # Packing writes aliases out, so a short text could fill the memory.
-    if not reader.problems and len(text) >= _PACKED_TEXT_MIN and reader.characters <= _PACKED_CHARACTERS_MAX:
-        packed = zlib.compress(msgpack.encode(tree), 1)
-        with _PACKED_LOCK, suppress(ValueError):  # larger than the cache
-            _PACKED[key] = packed
-    return tree, reader.problems
+        return syntax.read(text, lambda events: _Reader(events, file).document())
+    except _TooLarge as error:
+        return None, [error.problem], 0
+    except InvalidYaml as error:
+        path = "(file)" if isinstance(error, ForbiddenCharacter) else "(YAML)"
+        problem = Problem(
+            line=error.line,
+            column=error.column,
+            width=1,
+            path=path,
+            what=error.what,
+            fix=error.fix,
+            file=file,
+        )
+        return None, [problem], 0
 
 
-def _in_file(tree: Tree, file: int) -> Tree:
-    """A valid tree with this index of its file."""
-    if tree.span.file == file:
-        return tree
-    span = replace(tree.span, file=file)
-    if isinstance(tree, Table):
-        entries = {
-            name: Entry(replace(entry.key, file=file), _in_file(entry.value, file))
-            for name, entry in tree.entries.items()
-        }
-        return replace(tree, entries=entries, span=span)
-    if isinstance(tree, Sequence):
-        return replace(tree, items=tuple(_in_file(item, file) for item in tree.items), span=span)
-    return replace(tree, span=span)
+class TreeCache:
+    """Recent valid trees, since one change reads the same texts many times. Any thread may use it.
+
+    They are compressed, because a tree is many times the size of its text.
+    """
+
+    def __init__(self) -> None:
+        self._packed = LRUCache[tuple[bytes, int], bytes](_PACKED_BYTES_MAX, getsizeof=len)
+        self._lock = threading.Lock()
+
+    def parse(self, text: str, file: int = 0) -> tuple[Tree | None, list[Problem]]:
+        """As the function `parse`."""
+        key = hashlib.sha256(text.encode(errors="surrogatepass")).digest(), file
+        with self._lock:
+            packed = self._packed.get(key)
+        if packed is not None:
+            return msgpack.decode(isal_zlib.decompress(packed), type=Tree), []
+        tree, problems, aliased_characters = _read(text, file)
+        # Packing writes aliases out, so a short text could fill the memory.
+        if not problems and len(text) >= _PACKED_TEXT_MIN and aliased_characters <= _PACKED_CHARACTERS_MAX:
+            packed = isal_zlib.compress(msgpack.encode(tree), 1)
+            with self._lock, suppress(ValueError):  # larger than the cache
+                self._packed[key] = packed
+        return tree, problems
 
 
 def find(tree: Tree, path: KeyPath) -> Tree:
@@ -257,29 +227,32 @@ def problem_at(span: Span, path: KeyPath, what: str, fix: str = "") -> Problem:
     )
 
 
-def fingerprint(tree: Tree, *, without: Iterable[KeyPath] = ()) -> str:
+def too_many_entries(span: Span, path: KeyPath) -> Problem:
+    """The problem of a list or mapping beyond ENTRIES_MAX."""
+    return problem_at(span, path, f"more than {ENTRIES_MAX} entries", "remove some")
+
+
+def fingerprint(content: Mapping[str, Any], *, without: Iterable[KeyPath] = ()) -> str:
     """The configuration hash: 16 hex digits of the SHA-256 of the content as written, `without` some keys.
 
     Comments, formatting, defaults and the values of `${}` have no part in it. Neither has the order of keys,
     except for the first channel, which is the default one.
     """
-    content = as_content(tree)
-    notify = content.get("notify") if isinstance(content, Mapping) else None
+    notify = content.get("notify")
     first = next(iter(notify), "") if isinstance(notify, Mapping) else ""
     if isinstance(notify, Mapping) and content.get("status_pages"):
         first = " ".join(notify)  # their channels are skipped, so a later one can be the default
     for path in without:
-        _drop(content, path)
+        content = _without(content, path)
     return hashlib.sha256(_canonical([content, first])).hexdigest()[:16]
 
 
-def section_hashes(tree: Tree, secret: str, *, without: Iterable[KeyPath] = ()) -> dict[str, str]:
+def section_hashes(
+    content: Mapping[str, Any], secret: str, *, without: Iterable[KeyPath] = ()
+) -> dict[str, str]:
     """A keyed hash of each top-level section, which reveals nothing about its content."""
-    content = as_content(tree)
     for path in without:
-        _drop(content, path)
-    if not isinstance(content, Mapping):
-        return {}
+        content = _without(content, path)
     return {
         str(key): hmac.new(secret.encode(), _canonical([key, value]), "sha256").hexdigest()[:8]
         for key, value in content.items()
@@ -303,100 +276,162 @@ def _canonical(content: Any) -> bytes:
     return json.dumps(content, sort_keys=True, ensure_ascii=True, separators=(",", ":")).encode()
 
 
-def _drop(content: Any, path: KeyPath) -> None:
-    """Remove the key at `path`, and any mapping that becomes empty by that."""
-    *outer, last = path
-    if outer:
-        inner = content.get(outer[0]) if isinstance(content, dict) else None
-        _drop(inner, (*outer[1:], last))
-        if inner == {}:
-            del content[outer[0]]
-    elif isinstance(content, dict):
-        content.pop(last, None)
+def _without(content: Any, path: KeyPath) -> Any:
+    """`content` without the key at `path`, and without any mapping that becomes empty by that."""
+    if not isinstance(content, dict) or path[0] not in content:
+        return content
+    rest = dict(content)
+    inner = rest.pop(path[0])
+    inner = _without(inner, path[1:]) if path[1:] else {}
+    return rest if inner == {} else content | {path[0]: inner}
 
 
-def _composed(text: str) -> Node | None:
-    yaml = YAML(typ="safe", pure=True)
-    if "\t" in text:
-        yaml.Scanner = TabScanner
-    # The library would print the line with the anchor, and a line may hold a secret.
-    yaml.composer.warn_double_anchors = False
-    node: Node | None = yaml.compose(text)
-    return node
-
-
-def _first_forbidden(text: str) -> tuple[int, int]:
-    for number, line in enumerate(text.split("\n"), start=1):
-        for column, char in enumerate(line, start=1):
-            if not char.isprintable() and char not in "\t\r\ufeff":
-                return number, column
-    return 1, 1
+class _TooLarge(BeyondLimit):
+    def __init__(self, problem: Problem) -> None:
+        super().__init__(problem.what)
+        self.problem = problem
 
 
 class _Reader:
-    """Converts ruamel's nodes to a Tree, and collects errors."""
+    """Builds a Tree from events, and collects errors. An alias shares the node of its anchor."""
 
-    def __init__(self, file: int) -> None:
-        self.problems: list[Problem] = []
-        self.characters = 0
-        """Of all keys and values, with aliases written out."""
+    def __init__(self, events: Iterator[Any], file: int) -> None:
+        self._events = events
         self._file = file
-        self._seen: set[int] = set()
+        self._problems: list[Problem] = []
+        self._anchors: dict[str, Any] = {}
+        """The event that has each anchor."""
+        self._anchored: dict[Any, Tree] = {}
+        """The nodes of these events, once they are complete."""
+        self._values = 0
         self._aliased = 0
+        self._aliased_characters = 0
 
-    def tree(self, node: Node, path: KeyPath) -> Tree:
-        """The node and all below it."""
-        span = self._span(node)
-        self._aliased += id(node) in self._seen
-        self._seen.add(id(node))
-        if len(path) > DEPTH_MAX or self._aliased > ALIASED_MAX:
-            # Aliases can expand a small file without bound; report that once.
-            if self._aliased <= ALIASED_MAX + 1:
-                self._report(
-                    span, path, "nested too deeply, or too many aliases", "write it out, or flatten it"
-                )
-                self._aliased = ALIASED_MAX + 1
-            return Scalar("", "", span)
-        if not str(node.tag).startswith(_PLAIN_TAG) or "python" in str(node.tag):
-            self._report(span, path, "tags (`!...`) have no meaning here", "quote a value that starts with !")
-        if isinstance(node, MappingNode):
-            return self._table(node, path, span)
-        if isinstance(node, SequenceNode):
-            items = tuple(self.tree(item, (*path, index)) for index, item in enumerate(node.value))
-            return Sequence(items, span, bool(node.flow_style))
-        style = getattr(node, "style", None)
-        is_null = str(node.tag).endswith(":null") and style is None
-        value = None if is_null else self._join_surrogates(str(node.value), span, path)
-        self.characters += len(value or "")
-        return Scalar(value, value, span, style in {'"', "'"})
+    def document(self) -> tuple[Tree, list[Problem], int]:
+        """The tree, its errors, and how many characters aliases add to it."""
+        tree = None
+        for event in self._events:
+            if type(event) is DocumentStartEvent:
+                if tree is not None:
+                    what, at = "a second document starts here (`---`)", self._span(event, event)
+                    raise InvalidYaml(what, "one file is one document; remove the line", at.line, at.column)
+                tree = self._tree(next(self._events), ())
+        return tree or Table({}, Span(1, 1, 1, 2, self._file)), self._problems, self._aliased_characters
 
-    def _table(self, node: MappingNode, path: KeyPath, span: Span) -> Table:
+    def _tree(self, event: Any, path: KeyPath, key: Span | None = None) -> Tree:
+        """The node that starts with `event`."""
+        kind = type(event)
+        if kind is AliasEvent:
+            return self._alias(event, path)
+        self._values += 1
+        if self._values > VALUES_MAX:
+            what = f"more than {VALUES_MAX} values in one file"
+            raise _TooLarge(problem_at(self._span(event, event), (), what, "remove some"))
+        if len(path) > DEPTH_MAX:
+            raise _TooLarge(problem_at(self._span(event, event), path, *_TOO_DEEP))
+        if event.anchor:
+            self._anchors[event.anchor] = event
+        tree: Tree
+        if kind is ScalarEvent:
+            tree = self._scalar(event, path)
+        elif kind is MappingStartEvent:
+            tree = self._table(event, path, key)
+        else:
+            tree = self._sequence(event, path, key)
+        if (tag := event.tag) and tag != "!" and (not tag.startswith(_PLAIN_TAG) or "python" in tag):
+            self._report(
+                tree.span, path, "tags (`!...`) have no meaning here", "quote a value that starts with !"
+            )
+        if event.anchor:
+            self._anchored[event] = tree
+        return tree
+
+    def _scalar(self, event: Any, path: KeyPath) -> Scalar:
+        span, value = self._span(event, event), event.value
+        if event.style:
+            value = self._join_surrogates(value, span, path)
+        elif (value in NULLS or event.tag) and is_null(event):
+            value = None
+        return Scalar(value, value, span, event.style in {'"', "'"})
+
+    def _sequence(self, opening: Any, path: KeyPath, key: Span | None) -> Sequence:
+        items: list[Tree] = []
+        while type(event := next(self._events)) is not SequenceEndEvent:
+            if len(items) == ENTRIES_MAX:
+                raise _TooLarge(too_many_entries(key or self._span(opening, opening), path))
+            items.append(self._tree(event, (*path, len(items))))
+        return Sequence(tuple(items), self._span(opening, event), bool(opening.flow_style))
+
+    def _table(self, opening: Any, path: KeyPath, key: Span | None) -> Table:
         entries: dict[str, Entry] = {}
         refused: list[Tree] = []
         refused_keys: list[Span] = []
-        for key_node, value_node in node.value:
-            where = self._span(key_node)
-            key = (
-                self._join_surrogates(str(key_node.value), where, path)
-                if isinstance(key_node, ScalarNode)
-                else ""
-            )
-            self.characters += len(key)
-            error = _key_error(key_node, key, where, entries)
-            if error:
-                self._report(where, (*path, key) if key else path, *error)
-                refused.append(self.tree(value_node, (*path, key)))
-                if isinstance(key_node, ScalarNode):
-                    refused_keys.append(where)
-                else:
-                    refused.append(self.tree(key_node, path))
-                continue
-            entries[key] = Entry(where, self.tree(value_node, (*path, key)))
-        return Table(entries, span, bool(node.flow_style), tuple(refused), tuple(refused_keys))
+        while type(event := next(self._events)) is not MappingEndEvent:
+            if len(entries) + len(refused) >= ENTRIES_MAX:
+                raise _TooLarge(too_many_entries(key or self._span(opening, opening), path))
+            name, where = self._key(event, path)
+            if name is None:
+                node = self._tree(event, (*path, ""))
+                self._report(
+                    node.span, path, "a key must be a single word", "quote it, or quote the whole value"
+                )
+                refused += [self._tree(next(self._events), (*path, "")), node]
+            elif error := _key_error(name, where, entries):
+                self._report(where, (*path, name) if name else path, *error)
+                refused.append(self._tree(next(self._events), (*path, name)))
+                refused_keys.append(where)
+            else:
+                entries[name] = Entry(where, self._tree(next(self._events), (*path, name), where))
+        span = self._span(opening, event)
+        return Table(entries, span, bool(opening.flow_style), tuple(refused), tuple(refused_keys))
+
+    def _key(self, event: Any, path: KeyPath) -> tuple[str | None, Span]:
+        """The text of a key, or None if it is no scalar."""
+        named = self._anchors[event.anchor] if type(event) is AliasEvent else event
+        where = self._span(named, named)
+        if type(named) is not ScalarEvent:
+            return None, where
+        if named is not event:
+            self._aliased_characters += len(named.value)
+            self._check_aliases(where, path)
+        elif event.anchor:
+            self._anchors[event.anchor], self._anchored[event] = event, self._scalar(event, path)
+        return self._join_surrogates(named.value, where, path) if named.style else named.value, where
+
+    def _alias(self, event: Any, path: KeyPath) -> Tree:
+        tree = self._anchored.get(self._anchors[event.anchor])
+        if tree is None:  # it contains itself
+            span = self._span(self._anchors[event.anchor], event)
+            self._report(span, path, *_TOO_DEEP)
+            return Scalar("", "", span)
+        self._count_alias(tree, path)
+        return tree
+
+    def _count_alias(self, tree: Tree, path: KeyPath) -> None:
+        """Aliases can expand a small file without bound."""
+        self._aliased += 1
+        self._check_aliases(tree.span, path)
+        if isinstance(tree, Scalar):
+            self._aliased_characters += len(tree.text or "")
+            return
+        if isinstance(tree, Table):
+            for name, entry in tree.entries.items():
+                self._aliased_characters += len(name)
+                self._count_alias(entry.value, (*path, name))
+        for index, item in enumerate(tree.refused if isinstance(tree, Table) else tree.items):
+            self._count_alias(item, (*path, index))
+
+    def _check_aliases(self, span: Span, path: KeyPath) -> None:
+        if (
+            len(path) > DEPTH_MAX
+            or self._aliased > ALIASED_MAX
+            or self._aliased_characters > ALIASED_CHARACTERS_MAX
+        ):
+            raise _TooLarge(problem_at(span, path, *_TOO_DEEP))
 
     def _join_surrogates(self, text: str, span: Span, path: KeyPath) -> str:
         """Join surrogate pairs: JSON may write an emoji as two escapes."""
-        if not _SURROGATE.search(text):
+        if text.isascii() or not _SURROGATE.search(text):
             return text
         try:
             return text.encode("utf-16", "surrogatepass").decode("utf-16")
@@ -406,20 +441,18 @@ class _Reader:
             )
             return _SURROGATE.sub("?", text)
 
-    def _span(self, node: Node) -> Span:
-        start, end = node.start_mark, node.end_mark
+    def _span(self, first: Any, last: Any) -> Span:
+        start, end = first.start_mark, last.end_mark
         return Span(start.line + 1, start.column + 1, end.line + 1, end.column + 1, self._file)
 
     def _report(self, span: Span, path: KeyPath, what: str, fix: str) -> None:
-        self.problems.append(problem_at(span, path, what, fix))
+        self._problems.append(problem_at(span, path, what, fix))
 
 
-def _key_error(node: Node, key: str, where: Span, entries: Mapping[str, Entry]) -> tuple[str, str] | None:
+def _key_error(key: str, where: Span, entries: Mapping[str, Entry]) -> tuple[str, str] | None:
     """The error and fix for an invalid key, or None."""
-    if not isinstance(node, ScalarNode):
-        return "a key must be a single word", "quote it, or quote the whole value"
-    if _NBSP.match(key):
-        return _NBSP_HINT
+    if not key.isascii() and NBSP.match(key):
+        return NBSP_HINT
     if key in entries:
         first = entries[key].key.line
         what = f"`{shown_key(key)}` is there twice: first on line {first}, again on line {where.line}"
@@ -430,123 +463,3 @@ def _key_error(node: Node, key: str, where: Span, entries: Mapping[str, Entry]) 
             "write the keys out, or put what is common under `defaults:`",
         )
     return None
-
-
-class TabScanner(Scanner):
-    """Accepts tabs where YAML 1.2 allows them and ruamel does not. Tabs that indent remain an error."""
-
-    def scan_to_next_token(self) -> Any:
-        """Skip what separates two tokens."""
-        super().scan_to_next_token()
-        while self.reader.peek() == "\t" and not self._indents():
-            self._skip_blanks()
-            super().scan_to_next_token()
-
-    def scan_plain_spaces(self, indent: Any, start_mark: Any) -> Any:
-        """Scan the blanks inside an unquoted value; trailing ones are dropped."""
-        length = self._blanks()
-        blanks = self.reader.prefix(length)
-        if "\t" not in blanks:
-            return super().scan_plain_spaces(indent, start_mark)
-        self.reader.forward(length)
-        if self.reader.peek() in _LINE_ENDS:
-            return super().scan_plain_spaces(indent, start_mark)
-        return [blanks]
-
-    def scan_block_scalar_ignored_line(self, start_mark: Any) -> Any:
-        """The rest of the line that begins a block of text."""
-        self._skip_blanks()
-        return super().scan_block_scalar_ignored_line(start_mark)
-
-    def _indents(self) -> bool:
-        """Whether this tab is in the indentation of a line that has content."""
-        reader = self.reader
-        before = reader.buffer[reader.pointer - reader.column : reader.pointer]
-        return not before.strip(" \t") and reader.peek(self._blanks()) not in _LINE_ENDS + "#"
-
-    def _skip_blanks(self) -> None:
-        self.reader.forward(self._blanks())
-
-    def _blanks(self) -> int:
-        length = 0
-        while self.reader.peek(length) in " \t":
-            length += 1
-        return length
-
-
-def _explain(error: MarkedYAMLError, text: str) -> Problem:
-    """A syntax error with its position and a fix.
-
-    The cause is derived from the error's type and the characters at its marks, not from the library's
-    message, which may change. The line is never quoted: it may contain a secret.
-    """
-    mark = error.problem_mark or error.context_mark
-    line, column = (mark.line, mark.column) if mark is not None else (0, 0)
-    lines = text.split("\n")
-    # At the end of the file the mark is past the last line; point at the last text instead.
-    while line > 0 and (line >= len(lines) or not lines[line].strip()):
-        line -= 1
-        column = len(lines[line].rstrip())
-    what, fix = _hint(error, text, lines[line][:column])
-    # A no-break space on the previous line may cause an error only on this one.
-    for number in range(max(0, line - 1), line + 1):
-        if nbsp := _NBSP.match(lines[number]):
-            line, column, (what, fix) = number, nbsp.end() - 1, _NBSP_HINT
-    return Problem(line=line + 1, column=column + 1, width=1, path="(YAML)", what=what, fix=fix)
-
-
-def _hint(error: MarkedYAMLError, text: str, before: str) -> Hint:
-    """`before` is the text of the line up to the error."""
-    found, begun = _from(error.problem_mark, text), _from(error.context_mark, text)
-    opened = error.context_mark.line + 1 if error.context_mark is not None else 0
-    match error:
-        case ComposerError():
-            return _ALIAS if found.startswith("*") else _SECOND
-        case ParserError() if begun[:1] in ("[", "{"):
-            return _unclosed(begun[0], opened, found[:1], before)
-        case ParserError() if found[:1] not in ("!", "%"):
-            return _NOTHING if found == begun else _after_value(before)
-        case _ if begun[:1] in ("'", '"') and not _CLOSED.match(begun):
-            return f"the quote opened on line {opened} is not closed", "close it with the same quote"
-        case _ if begun[:1] == '"' and before.endswith(("\\", "\\x", "\\u", "\\U")):
-            return _ESCAPE
-        case _:
-            return _misplaced(begun[:1] or found[:1], is_whole=not begun)
-
-
-def _from(mark: StreamMark | None, text: str) -> str:
-    """The text from a mark on; "" at the end, and without a mark."""
-    return text[mark.index :] if mark is not None else ""
-
-
-def _misplaced(char: str, *, is_whole: bool) -> Hint:
-    """The hint for a YAML indicator, alone or at the start of a value."""
-    if char == "*":
-        return _ALIAS
-    if char and char in _RESERVED:
-        return f"a value may not start with {char} unless it is quoted", f'write it in quotes: "{char}..."'
-    return {"\t": _TABS, ":": _COLON, "-": _LIST}.get(char, _INDENT) if is_whole else _INDENT
-
-
-def _after_value(before: str) -> Hint:
-    if before.rstrip().endswith("]"):
-        return _BRACKET_FIRST
-    if before.rstrip().endswith(('"', "'")):
-        return _QUOTE_FIRST
-    return _INDENT
-
-
-def _unclosed(bracket: str, opened: int, found: str, before: str) -> Hint:
-    """The hint for an unexpected character in a flow list or mapping."""
-    if found == "{" and before.endswith("$"):
-        return _QUOTE_BRACES
-    if found not in (*":,[]{}", "") and before.rstrip().endswith(('"', "'")):
-        return _QUOTE_FIRST
-    closing = {"[": "]", "{": "}"}[bracket]
-    is_text = found == ":" and ":" in before and before.rstrip()[-1:].isalnum()
-    return (
-        f"`{closing}` or a comma is missing: the list or mapping opened on line {opened} goes on here",
-        f"close it with {closing}; quote a value that has `: ` in it"
-        if is_text
-        else f"close it with {closing}, and quote values that contain [ ] {{ }} or a comma",
-    )

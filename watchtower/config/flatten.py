@@ -9,9 +9,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from ruamel.yaml import YAML
-
-from watchtower.config.document import Table, as_content, parse
+from watchtower.config.access import parse_short_sections
+from watchtower.config.document import Parse, Problem, Table, Tree, as_content, parse
 from watchtower.config.masking import InvalidConfig, parsed
 from watchtower.config.rewriting import Rewriter, scalars
 from watchtower.config.sources import INCLUDE, SHARED, Source, Sources
@@ -25,13 +24,24 @@ def flatten(path: str | Path, environ: Mapping[str, str]) -> str:
 
     Comments are kept, except within sections that are written in flow style. Raises ConfigError.
     """
-    sources = Sources(Path(path), environ)
+    return flatten_files(read_files(path, environ, _parse_if_joined))
+
+
+def _parse_if_joined(text: str, file: int) -> tuple[Tree | None, list[Problem]]:
+    """A file without includes stays as it is, so its services need not be read."""
+    tree, problems = (None, []) if file else parse_short_sections(text, file)
+    return (tree, problems) if isinstance(tree, Table) and INCLUDE not in tree.entries else parse(text, file)
+
+
+def read_files(path: str | Path, environ: Mapping[str, str], parse: Parse) -> list[Source]:
+    """The file and its includes. Raises ConfigError."""
+    sources = Sources(Path(path), environ, parse=parse)
     if sources.problems:
         raise InvalidConfig(sources.files, sources.problems)
-    return flatten_files(sources.files)
+    return sources.files
 
 
-def flatten_files(files: list[Source]) -> str:
+def flatten_files(files: list[Source], parse: Parse = parse) -> str:
     """As `flatten`, for files that have been read."""
     main = files[0]
     if isinstance(main.tree, Table) and INCLUDE not in main.tree.entries:
@@ -40,7 +50,7 @@ def flatten_files(files: list[Source]) -> str:
     sections: dict[str, list[str]] = {}
     for file in files:
         text = _rebased(file, main.folder)
-        tree = parsed(text)
+        tree = file.tree if text == file.text and isinstance(file.tree, Table) else parsed(text, parse)
         for key, above, header, body in _sections(text, tree):
             content[key] = _joined(content.get(key), as_content(tree.entries[key].value))
             if key in sections:
@@ -50,7 +60,7 @@ def flatten_files(files: list[Source]) -> str:
                 sections[key] = above if key == INCLUDE else [*above, header, *body]
     del content[INCLUDE]
     text = "".join(f"{line}\n" for lines in sections.values() for line in lines)
-    joined, problems = parse(text)
+    joined, problems = parse(text, 0)
     # Joining can change the meaning, as when two files use the same anchor. The comments are then lost.
     return text if joined and not problems and as_content(joined) == content else _dumped(content)
 
@@ -101,6 +111,8 @@ def _indented(lines: list[str]) -> list[str]:
 
 
 def _dumped(content: object) -> str:
+    from ruamel.yaml import YAML  # noqa: PLC0415 - slow, and rarely needed
+
     yaml, out = YAML(), io.StringIO()
     yaml.width = 2**20
     yaml.dump(content, out)

@@ -8,21 +8,26 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.config.allow import Allowance
+from watchtower.config.allow import Allowance, Use, uses
 from watchtower.config.chaos import build_experiment, with_variables
 from watchtower.config.conditions import parse_condition
 from watchtower.config.document import (
+    Parse,
     Scalar,
     Sequence,
     Table,
     Tree,
+    as_content,
     find,
     fingerprint,
+    parse,
     path_text,
     section_hashes,
 )
@@ -30,7 +35,7 @@ from watchtower.config.logos import read_logo
 from watchtower.config.masking import InvalidConfig, mask_url
 from watchtower.config.references import check_references
 from watchtower.config.schema import DEFAULT_PEER, FILE, MAY_BE_EMPTY, build_settings
-from watchtower.config.services import ServiceType, build_service
+from watchtower.config.services import ServiceReader, ServiceType, build_service, digest
 from watchtower.config.sources import Expansion, Faults, Source, Sources
 from watchtower.config.values import read_service_name
 from watchtower.core.chaos.safety import refusals_by_file
@@ -39,10 +44,13 @@ from watchtower.core.formatting import shown_key, suggestion
 from watchtower.core.keys import Fault, InvalidValue, KeyPath, Value
 from watchtower.core.settings import HOST_KEYS, Service, Settings
 from watchtower.core.status_pages import StatusPage
+from watchtower.core.targets import Keys
 from watchtower.core.values import NAME
 from watchtower.errors import ConfigError
 
 PEER_VARIABLE: Final = "WATCHTOWER_PEER"
+INVALID_SERVICES_MAX: Final = 500
+_OUTLINED_MAX: Final = 1_000
 _REFERENCE: Final = re.compile(r"\$\{[^{}]*\}")
 
 
@@ -53,7 +61,6 @@ def load(
     environ: Mapping[str, str],
     is_peer: bool = True,
     revision: str | None = None,
-    files_read: list[Source] | None = None,
 ) -> Settings:
     """The Settings in the file at `path` for `peer`, else `WATCHTOWER_PEER`, else the only peer.
 
@@ -61,37 +68,160 @@ def load(
     whose text lists every error with its position and contains no value that came from `${}`.
 
     With the text of a `revision`, the file gives only its local keys and what it allows.
-    `files_read` receives the file and its includes.
     """
-    sources = Sources(Path(path), environ, revision)
+    return Loader(Path(path), peer=peer, environ=environ, is_peer=is_peer).load(revision)[0]
+
+
+class _Valid(Struct, frozen=True):
+    """What follows from the texts and the values of their `${}` alone, which `inputs` identifies."""
+
+    inputs: bytes
+    settings: Settings
+    uses: tuple[Use, ...]
+    outlines: dict[bytes, Table]
+    """The trees by text and number of their file, without the services that are the same on every host."""
+
+
+class Loader:
+    """Loads one file again and again, and validates only what has changed. For one thread at a time.
+
+    Whatever depends on the host is read every time: the files, the values of `${}`, logos, and what the host
+    allows.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        *,
+        peer: str | None,
+        environ: Mapping[str, str],
+        is_peer: bool = True,
+        parse: Parse = parse,
+        invalid_services_max: int = INVALID_SERVICES_MAX,
+    ) -> None:
+        self._path = path
+        self._peer = peer or (environ.get(PEER_VARIABLE) if is_peer else None)
+        self._environ = environ
+        self._is_peer = is_peer
+        self._parse = parse
+        self._invalid_max = invalid_services_max
+        self._services = ServiceReader()
+        self._last: _Valid | None = None
+        self._local_uses: tuple[bytes, tuple[Use, ...]] = (b"", ())
+
+    def load(self, revision: str | None = None) -> tuple[Settings, tuple[Source, ...]]:
+        """As the function `load`; also returns the texts that were read, without their large trees."""
+        valid, sources = self._unchanged(revision) or self._read(revision)
+        files = tuple(replace(one, tree=None) for one in sources.files)
+        return _with_logos(valid.settings, sources, self._path.parent), files
+
+    def _unchanged(self, revision: str | None) -> tuple[_Valid, Sources] | None:
+        """The last result if its outlines show that it still holds. One change loads a text four times."""
+        if (valid := self._last) is None:
+            return None
+        sources = Sources(
+            self._path,
+            self._environ,
+            revision,
+            lambda text, file: (valid.outlines.get(digest([text, file])), []),
+        )
+        if sources.tree is None or sources.problems:
+            return None
+        _, expansion, allowance = expand(sources, self._environ)
+        if expansion.problems or _inputs(sources, expansion) != valid.inputs:
+            return None
+        return None if allowance and allowance.faults(valid.uses, self._uses_of) else (valid, sources)
+
+    def _read(self, revision: str | None) -> tuple[_Valid, Sources]:
+        sources = Sources(self._path, self._environ, revision, self._parse)
+        tree, expansion, allowance = expand(sources, self._environ)
+        inputs, valid = _inputs(sources, expansion), self._last
+        if (
+            valid is None
+            or valid.inputs != inputs
+            or sources.problems
+            or expansion.problems
+            or self._forbidden(valid.uses, allowance)
+        ):
+            settings, used = self._validate(sources, tree, expansion, allowance)
+            paths = [*(at for at, _ in expansion.values), *(use.at for use in used)]
+            valid = self._last = _Valid(inputs, settings, used, _outlines(sources.files, paths))
+        return valid, sources
+
+    def _validate(
+        self, sources: Sources, tree: Table, expansion: Expansion, allowance: Allowance | None
+    ) -> tuple[Settings, tuple[Use, ...]]:
+        faults = Faults(tree, expansion.failed)
+        content = file_content(tree, faults)
+        read = self._services.read(content, invalid_max=self._invalid_max)
+        if len(read.get("services", ())) < len(content.get("services", ())):
+            what = f"{self._invalid_max} services are invalid, so the later ones were not checked"
+            faults.at(("services",), InvalidValue(what, "correct these first"), at_key=True)
+        used = tuple(uses(read, self._path.parent)) if allowance else ()
+        invalid: list[Fault] = []
+        values = FILE.read(read, (), invalid)
+        for fault in invalid + self._forbidden(used, allowance):
+            faults.at(fault.path, fault.error, at_key=fault.at_key)
+        check_references(content, faults)
+        me = own_name(content, self._peer, faults, is_peer=self._is_peer)
+        problems = sources.problems + expansion.problems + faults.problems
+        if problems or values is None:
+            raise InvalidConfig(sources.files, problems)
+        return _settings(values, me, sources, tree, expansion), used
+
+    def _forbidden(self, used: tuple[Use, ...], allowance: Allowance | None) -> list[Fault]:
+        return allowance.faults(used, self._uses_of_local) if allowance else []
+
+    def _uses_of_local(self, content: dict[str, Any]) -> tuple[Use, ...]:
+        if (key := digest(content)) != self._local_uses[0]:
+            self._local_uses = key, self._uses_of(content)
+        return self._local_uses[1]
+
+    def _uses_of(self, content: dict[str, Any]) -> tuple[Use, ...]:
+        return tuple(uses(self._services.read(content, remember=False), self._path.parent))
+
+
+def _inputs(sources: Sources, expansion: Expansion) -> bytes:
+    return digest([[(file.name, file.text) for file in sources.files], expansion.values])
+
+
+def _outlines(files: list[Source], paths: list[KeyPath]) -> dict[bytes, Table]:
+    """The trees with only the services at `paths`; none if those are too many to keep."""
+    names = {at[1] for at in paths if at[0] == "services"}
+    outlines = {}
+    for number, file in enumerate(files if len(names) <= _OUTLINED_MAX else ()):
+        if isinstance(file.tree, Table):
+            entries = dict(file.tree.entries)
+            if (section := entries.get("services")) and isinstance(section.value, Table):
+                kept = {name: one for name, one in section.value.entries.items() if name in names}
+                entries["services"] = replace(section, value=replace(section.value, entries=kept))
+            outlines[digest([file.text, number])] = replace(file.tree, entries=entries)
+    return outlines
+
+
+def expand(sources: Sources, environ: Mapping[str, str]) -> tuple[Table, Expansion, Allowance | None]:
+    """The tree with the values of `${}`, and for a revision what the host allows. Raises InvalidConfig."""
     if sources.tree is None:
         raise InvalidConfig(sources.files, sources.problems)
-    if files_read is not None:
-        files_read += sources.files
     folders = [file.folder for file in sources.files]
-    allowance = Allowance(sources.local, environ, folders) if sources.local and revision is not None else None
+    allowance = Allowance(sources.local, environ, folders) if sources.local and sources.has_revision else None
     expansion = Expansion(environ, folders, allowance.check_insertion if allowance else None)
-    tree = expansion.expand_table(sources.tree)
-    faults = Faults(tree, expansion.failed)
-    content = {
+    return expansion.expand_table(sources.tree), expansion, allowance
+
+
+def file_content(tree: Table, faults: Faults) -> dict[str, Any]:
+    """The sections as dicts, lists and text, without those that may be and are empty."""
+    return {
         key: _content(entry.value, (key,), faults)
         for key, entry in tree.entries.items()
         if not (key in MAY_BE_EMPTY and isinstance(entry.value, Scalar) and entry.value.text is None)
     }
-    invalid: list[Fault] = []
-    values = FILE.read(content, (), invalid)
-    invalid += allowance.faults(content) if allowance else ()
-    for fault in invalid:
-        faults.at(fault.path, fault.error, at_key=fault.at_key)
-    check_references(content, faults)
-    me = _own_name(
-        content, peer or (environ.get(PEER_VARIABLE) if is_peer else None), faults, is_peer=is_peer
-    )
-    problems = sources.problems + expansion.problems + faults.problems
-    if problems or values is None:
-        raise InvalidConfig(sources.files, problems)
 
-    settings = build_settings(values, me, fingerprint(tree, without=HOST_KEYS))
+
+def _settings(values: Keys, me: str, sources: Sources, tree: Table, expansion: Expansion) -> Settings:
+    """Raises InvalidConfig for an experiment that does not fit the other sections."""
+    written, faults, invalid = as_content(tree), Faults(tree, set()), list[Fault]()
+    settings = build_settings(values, me, fingerprint(written, without=HOST_KEYS))
     chaos = {
         name: with_variables(build_experiment(name, entry, settings, invalid), _action_variables(tree, name))
         for name, entry in values["chaos"].items()
@@ -101,6 +231,7 @@ def load(
     if faults.problems:
         raise InvalidConfig(sources.files, faults.problems)
     secret = settings.cluster.secrets[0].reveal() if settings.cluster.secrets else ""
+    with_references = {at[1] for at, _ in expansion.values if at[0] == "services"}
     warnings = [
         *_ineffective_conditions(tree, settings),
         *((at, f"{written} is empty") for at, written in expansion.empty),
@@ -110,18 +241,18 @@ def load(
             for refusal in refusals_by_file(experiment, settings)
         ),
     ]
-    pages = {
-        name: _with_logo(page, Path(path).parent, warnings) for name, page in settings.status_pages.items()
-    }
     return replace(
         settings,
         chaos=chaos,
-        status_pages=pages,
         services=settings.services
-        | {service.name: _hide_variables(service, tree) for service in settings.watched},
-        file_hash=fingerprint(tree),
-        section_hashes=section_hashes(tree, secret, without=HOST_KEYS) if secret else {},
-        cautions=tuple(f"{sources.place(at)}: {path_text(at)}: {what}" for at, what in warnings),
+        | {
+            service.name: _hide_variables(service, tree)
+            for service in settings.watched
+            if service.name in with_references
+        },
+        file_hash=fingerprint(written),
+        section_hashes=section_hashes(written, secret, without=HOST_KEYS) if secret else {},
+        cautions=_cautions(sources, warnings),
     )
 
 
@@ -135,6 +266,16 @@ def service_from_url(url: str, name: str = "probe", options: Mapping[str, Any] |
         shown = "".join(char for char in mask_url(url[:200]) if char.isprintable())
         raise ConfigError(f"{shown}: {error.what}" + (f" ({error.fix})" if error.fix else ""))
     return build_service(name, values, {}, (DEFAULT_PEER,))
+
+
+def _cautions(sources: Sources, warnings: list[tuple[KeyPath, str]]) -> tuple[str, ...]:
+    return tuple(f"{sources.place(at)}: {path_text(at)}: {what}" for at, what in warnings)
+
+
+def _with_logos(settings: Settings, sources: Sources, folder: Path) -> Settings:
+    warnings: list[tuple[KeyPath, str]] = []
+    pages = {name: _with_logo(page, folder, warnings) for name, page in settings.status_pages.items()}
+    return replace(settings, status_pages=pages, cautions=settings.cautions + _cautions(sources, warnings))
 
 
 def _with_logo(page: StatusPage, folder: Path, warnings: list[tuple[KeyPath, str]]) -> StatusPage:
@@ -158,7 +299,7 @@ def _content(tree: Tree, path: KeyPath, faults: Faults) -> Any:
     return tree.text or ""
 
 
-def _own_name(content: Mapping[str, Any], peer: str | None, faults: Faults, *, is_peer: bool) -> str:
+def own_name(content: Mapping[str, Any], peer: str | None, faults: Faults, *, is_peer: bool) -> str:
     """Which of the peers this process is."""
     cluster = content.get("cluster")
     peers = cluster.get("peers") if isinstance(cluster, dict) else None
@@ -220,19 +361,20 @@ def _unexpanded(conditions: tuple[Condition, ...], tree: Tree, path: KeyPath) ->
 
 def _ineffective_conditions(tree: Tree, settings: Settings) -> Iterator[tuple[KeyPath, str]]:
     """Conditions whose text value is probably a mistake. Only warnings: release 0.1.0 accepted them."""
+    strict_error = cache(_strict_error)
     for service in settings.watched:
         for key, conditions in (("expect", service.expect), ("warn", service.warn)):
             for index, condition in enumerate(conditions):
-                path = ("services", service.name, key, index)
-                if error := _strict_error(condition, find(tree, path), service.kind):
-                    yield path, f"this condition judges nothing: {error.what}; {error.fix}"
+                if not any(isinstance(one.value, (str, tuple)) for one in condition.clauses):
+                    continue
+                node = find(tree, path := ("services", service.name, key, index))
+                if isinstance(node, Scalar) and (error := strict_error(node.text or "", service.kind)):
+                    yield path, f"this condition judges nothing: {error}"
 
 
-def _strict_error(condition: Condition, node: Tree, kind: str) -> InvalidValue | None:
-    """The error of strict parsing, which only a condition with a text value can have."""
-    if isinstance(node, Scalar) and any(isinstance(one.value, (str, tuple)) for one in condition.clauses):
-        try:
-            parse_condition(node.text or "", kind, is_strict=True)
-        except InvalidValue as error:
-            return error
-    return None
+def _strict_error(text: str, kind: str) -> str:
+    try:
+        parse_condition(text, kind, is_strict=True)
+    except InvalidValue as error:
+        return f"{error.what}; {error.fix}"
+    return ""

@@ -18,7 +18,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.config.parts import ALL, NEEDED_BY_ALL_MAX, PARTS_MAX, add_need, all_services
+from watchtower.config.parts import ALL, NEEDED_BY_ALL_MAX, PARTS_MAX, add_needs, all_services
 from watchtower.config.sources import ALL_BYTES_MAX
 from watchtower.core.dependency_map import DependencyMap
 from watchtower.core.formatting import clean, is_line
@@ -28,6 +28,10 @@ from watchtower.errors import ConfigError
 
 NAME_MAX: Final = 200
 _EXAMPLE: Final = 'write it like {"redis": {"dependents": ["shop"]}}'
+_TOO_LARGE: Final = (
+    f"more than {PARTS_MAX} parts, or more than {NEEDED_BY_ALL_MAX} that all services need",
+    "split the map",
+)
 _EVERYTHING: Final = re.compile(r"all(?:[ _-]services)?|everything|\*", re.IGNORECASE)
 _NO_FALLBACK: Final = re.compile(
     r"(?:none|n/a|no fallback|down|fails?|unavailable|(?:(?:complete|full|total) )?(?:outage|failure))"
@@ -44,9 +48,13 @@ class _Entry(Struct, frozen=True, rename={"degraded": "degradedBehavior", "is_sp
     mitigation: str | None = None
     owner: str | None = None
 
+    @property
+    def listed(self) -> list[str]:
+        return [self.dependents] if isinstance(self.dependents, str) else self.dependents
+
     def behaviours(self) -> dict[str, str]:
         """How each dependent runs without the part; "" if it does not."""
-        names = [self.dependents] if isinstance(self.dependents, str) else self.dependents
+        names = self.listed
         texts = self.degraded if isinstance(self.degraded, dict) else dict.fromkeys(names, self.degraded)
         given = {_dependent(name): _text(text) for name, text in texts.items()}
         rest = given.pop(ALL, "")
@@ -81,13 +89,26 @@ def _entries(raw: bytes) -> dict[str, _Entry]:
         raise InvalidValue("nested too deeply", _EXAMPLE) from None
     if not isinstance(content, dict) or not content:
         raise InvalidValue("not an object with an entry for each part", _EXAMPLE)
+    if len(content) > PARTS_MAX:
+        raise InvalidValue(*_TOO_LARGE)
     entries = {}
     for name, entry in content.items():
         try:
             entries[name] = msgspec.convert(entry, _Entry)
         except (msgspec.ValidationError, UnicodeError) as error:
             raise InvalidValue(f"`{clean(name)}`: {error}", _EXAMPLE) from None
+    _check_size(entries)
     return entries
+
+
+def _check_size(entries: Mapping[str, _Entry]) -> None:
+    dependents: set[str] = set()
+    for entry in entries.values():
+        dependents.update(entry.listed, entry.degraded if isinstance(entry.degraded, dict) else ())
+    everything = set(filter(_EVERYTHING.fullmatch, dependents))
+    common = sum(not everything.isdisjoint(entry.listed) for entry in entries.values())
+    if len(entries.keys() | (dependents - everything)) > PARTS_MAX or common > NEEDED_BY_ALL_MAX:
+        raise InvalidValue(*_TOO_LARGE)
 
 
 def _unique(items: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -113,9 +134,6 @@ def _merged(entries: Mapping[str, _Entry], known: Mapping[str, Part]) -> Depende
         for dependent, text in entry.behaviours().items():
             needs.setdefault(dependent, {})[name] = Need(names=(name,), degraded=text)
     common = needs.pop(ALL, {})
-    if len(entries.keys() | needs.keys()) > PARTS_MAX or len(common) > NEEDED_BY_ALL_MAX:
-        what = f"more than {PARTS_MAX} parts, or more than {NEEDED_BY_ALL_MAX} that all services need"
-        raise InvalidValue(what, "split the map")
     for name, added in needs.items():
         part = _with_needs(parts.get(name) or _new_part(name), added)
         parts[name] = part if name in known else replace(part, is_service=True)
@@ -124,8 +142,7 @@ def _merged(entries: Mapping[str, _Entry], known: Mapping[str, Part]) -> Depende
         # The map names no service, yet it says that they all depend on something.
         others = ["all services"]
         parts.setdefault(others[0], Part(name=others[0], is_service=True))
-    for need in common.values():
-        add_need(parts, need, others)
+    add_needs(parts, common, others)
     return DependencyMap(parts.values())
 
 

@@ -8,6 +8,7 @@ variables are shown.
 from __future__ import annotations
 
 import re
+from bisect import bisect_left
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -16,7 +17,7 @@ from typing import Final
 from msgspec import Struct
 
 from watchtower.config.conditions import ALL_OPERATORS
-from watchtower.config.document import Problem, Scalar, Sequence, Span, Table, Tree, parse, problem_at
+from watchtower.config.document import Parse, Problem, Scalar, Sequence, Span, Table, Tree, parse, problem_at
 from watchtower.config.schema import FILE
 from watchtower.config.sources import REVISION, Source, normalized
 from watchtower.core.formatting import plural
@@ -64,10 +65,10 @@ def refusal(text: str, tree: Tree | None, problems: list[Problem]) -> InvalidCon
     return InvalidConfig([Source(REVISION, Path(), text, tree)], problems)
 
 
-def parsed(text: str) -> Table:
+def parsed(text: str, parse: Parse = parse) -> Table:
     """The tree of a revision's text. Raises InvalidConfig."""
     text = normalized(text)
-    tree, problems = parse(text)
+    tree, problems = parse(text, 0)
     if isinstance(tree, Table) and not problems:
         return tree
     what = "the file must be a mapping of keys like `services:`"
@@ -99,7 +100,10 @@ def report(files: list[Source], problems: list[Problem]) -> str:
     count = len(ordered)
     printed = ordered[:PRINTED_MAX]
     affected = {problem.file: files[problem.file] for problem in printed}
-    masks = {number: Masks(file.tree, file.text.split("\n")) for number, file in affected.items()}
+    masks = {
+        number: Masks(file.tree, file.text.split("\n"), [one.line for one in printed if one.file == number])
+        for number, file in affected.items()
+    }
     blocks = [_block(files[problem.file].name, problem, masks[problem.file]) for problem in printed]
     if count > PRINTED_MAX:
         blocks.append(f"... and {count - PRINTED_MAX} more")
@@ -129,9 +133,12 @@ class Mask(Struct, frozen=True, order=True):
 class Masks:
     """Which parts of which lines of one file must not be shown, and where each line's content ends."""
 
-    def __init__(self, tree: Tree | None, lines: list[str]) -> None:
+    def __init__(self, tree: Tree | None, lines: list[str], wanted: list[int]) -> None:
+        """Only the `wanted` lines, which are sorted, can be shown."""
+        self._wanted = wanted
         self._lines = lines
         self._by_line: dict[int, list[Mask]] = {}
+        self._masked: dict[int, tuple[str, list[Mask]]] = {}
         self._content_end: dict[int, int] = {}
         self._known: dict[int, list[tuple[int, int]]] = {}
         if tree is not None:
@@ -139,16 +146,21 @@ class Masks:
 
     def shown(self, number: int, column: int, width: int) -> tuple[str, int, int]:
         """Line `number` (from 1) without secrets and comments, and where its caret goes (from 0)."""
+        if number not in self._masked:  # a file in JSON may be one line, with all errors in it
+            self._masked[number] = self._mask_line(number)
+        text, masks = self._masked[number]
+        caret, stop = _moved(column - 1, masks), _moved(column - 1 + width, masks)
+        shown, caret, width = _window(text, caret, max(1, stop - caret))
+        return "".join(char if char.isprintable() else " " for char in shown), caret, width
+
+    def _mask_line(self, number: int) -> tuple[str, list[Mask]]:
         raw = self._lines[number - 1] if number <= len(self._lines) else ""
         if number in self._content_end:
             text = raw[: self._content_end[number]]
             masks = _merged([*self._by_line.get(number, []), *self._gaps(number, text)])
         else:
             text, masks = raw.rstrip(), _lexical(raw)
-        start, end = column - 1, column - 1 + width
-        caret, stop = _moved(start, masks), _moved(end, masks)
-        shown = "".join(char if char.isprintable() else " " for char in _applied(text, masks))
-        return _window(shown, caret, max(1, stop - caret))
+        return _applied(text, masks), masks
 
     def _walk(self, tree: Tree, path: KeyPath) -> None:
         if isinstance(tree, Table):
@@ -174,7 +186,13 @@ class Masks:
             end = tree.span
             self._content(Span(end.end_line, end.end_column - 1, end.end_line, end.end_column))
 
+    def _is_wanted(self, span: Span) -> bool:
+        at = bisect_left(self._wanted, span.line)
+        return at < len(self._wanted) and self._wanted[at] <= span.end_line
+
     def _scalar(self, scalar: Scalar, path: KeyPath) -> None:
+        if not self._is_wanted(scalar.span):
+            return
         text = scalar.written or ""
         span = scalar.span
         if not text and span.width > len('""'):
@@ -201,6 +219,8 @@ class Masks:
                 self._by_line.setdefault(number, []).append(Mask(start, end, HIDDEN))
 
     def _content(self, span: Span, *, with_colon: bool = False) -> None:
+        if not self._is_wanted(span):
+            return
         for number in range(span.line, span.end_line + 1):
             is_last = number == span.end_line
             length = len(self._lines[number - 1]) if number <= len(self._lines) else 0
@@ -211,11 +231,11 @@ class Masks:
 
     def _gaps(self, number: int, text: str) -> list[Mask]:
         """Mask anchors, aliases and tags: `secret: !hunter2` is a password that YAML reads as a tag."""
-        known = self._known.get(number, [])
+        known = bytearray(len(text))
+        for start, end in self._known.get(number, []):
+            known[start:end] = b"\1" * (end - start)
         return [
-            Mask(match.start(), match.end(), HIDDEN)
-            for match in _WORD.finditer(text)
-            if not any(start < match.end() and match.start() < end for start, end in known)
+            Mask(*match.span(), HIDDEN) for match in _WORD.finditer(text) if known.find(1, *match.span()) < 0
         ]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from watchtower.core.keys import Fault, InvalidValue, Key, KeyPath, ListOf, Section, Value
+from watchtower.core.keys import Fault, InvalidValue, Key, KeyPath, KnownValues, ListOf, Section, Value
 from watchtower.core.model import Severity
 from watchtower.core.settings import Mention
 
@@ -36,10 +36,12 @@ def read_mention(text: str) -> str:
 
 
 class _BySeverity(Section):
-    def parse(self, content: object, path: KeyPath, faults: list[Fault]) -> dict[str, Any]:
+    def parse(
+        self, content: object, path: KeyPath, faults: list[Fault], known: KnownValues | None = None
+    ) -> dict[str, Any]:
         if not isinstance(content, dict):
             raise InvalidValue("nothing says for which severity", 'write it like {critical: ["@here"]}')
-        return super().parse(content, path, faults)
+        return super().parse(content, path, faults, known)
 
 
 def _flat(**by_severity: tuple[str, ...]) -> tuple[Mention, ...]:

@@ -57,21 +57,26 @@ def build_parts(services: Mapping[str, Keys], components: Mapping[str, Keys]) ->
             failover_needs=tuple(one for one in part.failover_needs if one in entries),
         )
     needed_by = {name: entry["needed_by"] for name, entry in entries.items() if "needed_by" in entry}
+    added: dict[str, dict[str, Need]] = {}
     for name, dependents in needed_by.items():
-        add_need(parts, Need(names=(name,)), (one for one in dependents if one in parts and one != ALL))
-    common = [name for name, dependents in needed_by.items() if ALL in dependents]
-    others = all_services(parts, common)
-    for name in common:
-        add_need(parts, Need(names=(name,)), others)
+        for one in dependents:
+            if one in parts and one != ALL:
+                added.setdefault(one, {})[name] = Need(names=(name,))
+    for name, needs in added.items():
+        add_needs(parts, needs, [name])
+    common = {name: Need(names=(name,)) for name, dependents in needed_by.items() if ALL in dependents}
+    add_needs(parts, common, all_services(parts, common))
     return parts
 
 
-def add_need(parts: dict[str, Part], need: Need, dependents: Iterable[str]) -> None:
-    """Gives `dependents` a need for one part, except those whose own needs name it: they know better."""
-    for name in dependents:
+def add_needs(parts: dict[str, Part], needs: Mapping[str, Need], dependents: Iterable[str]) -> None:
+    """Gives `dependents` the need for each part, unless their own needs name it: they know better."""
+    for name in dependents if needs else ():
         part = parts[name]
-        if not any(need.names[0] in own.names for own in part.needs):
-            parts[name] = replace(part, needs=(*part.needs, need))
+        own = {one for need in part.needs for one in need.names}
+        parts[name] = replace(
+            part, needs=(*part.needs, *(need for one, need in needs.items() if one not in own))
+        )
 
 
 def all_services(parts: Mapping[str, Part], common: Iterable[str]) -> list[str]:

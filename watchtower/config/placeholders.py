@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.config.document import Problem, Scalar, Table, find, problem_at
+from watchtower.config.document import Parse, Problem, Scalar, Table, Tree, find, parse, problem_at
 from watchtower.config.masking import mask_value, parsed, refusal, secret_ranges
 from watchtower.config.rewriting import Rewriter, scalars
 from watchtower.config.sources import normalized
@@ -30,25 +30,30 @@ class _Masked(Struct, frozen=True):
     secrets: dict[str, str]
 
 
-def mask(text: str) -> str:
+def mask(text: str, parse: Parse = parse) -> str:
     """`text` without its literal secrets. Comments stay as they are. Raises ConfigError."""
     text = normalized(text)
     rewriter = Rewriter(text)
-    for one in _masked(parsed(text)):
+    for one in _masked(parsed(text, parse)):
         rewriter.set(one.scalar, one.value)
     return rewriter.text()
 
 
-def unmask(edited: str, original: str) -> str:
+def masked_values(tree: Table, part: Tree) -> dict[Scalar, str]:
+    """What `mask` makes of those scalars of `part` that have a secret."""
+    return {one.scalar: one.value for one in _masked(tree, {scalar for _, scalar in scalars(part)})}
+
+
+def unmask(edited: str, original: str, parse: Parse = parse) -> str:
     """`edited` with the secrets that `mask` took out of `original`. Raises ConfigError."""
     if not PLACEHOLDER.search(edited):
         return edited
     edited, original = normalized(edited), normalized(original)
-    masked = list(_masked(parsed(original)))
+    masked = list(_masked(parsed(original, parse)))
     secrets = {name: secret for one in masked for name, secret in one.secrets.items()}
     before, rewriter = Rewriter(original), Rewriter(edited)
     spellings = {one.value: before.spelling(one.scalar) for one in masked}
-    tree = parsed(edited)
+    tree = parsed(edited, parse)
     problems: list[Problem] = []
     for scalar, paths in _by_scalar(tree).items():
         value = scalar.written or ""
@@ -74,21 +79,24 @@ def _error(value: str, names: list[str], paths: list[KeyPath], secrets: dict[str
     return ""
 
 
-def _by_scalar(tree: Table) -> dict[Scalar, list[KeyPath]]:
+def _by_scalar(tree: Table, only: set[Scalar] | None = None) -> dict[Scalar, list[KeyPath]]:
     """Aliases give one scalar several paths."""
     found: dict[Scalar, list[KeyPath]] = {}
     for path, scalar in scalars(tree):
-        found.setdefault(scalar, []).append(path)
+        if only is None or scalar in only:
+            found.setdefault(scalar, []).append(path)
     return found
 
 
-def _masked(tree: Table) -> Iterator[_Masked]:
-    for scalar, paths in _by_scalar(tree).items():
+def _masked(tree: Table, only: set[Scalar] | None = None) -> Iterator[_Masked]:
+    for scalar, paths in _by_scalar(tree, only).items():
         value, secrets = scalar.written or "", {}
         ranges = max(
             (secret_ranges(path, value) for path in paths),
             key=lambda ranges: sum(high - low for low, high in ranges),
         )
+        if not ranges:
+            continue
         # An added argument shifts the others. An older placeholder must then fail, not get its neighbour.
         siblings = len(getattr(find(tree, paths[0][:-1]), "items", ()))
         for index, (low, high) in enumerate(reversed(ranges)):
@@ -96,5 +104,4 @@ def _masked(tree: Table) -> Iterator[_Masked]:
             name = f"__secret_{hashlib.sha256(place.encode()).hexdigest()[:12]}__"
             secrets[name] = value[low:high]
             value = value[:low] + name + value[high:]
-        if secrets:
-            yield _Masked(scalar, value, secrets)
+        yield _Masked(scalar, value, secrets)

@@ -13,7 +13,7 @@ from watchtower.config.parts import ALL, NEEDED_BY_ALL_MAX
 from watchtower.config.sources import Faults
 from watchtower.config.values import NEED_FORMS, read_local_time
 from watchtower.core import matching, schedules
-from watchtower.core.formatting import duration_text, shown_key, suggestion
+from watchtower.core.formatting import duration_text, shown_key
 from watchtower.core.keys import InvalidValue, KeyPath
 from watchtower.core.matching import NoMatcher
 from watchtower.core.settings import (
@@ -45,8 +45,9 @@ def check_references(content: Mapping[str, Any], faults: Faults) -> None:
     for path, name in _named_channels(content):
         if isinstance(name, str):
             _check_receivers(name, path, channels, faults)
-    _check_routes(content, faults)
-    _check_maintenance(content, faults)
+    known = _known_labels(content)
+    _check_routes(content, known, faults)
+    _check_maintenance(content, known, faults)
     _check_flap(content, faults)
     _check_rotations(content, faults)
     _check_fallbacks(content, faults)
@@ -91,8 +92,8 @@ def _check_needs(content: Mapping[str, Any], faults: Faults) -> None:
     for section, name, entry in _parts(content):
         for key, path, other in _related(entry, (section, name)):
             if other not in known:
-                others = [one for one in known if one != name]
-                faults.at(path, InvalidValue(missing, suggestion(other, others)))
+                others = (one for one in known if one != name)
+                faults.at(path, InvalidValue(missing, faults.suggestions.among(other, others)))
             elif key == "failover_needs":
                 continue  # a cycle here is a finding of the audit
             elif other == name:
@@ -140,11 +141,12 @@ def _members(given: object, path: KeyPath) -> Iterator[tuple[KeyPath, str]]:
 def _check_graph(graph: Mapping[str, Mapping[str, KeyPath]], faults: Faults) -> None:
     """Report each cycle once, at its first service in the file, and chains longer than DEPTH_MAX."""
     depths: dict[str, int] = {}
+    unvisited = {name: iter(needed) for name, needed in graph.items()}
     for start in graph:
         stack, seen = [start], {start}
         while stack:
             here = stack[-1]
-            following = next((name for name in graph.get(here, ()) if name not in depths), None)
+            following = next((name for name in unvisited.get(here, ()) if name not in depths), None)
             if following in seen:
                 cycle = stack[stack.index(following) :]
                 items = " -> ".join(shown_key(name) for name in (*cycle, following))
@@ -191,17 +193,16 @@ def _check_match(match: object, path: KeyPath, known: Known, faults: Faults) -> 
         if not isinstance(items, list) or not all(isinstance(item, str) for item in items) or not items:
             continue  # the wrong shape is reported with the keys
         try:
-            matching.read(label, items, known)
+            matching.read(label, items, known, faults.suggestions.among)
         except NoMatcher as error:
             faults.at((*path, label), InvalidValue(error.what, error.fix), at_key=label not in known)
 
 
-def _check_routes(content: Mapping[str, Any], faults: Faults) -> None:
+def _check_routes(content: Mapping[str, Any], known: Known, faults: Faults) -> None:
     """Routes, escalations and labels are consistent."""
     channels, escalations = _channels_and_rotations(content), list(_mapping(content, "escalation"))
     _check_escalations(content, channels, faults)
     _check_labels(content, faults)
-    known = _known_labels(content)
     written = content.get("routes")
     routes = written if isinstance(written, list) else []
     for index, route in enumerate(routes):
@@ -262,7 +263,10 @@ def _check_receivers(
             what = "there is no such channel under `notify:`"
             what += ", nor an escalation" if escalations else ""
             faults.at(
-                here, InvalidValue(what, suggestion(name, names) if names else "add one under `notify:`")
+                here,
+                InvalidValue(
+                    what, faults.suggestions.among(name, names) if names else "add one under `notify:`"
+                ),
             )
 
 
@@ -298,9 +302,9 @@ def _check_reached(routes: list[Any], faults: Faults) -> None:
             return
 
 
-def _check_maintenance(content: Mapping[str, Any], faults: Faults) -> None:
+def _check_maintenance(content: Mapping[str, Any], known: Known, faults: Faults) -> None:
     """Every maintenance window can apply, and ends."""
-    written, known = content.get("maintenance"), _known_labels(content)
+    written = content.get("maintenance")
     for index, window in enumerate(written if isinstance(written, list) else ()):
         if isinstance(window, Mapping):
             path: KeyPath = ("maintenance", index)
@@ -458,7 +462,9 @@ def _check_route53(content: Mapping[str, Any], faults: Faults) -> None:
     services, given = _mapping(content, "services"), _mapping(content, "http").get("route53", [])
     for path, name in _members(given if isinstance(given, list) else [given], ("http", "route53")):
         if name not in services:
-            faults.at(path, InvalidValue("there is no such service", suggestion(name, services)))
+            faults.at(
+                path, InvalidValue("there is no such service", faults.suggestions.among(name, services))
+            )
         elif "route53" in _mapping(services, name) or str(services[name]).startswith("route53:"):
             what = "this service is no longer down after a failover, so traffic would move back and forth"
             faults.at(path, InvalidValue(what, "name a service that probes only the primary"))
@@ -485,13 +491,20 @@ def _check_watchdog(content: Mapping[str, Any], faults: Faults) -> None:
     for name in _mapping(content, "watchdog", "peers"):
         if peers and name not in peers:
             what = "there is no such peer under `cluster.peers`"
-            faults.at(("watchdog", "peers", name), InvalidValue(what, suggestion(name, peers)), at_key=True)
+            faults.at(
+                ("watchdog", "peers", name),
+                InvalidValue(what, faults.suggestions.among(name, peers)),
+                at_key=True,
+            )
 
 
 def _check_status_pages(content: Mapping[str, Any], faults: Faults) -> None:
     """The services, groups and channels of every status page exist."""
     services = _mapping(content, "services")
-    groups = {str(one["group"]) for one in map(_mapping, services.values()) if "group" in one}
+    names = dict.fromkeys(sorted(services))
+    groups = dict.fromkeys(
+        sorted(str(one["group"]) for one in map(_mapping, services.values()) if "group" in one)
+    )
     for name, page in _mapping(content, "status_pages").items():
         path: KeyPath = ("status_pages", name)
         for here, channel in _one_or_more(_mapping(page).get("notify"), (*path, "notify")):
@@ -500,10 +513,10 @@ def _check_status_pages(content: Mapping[str, Any], faults: Faults) -> None:
                 faults.at(here, InvalidValue(what, "name a channel that customers read"))
             else:
                 _check_receivers(channel, here, list(_mapping(content, "notify")), faults)
-        for noun, known in (("service", set(services)), ("group", groups)):
+        for noun, known in (("service", names), ("group", groups)):
             for given in _mapping(page, f"{noun}s"):
                 if given not in known:
-                    error = InvalidValue(f"there is no such {noun}", suggestion(given, sorted(known)))
+                    error = InvalidValue(f"there is no such {noun}", faults.suggestions.among(given, known))
                     faults.at((*path, f"{noun}s", given), error, at_key=True)
 
 
@@ -547,5 +560,5 @@ def _mapping(content: object, *path: str | int) -> Mapping[str, Any]:
     """The mapping at `path`, empty when there is something else or nothing."""
     here: Any = content
     for part in path:
-        here = here.get(part) if isinstance(here, Mapping) else None
-    return here if isinstance(here, Mapping) else {}
+        here = here.get(part) if isinstance(here, dict) else None
+    return here if isinstance(here, dict) else {}

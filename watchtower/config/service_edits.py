@@ -7,15 +7,18 @@ The result is parsed again, and refused unless it has exactly the intended conte
 from __future__ import annotations
 
 import re
+from bisect import bisect_left
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from ruamel.yaml import YAML, events
-from ruamel.yaml.error import YAMLError
+from yaml import events
 
-from watchtower.config.document import Table, TabScanner, as_content, parse
+from watchtower.config import syntax
+from watchtower.config.document import Parse, Scalar, Sequence, Table, as_content, parse
+from watchtower.config.placeholders import mask, masked_values
 from watchtower.config.rewriting import BLOCK_COMMENT, double_quoted
+from watchtower.config.syntax.events import NULLS, InvalidYaml
 from watchtower.core.editing import ServiceKeys
 from watchtower.errors import ConfigError
 
@@ -25,7 +28,7 @@ _COMMA: Final = re.compile(r"(?P<before>(?:\s|#[^\n]*+)*+), *")
 _REFUSAL: Final = "the form cannot change this service as it is written: edit the whole file"
 
 
-@dataclass
+@dataclass(slots=True)
 class _Node:
     """A value at `start:end`. Unlike in document.Tree, an alias has a position of its own."""
 
@@ -43,20 +46,33 @@ class _Node:
             yield from child.leaves()
 
 
-def service_keys(text: str, name: str) -> ServiceKeys | None:
-    """The keys of a service that hold text or a list of texts; None if there is no such service."""
-    entry = (_content(text).get("services") or {}).get(name)
-    if entry is None:
+def service_keys(text: str, name: str, parse: Parse = parse) -> ServiceKeys | None:
+    """The keys of a service that hold text or a list of texts, masked; None if there is no such service."""
+    tree = _tree(text, parse)
+    section = tree.entries.get("services")
+    if section is None or not isinstance(section.value, Table) or name not in section.value.entries:
         return None
-    return {
-        key: value
-        for key, value in _long_form(entry).items()
-        if not isinstance(value, dict) and all(isinstance(item, str) for item in value)
-    }
+    entry = section.value.entries[name].value
+    masked = masked_values(tree, entry)
+    nodes = (
+        {key: one.value for key, one in entry.entries.items()} if isinstance(entry, Table) else {"url": entry}
+    )
+    keys: ServiceKeys = {}
+    for key, node in nodes.items():
+        items = node.items if isinstance(node, Sequence) else (node,)
+        texts = [masked.get(one, one.written or "") for one in items if isinstance(one, Scalar)]
+        if len(texts) == len(items):
+            keys[key] = texts if isinstance(node, Sequence) else texts[0]
+    return keys
 
 
-def with_service(text: str, name: str, keys: ServiceKeys | None) -> str:
-    """A valid `text` with a service added or changed, or for None removed. Raises ConfigError."""
+def with_service(
+    text: str, name: str, keys: ServiceKeys | None, parse: Parse = parse, *, has_secrets: bool = True
+) -> str:
+    """A valid `text` with a service added or changed, or for None removed. Raises ConfigError.
+
+    The result may have placeholders for the secrets of `text`.
+    """
     text = text if text.endswith("\n") else text + "\n"
     root = _parse(text)
     services = dict(root.content.get("services") or {})
@@ -65,8 +81,14 @@ def with_service(text: str, name: str, keys: ServiceKeys | None) -> str:
         merged = {key: one for key, one in (_long_form(old or {}) | keys).items() if keys.get(key, True)}
         services[name] = merged["url"] if list(merged) == ["url"] and not isinstance(old, dict) else merged
     wanted = root.content | {"services": services}
-    text = _spliced(text, _edits(text, root, wanted))
-    found = _content(text)
+    edits = _edits(text, root, wanted)
+    starts = sorted(leaf.start for leaf in root.leaves() if leaf.alias_of)
+    replaces_alias = any(bisect_left(starts, start) < bisect_left(starts, end) for start, end, _ in edits)
+    # A secret must not be written out at a public key. With a placeholder there, `unmask` refuses that.
+    if replaces_alias and has_secrets:
+        return with_service(mask(text, parse), name, keys, parse, has_secrets=False)
+    text = _spliced(text, edits)
+    found = as_content(_tree(text, parse), empty="")
     if found | {"services": found.get("services") or {}} != wanted:
         raise ConfigError(_REFUSAL)
     return text
@@ -76,22 +98,21 @@ def _long_form(entry: Any) -> dict[str, Any]:
     return entry if isinstance(entry, dict) else {"url": entry}
 
 
-def _content(text: str) -> Any:
-    tree, problems = parse(text)
+def _tree(text: str, parse: Parse) -> Table:
+    tree, problems = parse(text, 0)
     if problems or not isinstance(tree, Table):
         raise ConfigError(_REFUSAL)
-    return as_content(tree, empty="")
+    return tree
 
 
 def _parse(text: str) -> _Node:
-    yaml = YAML(typ="safe", pure=True)
-    if "\t" in text:
-        yaml.Scanner = TabScanner
-    stream = iter(yaml.parse(text))
+    def build(stream: Iterator[Any]) -> _Node:
+        nodes = [_node(event, stream, text, {}) for event in stream if isinstance(event, events.NodeEvent)]
+        return nodes[0] if nodes else _Node(len(text), len(text), {})
+
     try:
-        first = next((event for event in stream if isinstance(event, events.NodeEvent)), None)
-        root = _node(first, stream, text, {}) if first else _Node(len(text), len(text), {})
-    except (YAMLError, KeyError):
+        root = syntax.read(text, build)
+    except InvalidYaml:
         raise ConfigError(_REFUSAL) from None
     if not isinstance(root.content, dict):
         raise ConfigError(_REFUSAL)
@@ -107,7 +128,7 @@ def _node(event: Any, stream: Iterator[Any], text: str, anchors: dict[str, _Node
     if event.anchor:
         anchors[event.anchor] = node
     if isinstance(event, events.ScalarEvent):
-        node.content = "" if not event.style and event.value in ("~", "null", "Null", "NULL") else event.value
+        node.content = "" if not event.style and event.value in NULLS else event.value
         node.end = node.start + len(text[node.start : node.end].rstrip())
         return node
     while not isinstance(inner := next(stream), events.CollectionEndEvent):

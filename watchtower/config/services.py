@@ -5,12 +5,15 @@ The keys are those of its kind, and the common ones declared on core.settings.Se
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from functools import cache, partial
+from functools import cache, cached_property, partial
 from importlib.util import find_spec
+from math import inf
 from typing import Any, Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.config.conditions import parse_condition
@@ -23,6 +26,7 @@ from watchtower.core.keys import (
     JsonSchema,
     Key,
     KeyPath,
+    KnownValues,
     ListOf,
     Section,
     Type,
@@ -76,26 +80,95 @@ DEFAULTS: Final = Section(
 )
 
 
+class ValidService(Struct, frozen=True):
+    """Stands in the content for an entry that has been read already."""
+
+    values: Keys
+
+
+class ServiceReader:
+    """Reads each entry of `services:` once. What an entry means depends on its expanded content alone."""
+
+    def __init__(self) -> None:
+        self._valid: dict[bytes, ValidService] = {}
+
+    def read(
+        self, content: dict[str, Any], *, invalid_max: float = inf, remember: bool = True
+    ) -> dict[str, Any]:
+        """The content of a file with a ValidService for each valid entry. The last file is remembered.
+
+        The entries after `invalid_max` invalid ones are left out: hints take long, and nobody reads so many.
+        """
+        if not isinstance(content.get("services"), dict):
+            return content
+        services, valid, invalid = {}, dict[bytes, ValidService](), 0
+        service_type = ServiceType(known={})
+        for name, entry in content["services"].items():
+            if invalid >= invalid_max:
+                break
+            key = digest(entry)
+            known = self._valid.get(key)
+            if known is None and (values := service_type.read(entry, (), [])):
+                known = ValidService(values)
+            if known is None:
+                services[name] = entry
+                invalid += 1
+            else:
+                services[name] = valid[key] = known
+        if remember:
+            self._valid = valid
+        return content | {"services": services}
+
+
+def digest(content: object) -> bytes:
+    """Identifies dicts, lists and text, including their order."""
+    return hashlib.sha256(repr(content).encode()).digest()
+
+
 class ServiceType(Type):
     """A service of any kind. Its value is the arguments of a Service, as far as the entry gives them."""
 
     label = "URL or mapping"
 
+    def __init__(self, known: KnownValues | None = None) -> None:
+        self._known = known
+
     def parse(self, content: object, path: KeyPath, faults: list[Fault]) -> Any:
         """Reads the entry as the kind that its URL or selecting key names."""
+        if isinstance(content, ValidService):
+            return content.values
         given = {"url": content} if isinstance(content, str) else content
         if not isinstance(given, dict):
             raise InvalidValue("a service is a URL or a mapping", "write `name: https://...`")
         try:
-            return _select(given).read(given, path, faults)
+            form = _select(given)
         except InvalidValue as error:
             faults.append(Fault((*path, "url") if "url" in given else path, error))
             return None
+        return form.parse(given, path, faults, self._known)
 
     def is_public(self, path: Sequence[str]) -> bool:
         """The kind may be what is wrong, so the key must be public in every kind that has it."""
-        having = [form for form in forms() if (path[0] if path else "url") in form.keys]
-        return bool(having) and all(form.is_public(path) for form in having)
+        key = path[0] if path else "url"
+        if key not in self._forms_by_key:
+            return False
+        if len(path) <= 1:
+            return key in self._public_keys
+        return all(form.is_public(path) for form in self._forms_by_key[key])
+
+    @cached_property
+    def _forms_by_key(self) -> dict[str, list[Form]]:
+        found: dict[str, list[Form]] = {}
+        for form in forms():
+            for key in form.keys:
+                found.setdefault(key, []).append(form)
+        return found
+
+    @cached_property
+    def _public_keys(self) -> set[str]:
+        return {
+            key for key, having in self._forms_by_key.items() if all(one.is_public([key]) for one in having)
+        }
 
     def json_schema(self) -> JsonSchema:
         """Any form of any kind."""
@@ -143,7 +216,9 @@ class Form(Section):
         )
         super().__init__(None, *keys, short="url" * is_url, reserved=_RESERVED_KEYS)
 
-    def parse(self, content: object, path: KeyPath, faults: list[Fault]) -> dict[str, Any]:
+    def parse(
+        self, content: object, path: KeyPath, faults: list[Fault], known: KnownValues | None = None
+    ) -> dict[str, Any]:
         """The common values, and `target` with the keys of the kind applied."""
         before = len(faults)
         if self.kind.requires and find_spec(self.kind.requires[1]) is None:
@@ -151,7 +226,7 @@ class Form(Section):
             what = f"{self.kind.name} services need the package `{module}`, which is not installed here"
             fix = f"pip install 'watchtower-ha[{extra}]', for the user that runs the peer"
             faults.append(Fault((*path, self.selector), InvalidValue(what, fix)))
-        values = super().parse(content, path, faults)
+        values = super().parse(content, path, faults, known)
         if len(faults) == before:
             keys = {name: values.pop(name) for name in self._target_fields if name in values}
             for name, what, fix in values["target"].conflicts(keys):

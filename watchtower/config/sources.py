@@ -10,7 +10,7 @@ import errno
 import os
 import re
 import stat
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from glob import glob
 from pathlib import Path
 from typing import Final
@@ -19,7 +19,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.config.document import (
+    ENTRIES_MAX,
     Entry,
+    Parse,
     Problem,
     Scalar,
     Sequence,
@@ -30,6 +32,7 @@ from watchtower.config.document import (
     locate,
     parse,
     problem_at,
+    too_many_entries,
 )
 from watchtower.config.urls import escaped, escaped_login
 from watchtower.core.formatting import shown_key, suggestion
@@ -39,8 +42,7 @@ from watchtower.errors import ConfigError
 
 SECRET_FILE_BYTES_MAX: Final = 65_536
 _REFERENCE: Final = re.compile(r"\$\$\{|\$\{([^{}]*)\}|\$\{")
-_BEFORE_USER_INFO: Final = re.compile(r"[A-Za-z][\w+.-]*://(?P<info>[^/?#]*)")
-_REST_OF_USER_INFO: Final = re.compile(r"(?P<info>[^/?#]*)@")
+_USER_INFO: Final = re.compile(r"[A-Za-z][\w+.-]*://([^/?#]*)@")
 _BOM: Final = "\ufeff"
 """The byte order mark."""
 _VERBATIM: Final = ("cluster", "secret")
@@ -50,6 +52,7 @@ _VARIABLE: Final = re.compile(r"([A-Za-z_][A-Za-z0-9_]*)(?::-(.*))?", re.DOTALL)
 FILE_BYTES_MAX: Final = 4_194_304
 ALL_BYTES_MAX: Final = 4 * FILE_BYTES_MAX
 FILES_MAX: Final = 1_000
+COMPARISONS_MAX: Final = 25_000
 INCLUDE: Final = "include"
 SHARED: Final = ("notify", "services", "components", "routes", "escalation", "maintenance", "rotations")
 """The sections that an included file may have."""
@@ -69,12 +72,16 @@ class Source(Struct, frozen=True):
 
 
 class Sources:
-    """All files of a configuration. `tree` is None if the main one is not a mapping. Raises ConfigError.
+    """All files of a configuration. Raises ConfigError.
 
+    `tree` is None if the main one is not a mapping, or if a section is too large.
     A `revision` is the first of `files`. `tree` is then its tree with the LOCAL_KEYS of `local`.
     """
 
-    def __init__(self, path: Path, environ: Mapping[str, str], revision: str | None = None) -> None:
+    def __init__(
+        self, path: Path, environ: Mapping[str, str], revision: str | None = None, parse: Parse = parse
+    ) -> None:
+        self._parse = parse
         self._path = path
         self._bytes = 0
         self.files: list[Source] = []
@@ -89,6 +96,7 @@ class Sources:
             self.tree = replace(self.tree, entries=entries)
             self._include(self.tree, names)
         self.local = self.tree
+        self.has_revision = revision is not None
         if revision is not None:
             self.tree = revised and self.local and _with_local_keys(revised, self.local)
 
@@ -111,7 +119,7 @@ class Sources:
         return self._added(str(path), path.parent, self._text(path))
 
     def _added(self, name: str, folder: Path, text: str) -> Table | None:
-        tree, problems = parse(text, len(self.files))
+        tree, problems = self._parse(text, len(self.files))
         self.files.append(Source(name, folder, text, tree))
         self.problems += problems
         if isinstance(tree, (Scalar, Sequence)):
@@ -155,6 +163,10 @@ class Sources:
                 other = self._parsed(path)
                 for key, entry in other.entries.items() if other is not None else ():
                     self._add(entries, key, entry)
+                    if key in entries and _size(entries[key].value) > ENTRIES_MAX:
+                        self.problems.append(too_many_entries(entries[key].key, (key,)))
+                        self.tree = None
+                        return
         self.tree = replace(tree, entries=entries)
 
     def _matching(self, pattern: str) -> list[Path]:
@@ -194,6 +206,10 @@ class Sources:
         entries[key] = replace(entries.get(key, entry), value=second)
 
 
+def _size(tree: Tree) -> int:
+    return 1 if isinstance(tree, Scalar) else len(tree.entries if isinstance(tree, Table) else tree.items)
+
+
 def normalized(text: str) -> str:
     """`text` without a byte order mark, and with LF at its line ends. A lone CR also ends a line in YAML."""
     return text.removeprefix(_BOM).replace("\r\n", "\n").replace("\r", "\n")
@@ -226,6 +242,21 @@ def expanded(text: str, environ: Mapping[str, str]) -> str:
     return Expansion(environ, [Path()]).expand_text(text)
 
 
+class Suggestions:
+    """Hints for misspelled names. Each compares a name with all others, so only the first errors get one."""
+
+    def __init__(self) -> None:
+        self._left = COMPARISONS_MAX
+
+    def among(self, word: str, known: Iterable[str]) -> str:
+        """The closest known name, or the list of them; "" once COMPARISONS_MAX is reached."""
+        if self._left <= 0:
+            return ""
+        names = list(known)
+        self._left -= len(names)
+        return suggestion(word, names)
+
+
 class Expansion:
     """Expands `${VAR}`, `${VAR:-default}` and `${file:/path}` in scalars; `$${` is a literal `${`.
 
@@ -244,8 +275,11 @@ class Expansion:
         self._check = check
         self.inserted: list[tuple[KeyPath, Path | str]] = []
         """The files and variables that `${}` names."""
+        self.values: list[tuple[KeyPath, str]] = []
+        """What each `${}` stood for."""
         self._environ = environ
         self._folders = folders
+        self._suggestions = Suggestions()
         self.problems: list[Problem] = []
         self.failed: set[KeyPath] = set()
         self.empty: list[tuple[KeyPath, str]] = []
@@ -257,35 +291,36 @@ class Expansion:
             return self.expand_table(tree, path)
         if isinstance(tree, Sequence):
             items = tuple(self.expand(item, (*path, index)) for index, item in enumerate(tree.items))
-            return replace(tree, items=items)
+            return tree if items == tree.items else replace(tree, items=items)
         return self._scalar(tree, path)
 
     def expand_text(self, written: str, file: int = 0, path: KeyPath = ()) -> str:
         """Expand one value; inserted text loses its trailing line breaks. Raises InvalidValue."""
         plain = _REFERENCE.sub(lambda match: "\0" * len(match[0]), written)
+        info = _USER_INFO.match(plain)
+        escape = escaped if info and ":" in info[1] else escaped_login
 
         def value(match: re.Match[str]) -> str:
             found = self._value(match, self._folders[file], path)
+            self.values.append((path, found))
             if path[:2] != _VERBATIM:
                 found = found.removeprefix(_BOM).rstrip("\r\n")
             if not found and ":-" not in match[0]:
                 self.empty.append((path, match[0]))
-            before = _BEFORE_USER_INFO.fullmatch(plain[: match.start()])
-            after = _REST_OF_USER_INFO.match(plain[match.end() :])
-            if before is None or after is None or match[0] == "$${":
-                return found
-            is_part = ":" in before["info"] + after["info"]
-            return escaped(found) if is_part else escaped_login(found)
+            return escape(found) if info and match.end() <= info.end(1) and match[0] != "$${" else found
 
         return _REFERENCE.sub(value, written)
 
     def expand_table(self, table: Table, path: KeyPath = ()) -> Table:
         """The mapping with every scalar expanded."""
-        entries = {
-            name: Entry(entry.key, self.expand(entry.value, (*path, name)))
-            for name, entry in table.entries.items()
-        }
-        return replace(table, entries=entries)
+        changed = {}
+        for name, entry in table.entries.items():
+            value = entry.value
+            if isinstance(value, Scalar) and "${" not in (value.written or ""):
+                continue
+            if (new := self.expand(value, (*path, name))) is not value:
+                changed[name] = Entry(entry.key, new)
+        return replace(table, entries=table.entries | changed) if changed else table
 
     def _scalar(self, scalar: Scalar, path: KeyPath) -> Scalar:
         if scalar.written is None or "${" not in scalar.written:
@@ -328,7 +363,7 @@ class Expansion:
         if default is not None:
             return value or default
         if value is None:
-            close = suggestion(name, self._environ)
+            close = self._suggestions.among(name, self._environ)
             hint = f" ({close})" if close.startswith("did") else ""
             fix = f"set it, or give a default: ${{{name}:-...}}{hint}"
             raise InvalidValue(f"the environment has no variable {name}", fix, start=start, width=width)
@@ -384,12 +419,15 @@ class Faults:
     def __init__(self, tree: Tree, dropped: set[KeyPath]) -> None:
         self._tree = tree
         self._dropped = set(dropped)
+        self.suggestions = Suggestions()
         self._reported: set[tuple[KeyPath, bool]] = set()
         self.problems: list[Problem] = []
 
     def at(self, path: KeyPath, error: InvalidValue, *, at_key: bool = False) -> None:
         """Record an error of the value at `path`, or of its key."""
-        if (path, at_key) in self._reported or any(path[: len(one)] == one for one in self._dropped):
+        if (path, at_key) in self._reported or any(
+            path[:end] in self._dropped for end in range(len(path) + 1)
+        ):
             return
         self._reported.add((path, at_key))
         span, node = locate(self._tree, path, key=at_key), find(self._tree, path)

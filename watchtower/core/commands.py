@@ -37,6 +37,8 @@ from watchtower.core.rotations import Swap
 from watchtower.core.sent_audit import SentAudit
 
 ENTRY_BYTES_MAX: Final = 65_536
+BATCHES_SINCE: Final = 9
+"""The first command version with batches."""
 _encoder = msgspec.json.Encoder(order="deterministic")
 
 
@@ -269,12 +271,29 @@ class Coalesce(Struct, frozen=True, kw_only=True, tag="coalesce"):
     at_wall: float
 
 
+class Split(Struct, frozen=True, kw_only=True, tag="split"):
+    """Replace a pending digest by smaller ones, which together have its members."""
+
+    epoch: int
+    id: str
+    parts: tuple[Draft, ...]
+
+
 class Assign(Struct, frozen=True, kw_only=True, tag="assign"):
     """Assign an unfinished notification to another sender."""
 
     epoch: int
     id: str
     sender: str
+
+
+Batched = Open | Shift | Close | Enqueue | Mute | Drop | Assign
+
+
+class Batch(Struct, frozen=True, kw_only=True, tag="batch"):
+    """Several commands in one entry. Each is checked, and applied or refused, on its own."""
+
+    commands: tuple[Batched, ...]
 
 
 class Claim(Struct, frozen=True, kw_only=True, tag="claim"):
@@ -545,7 +564,9 @@ Command = (
     | Drop
     | Retract
     | Coalesce
+    | Split
     | Assign
+    | Batch
     | Claim
     | Settle
     | SetSilence

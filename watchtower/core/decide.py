@@ -8,7 +8,7 @@ Also here: when a pass can be skipped, and which peer should be the alerter.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from itertools import chain, islice
+from itertools import chain, filterfalse, islice
 from typing import Final
 
 from watchtower.core import selfcheck
@@ -26,7 +26,15 @@ from watchtower.core.alerting.incidents import orphans, transitions
 from watchtower.core.alerting.missed import missed_summaries
 from watchtower.core.alerting.muting import expired_silences
 from watchtower.core.alerts import ALERT_PREFIX
-from watchtower.core.commands import Activate, Command, Forget, Gate, Gone, SweepAlerts
+from watchtower.core.commands import (
+    BATCHES_SINCE,
+    Activate,
+    Command,
+    Forget,
+    Gate,
+    Gone,
+    SweepAlerts,
+)
 from watchtower.core.ledger import alerts, peers
 from watchtower.core.model import Instant, Level, State, distrusts_probes, service_of
 from watchtower.core.revisions import is_behind
@@ -37,13 +45,12 @@ from watchtower.core.verdicts import quorum
 from watchtower.core.verdicts.evaluate import is_given_up
 from watchtower.core.view import HeldVerdict, View, last_unclaimed_boot
 
-COMMANDS_MAX: Final = 100
-"""Commands per pass; the next pass derives the rest."""
-TRANSITIONS_MAX: Final = 75
-"""Leaves room for notifications: when thousands fail, the alert for their cause must not wait for them."""
+COMMANDS_MAX: Final = 800
+"""Commands of one stage in a pass, so that none can crowd out another. The next pass derives the rest."""
+UNBATCHED_MAX: Final = 75
+"""The same while a peer runs a release without batches."""
 FORGOTTEN_MAX: Final = 300
 """Services forgotten by one command, so that long names still fit into one entry."""
-PASS_AT_LEAST_EVERY_S: Final = 1.0
 _STATE_FIELDS: Final = tuple(name for name in State.__struct_fields__ if name not in ("entries", "lease"))
 _LEASE_FIELDS: Final = ("epoch", "holder", "session", "released")
 
@@ -52,25 +59,30 @@ def decide(state: State, settings: Settings, view: View, now: Instant) -> tuple[
     """The commands to propose now; none unless this peer holds the lease.
 
     `view.held_verdicts` must be those of this pass. The caller checks that the lease has not expired.
+    This pass over all subjects is the reference for agenda.py, which chooses some.
     """
-    lease = state.lease
-    if lease.holder != view.me or lease.session != state.row(view.me).session:
-        return ()
-    context = Context(state, settings, view, now)
+    return reconcile(Context(state, settings, view, now))[0]
+
+
+def reconcile(context: Context) -> tuple[tuple[Command, ...], bool]:
+    """The commands for the subjects of `context` and for the cluster, and whether these are all."""
+    state, lease, me = context.state, context.state.lease, context.view.me
+    if lease.holder != me or lease.session != state.row(me).session:
+        return (), False
     activation = _activation(context)
     if activation is not None:
-        return (activation,)
-    if settings.reported_hash(state.gate) != state.config.hash:
+        return (activation,), False
+    if context.settings.reported_hash(state.gate) != state.config.hash:
         # In a newer command version the peers may find that they run the same configuration.
-        return tuple(_gate(context))
+        return tuple(_gate(context)), False
     stages = (
         _departures,  # end the sessions of peers that stopped reporting
         _gate,  # raise the command version to what all members support
         rollout,  # accept, refuse or apply the pending revision
         _drills,  # start the fire drill that is due
-        digests,  # group what is queued for a busy channel
+        digests,  # group what is queued for a busy channel, and split what it refuses
         _removed_services,  # delete the rows of what is no longer configured
-        _transitions,  # open, change and close incidents, with their notifications
+        transitions,  # open, change and close incidents, with their notifications
         _orphans,  # close the incidents of what is no longer configured
         announcements,  # mute, unmute, remind and escalate
         fallbacks,  # copy to the fallback what a channel does not accept
@@ -82,8 +94,9 @@ def decide(state: State, settings: Settings, view: View, now: Instant) -> tuple[
         expired_silences,  # delete silences that ended a day ago
         _ended_alerts,  # delete alerts from Prometheus that ended a while ago
     )
-    # Lazily: when thousands fail at once, only the commands of this pass are made.
-    return tuple(islice(chain.from_iterable(stage(context) for stage in stages), COMMANDS_MAX))
+    limit = COMMANDS_MAX if state.gate >= BATCHES_SINCE else UNBATCHED_MAX
+    found = [tuple(islice(stage(context), limit)) for stage in stages]
+    return tuple(chain.from_iterable(found)), max(map(len, found)) < limit
 
 
 def _activation(context: Context) -> Activate | None:
@@ -129,7 +142,7 @@ def _hash_of(context: Context, peer: str) -> str:
     return context.state.row(peer).config_hash
 
 
-def _is_config_agreed(state: State) -> bool:
+def is_config_agreed(state: State) -> bool:
     """True if a majority runs the config in force. Until then nothing counts as no longer configured."""
     hashes = [state.row(name).config_hash for name in state.members if _has_config(state, name)]
     return hashes.count(state.config.hash) >= peers.majority(state)
@@ -191,17 +204,13 @@ def _drills(context: Context) -> Iterator[Command]:
 def _removed_services(context: Context) -> Iterator[Command]:
     """Rows of services that left the configuration, or are heartbeats no more, and have no open incident."""
     state, known = context.state, context.view.held_verdicts
-    if not _is_config_agreed(state):
+    if not is_config_agreed(state):
         return
     # A channel has a verdict only while it fails, but its row is needed for flap detection.
     channels = {f"{CHANNEL_PREFIX}{name}" for name in context.settings.channels}
-    unknown = [
-        name
-        for name in {**state.services, **state.heartbeats}
-        if (name in state.heartbeats or (name not in known and name not in channels))
-        and _is_outlived(context, name)
-        and not state.service(name).open
-    ]
+    unjudged = (name for name in filterfalse(known.__contains__, state.services) if name not in channels)
+    names = dict.fromkeys((*unjudged, *state.heartbeats))
+    unknown = [name for name in names if not state.service(name).open and _is_outlived(context, name)]
     if unknown:
         yield Forget(epoch=state.lease.epoch, gen=state.config.gen, services=tuple(unknown[:FORGOTTEN_MAX]))
 
@@ -220,16 +229,13 @@ def _ended_alerts(context: Context) -> Iterator[Command]:
     """They are kept as long as they count towards flapping, and deleted at most once a minute."""
     state = context.state
     before_wall = context.now.wall - flap_window_s(ALERT_PREFIX, context.settings)
-    if any(alerts.has_ended(state, subject, before_wall - 60) for subject in state.alerts or ()):
+    old = [subject for subject, alert in (state.alerts or {}).items() if alert.ends_wall <= before_wall]
+    if any(alerts.has_ended(state, subject, before_wall - 60) for subject in old):
         yield SweepAlerts(epoch=state.lease.epoch, before_wall=before_wall)
 
 
-def _transitions(context: Context) -> Iterator[Command]:
-    return islice(transitions(context), TRANSITIONS_MAX)
-
-
 def _orphans(context: Context) -> Iterator[Command]:
-    if _is_config_agreed(context.state):
+    if is_config_agreed(context.state):
         yield from orphans(context)
 
 
@@ -240,16 +246,13 @@ def is_idle(state: State, held_verdicts: Mapping[str, HeldVerdict]) -> bool:
     """True if no incident is open, nothing is queued, and every subject is up or unknown.
 
     Passes are most of an idle peer's CPU time. What time alone changes (a missing report or ping) takes many
-    seconds, so while the state `is_as_before`, one pass every PASS_AT_LEAST_EVERY_S is enough.
+    seconds, so while the state `is_as_before`, one pass a second is enough.
     """
-    if any(one.is_open for one in state.incidents.values()):
+    if state.queued() or any(one.is_open for one in state.incidents.values()):
         return False
-    if any(not one.stage.finished for one in state.notifications.values()):
-        return False
-    return all(
-        held.level is Level.UP or (held.level is Level.UNKNOWN and held.verdict.level is None)
-        for held in held_verdicts.values()
-    )
+    up = Level.UP  # looked up once: this loop is over all subjects
+    others = [held for held in held_verdicts.values() if held.level is not up]
+    return all(held.level is Level.UNKNOWN and held.verdict.level is None for held in others)
 
 
 def is_as_before(before: State, after: State) -> bool:

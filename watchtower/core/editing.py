@@ -1,4 +1,4 @@
-"""What the API and the pages exchange with the editor of the configuration. Secrets are masked."""
+"""What the API and the pages exchange with the editor of the configuration. What they show is masked."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ class Editor(Protocol):
         """The keys of a service in the current text; None if there is none."""
 
     async def with_service(self, name: str, keys: ServiceKeys | None) -> str:
-        """The current text with these keys set, or for None without the service."""
+        """The current text with these keys set, or for None without the service. It is not masked."""
 
     async def try_service(self, text: str, name: str) -> dict[str, Result | str]:
         """One probe from each peer, or why there is none."""

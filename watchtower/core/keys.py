@@ -24,6 +24,8 @@ from watchtower.core.secret import Secret
 
 KeyPath = tuple[str | int, ...]
 JsonSchema = dict[str, Any]
+KnownValues = dict[tuple["Type", str], Any]
+"""Values by their type and content. Thousands of services repeat a few intervals and conditions."""
 
 _VARIABLE: Final = {"type": "string", "pattern": r"\$\{"}
 SYNONYMS: Final = {
@@ -297,18 +299,30 @@ class Section(Type):
                 keys.append(_completed(key, field))
         return {key.name: key for key in (*(replace(key, field=name) for name, key in extra.items()), *keys)}
 
-    def parse(self, content: object, path: KeyPath, faults: list[Fault]) -> dict[str, Any]:
+    @cached_property
+    def _order(self) -> dict[str, int]:
+        return {name: index for index, name in enumerate(self.keys)}
+
+    @cached_property
+    def _always_read(self) -> set[str]:
+        return {name for name, key in self.keys.items() if key.required or key.default is not None}
+
+    def parse(
+        self, content: object, path: KeyPath, faults: list[Fault], known: KnownValues | None = None
+    ) -> dict[str, Any]:
         """The values by field name; an absent key is left to the default of its field."""
         given = {self._short: content} if self._short and isinstance(content, str) else _mapping(content)
-        values = {}
-        for name, key in self.keys.items():
+        values, keys = {}, self.keys
+        for name in sorted((given.keys() & keys.keys()) | self._always_read, key=self._order.__getitem__):
+            key = keys[name]
             if name in given or key.default is not None:
-                values[key.field] = key.type.read(given.get(name, key.default), (*path, name), faults)
-            elif key.required:
+                item = given.get(name, key.default)
+                values[key.field] = _read(key.type, item, (*path, name), faults, known)
+            else:
                 missing = InvalidValue(f"`{name}` is missing", f"add `{name}:` here")
                 faults.append(Fault((*path, name), missing, at_key=True))
         faults += (
-            Fault((*path, name), self.unknown(name), at_key=True) for name in given if name not in self.keys
+            Fault((*path, name), self.unknown(name), at_key=True) for name in given if name not in keys
         )
         return values
 
@@ -346,6 +360,15 @@ class Section(Type):
             "additionalProperties": False,
         }
         return {"anyOf": [properties[self._short], whole]} if self._short else whole
+
+
+def _read(kind: Type, content: object, path: KeyPath, faults: list[Fault], known: KnownValues | None) -> Any:
+    if known is None:
+        return kind.read(content, path, faults)
+    key = kind, repr(content)
+    if (value := known.get(key)) is None:  # an invalid one is read again, for its errors
+        value = known[key] = kind.read(content, path, faults)
+    return value
 
 
 def _completed(key: Key, field: msgspec.structs.FieldInfo) -> Key:

@@ -13,12 +13,13 @@ from functools import cached_property
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerting import announce, dependencies, muting, routing
+from watchtower.core.alerting import announce, muting, routing
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.incidents import STANDS_S, transitions
 from watchtower.core.commands import Close, Command, Open, Shift
-from watchtower.core.ledger import incidents, outbox
+from watchtower.core.ledger import decisions, incidents, outbox
 from watchtower.core.ledger.pages import Pages
+from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import (
     Evidence,
     Incident,
@@ -87,7 +88,10 @@ class LocalIncidents:
         self._context = self._own(context)
 
     def due(self, own: OwnVotes, alerted_wall: Mapping[str, float]) -> Iterator[Due]:
-        """What is down, not muted and due. `alerted_wall`: by service, its first alert without a quorum."""
+        """What is down, not muted and due, the most severe first: a long message names only the first.
+
+        `alerted_wall`: by service, its first alert without a quorum.
+        """
         context = self._context
         if context is None:
             return
@@ -97,7 +101,7 @@ class LocalIncidents:
         opened = filter(None, map(self._state.open_incident, own.down))
         unmuted = [one for one in opened if one.muted is None and one.level is Level.DOWN]
         self._due_boot = {one.number: self._due_boot.get(one.number, context.now.boot) for one in unmuted}
-        for incident in unmuted:
+        for incident in sorted(unmuted, key=lambda one: one.severity.rank):
             first = announce.first_alert(context, incident, items.get(incident.number, []))
             elapsed_s = max(
                 context.now.boot - self._due_boot[incident.number],
@@ -120,7 +124,7 @@ class LocalIncidents:
     def _verdicts(self, context: Context, own: OwnVotes) -> dict[str, HeldVerdict]:
         """The own votes as verdicts. They are confirmed by repeated probes, so they stand at once."""
         opened = {one.service for one in self._state.incidents.values() if one.is_open}
-        needed = dependencies.graph_of(context.settings).dependents
+        needed = context.settings.graph.dependents
         verdicts = {
             **dict.fromkeys(opened, Verdict(level=None, reason="")),
             **{
@@ -142,30 +146,15 @@ class LocalIncidents:
 
 
 def _applied(state: State, commands: Iterable[Command]) -> State:
-    """The state after these transitions, without notifications or closed incidents.
-
-    Each is applied to a state with only its own service, so that thousands of them take linear time.
-    """
-    known = {number: one for number, one in state.incidents.items() if one.is_open}
-    rows, last = dict(state.services), state.last_incident
+    """The state after these transitions, without notifications or closed incidents."""
+    transaction = Transaction(state)
     for command in commands:
-        if not isinstance(command, Open | Shift | Close):
-            continue
-        name = command.service
-        incident = known.pop(rows[name].incident, None) if name in rows else None
-        one = State(
-            gate=state.gate, last_incident=last, services={name: rows.get(name) or state.service(name)}
-        )
-        if isinstance(command, Open):
-            one = incidents.opened(one, replace(command, drafts=()))
-        elif incident is not None and isinstance(command, Shift):
-            one = incidents.shifted(one, incident, replace(command, drafts=()))
-        elif incident is not None and isinstance(command, Close):
-            one = incidents.closed(one, incident, replace(command, notice=None), sender="")
-        known |= {number: changed for number, changed in one.incidents.items() if changed.is_open}
-        rows |= one.services
-        last = one.last_incident
-    return replace(state, incidents=known, services=rows, last_incident=last)
+        if isinstance(command, Close):
+            decisions.transition(transaction, replace(command, notice=None))
+        elif isinstance(command, Open | Shift):
+            decisions.transition(transaction, replace(command, drafts=()))
+    known = transaction.state.incidents
+    return replace(transaction.state, incidents={number: one for number, one in known.items() if one.is_open})
 
 
 class Announced:

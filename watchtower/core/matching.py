@@ -10,7 +10,7 @@ from __future__ import annotations
 import fnmatch
 import re
 import unicodedata
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from itertools import product
 from typing import Final
@@ -114,12 +114,14 @@ class Index:
     """Rows of matchers, indexed by prefix or suffix: each pass tests thousands of incidents against them.
 
     `_edges`: label -> length (negative for a suffix) -> prefix or suffix -> row positions.
+    `_inner`: for patterns like `*db*`, label -> a text within -> row positions.
     """
 
     def __init__(self, rows: Iterable[tuple[Matcher, ...]]) -> None:
         self._rows = tuple(rows)
         self._always: list[int] = []
         self._edges: dict[str, dict[int, dict[str, list[int]]]] = {}
+        self._inner: dict[str, dict[str, list[int]]] = {}
         for position, row in enumerate(self._rows):
             self._put(position, row)
 
@@ -131,10 +133,13 @@ class Index:
                 edge = value[:length] if length > 0 else value[length:]
                 if edge in rows:
                     candidates.update(rows[edge])
+        for label, rows in self._inner.items():
+            for value in _values(label, found):
+                candidates.update(*(rows[text] for text in rows if text in value))
         return [position for position in sorted(candidates) if fits(self._rows[position], found)]
 
     def _put(self, position: int, row: tuple[Matcher, ...]) -> None:
-        """Index the row by its first positive matcher whose patterns all have a prefix or suffix."""
+        """Index the row by its first positive matcher whose patterns all have a prefix or suffix, if any."""
         for matcher in row:
             edges = [_edge(pattern) for pattern in matcher.patterns]
             if matcher.is_not or not edges or any(length == 0 for length, _ in edges):
@@ -143,7 +148,13 @@ class Index:
             for length, edge in edges:
                 known.setdefault(length, {}).setdefault(edge, []).append(position)
             return
-        self._always.append(position)
+        wanted = next((matcher for matcher in row if not matcher.is_not), None)
+        if wanted is None:
+            self._always.append(position)
+            return
+        for pattern in wanted.patterns:
+            text = max(_WILD.split(pattern), key=len)
+            self._inner.setdefault(wanted.label, {}).setdefault(text * text.isascii(), []).append(position)
 
 
 def _edge(pattern: str) -> tuple[int, str]:
@@ -194,7 +205,12 @@ def known_of(
     return found
 
 
-def read(label: str, values: Iterable[str], known: Known | None = None) -> tuple[Matcher, ...]:
+def read(
+    label: str,
+    values: Iterable[str],
+    known: Known | None = None,
+    suggest: Callable[[str, Iterable[str]], str] = suggestion,
+) -> tuple[Matcher, ...]:
     """The matchers of one key of a `match:`: one of the values, and none of those that begin with `!`.
 
     With `known`, unknown labels and values are rejected. Raises NoMatcher.
@@ -211,7 +227,7 @@ def read(label: str, values: Iterable[str], known: Known | None = None) -> tuple
         if pattern.startswith("!"):
             raise NoMatcher("a value is negated twice", "write one `!`, or none")
     if known is not None:
-        _check_known(label, (*wanted, *unwanted), known)
+        _check_known(label, (*wanted, *unwanted), known, suggest)
     made = (Matcher(label=label, patterns=wanted), Matcher(label=label, patterns=unwanted, is_not=True))
     return tuple(matcher for matcher in made if matcher.patterns)
 
@@ -232,13 +248,15 @@ def read_match(match: Mapping[str, Iterable[str]], known: Known | None = None) -
     return tuple(matcher for label, values in match.items() for matcher in read(label, values, known))
 
 
-def _check_known(label: str, patterns: Iterable[str], known: Known) -> None:
+def _check_known(
+    label: str, patterns: Iterable[str], known: Known, suggest: Callable[[str, Iterable[str]], str]
+) -> None:
     """Reject an unknown label, and an unknown value that is not a glob."""
     if label not in known:
-        raise NoMatcher(f"nothing has a label `{shown_key(label)}`", suggestion(label, known))
-    values = sorted(known[label])
+        raise NoMatcher(f"nothing has a label `{shown_key(label)}`", suggest(label, known))
+    values = known[label]
     for pattern in patterns:
         if not _is_glob(pattern) and pattern not in values and ANY not in values:
             raise NoMatcher(
-                f"nothing has the {shown_key(label)} `{shown_key(pattern)}`", suggestion(pattern, values)
+                f"nothing has the {shown_key(label)} `{shown_key(pattern)}`", suggest(pattern, sorted(values))
             )

@@ -48,8 +48,10 @@ ANSWER_PREFIX: Final = "DNS answer: "
 REFUSED: Final = "this message was refused: "
 DEFERRED: Final = "this message was deferred: "
 """They begin an attempt's detail after a lasting or a passing rejection that concerns only that message."""
+TOO_LATE: Final = "its time to send had run out"
+"""As the whole detail of an attempt: the cluster was too slow, which says nothing about the channel."""
 EVIDENCE_TEXT_MAX: Final = 160
-COMMAND_VERSION: Final = 7
+COMMAND_VERSION: Final = 9
 
 
 class Instant(Struct, frozen=True, kw_only=True):
@@ -213,9 +215,17 @@ class Severity(StrEnum):
     INFO = "info"
 
     @property
+    def rank(self) -> int:
+        """Its place, from 0 for the highest."""
+        return _RANKS[self]
+
+    @property
     def milder(self) -> Severity:
         """The next lower severity; INFO stays INFO."""
         return {Severity.CRITICAL: Severity.WARNING}.get(self, Severity.INFO)
+
+
+_RANKS: Final = {severity: rank for rank, severity in enumerate(Severity)}
 
 
 class Matcher(Struct, frozen=True, kw_only=True):
@@ -460,10 +470,10 @@ class Stage(StrEnum):
     @property
     def finished(self) -> bool:
         """True if no further attempt will be made."""
-        return self not in _UNFINISHED
+        return self not in UNFINISHED
 
 
-_UNFINISHED: Final = (Stage.PENDING, Stage.CLAIMED, Stage.UNCERTAIN)
+UNFINISHED: Final = frozenset((Stage.PENDING, Stage.CLAIMED, Stage.UNCERTAIN))
 
 
 class Arrival(StrEnum):
@@ -774,12 +784,14 @@ class PeerRow(Struct, frozen=True, kw_only=True):
 
     def vote(self, service: str) -> Vote:
         """This peer's vote on `service`. The unknown vote of an unhealthy peer carries the reason."""
+        if vote := self.votes.get(service):
+            return vote
         text = (
             f"unhealthy: {self.unhealthy_reason}"
             if distrusts_probes(self.unhealthy_reason) and self.default is Opinion.UNKNOWN
             else ""
         )
-        return self.votes.get(service) or Vote(opinion=self.default, text=text[:EVIDENCE_TEXT_MAX])
+        return Vote(opinion=self.default, text=text[:EVIDENCE_TEXT_MAX])
 
 
 class Lease(Struct, frozen=True, kw_only=True):
@@ -859,6 +871,10 @@ class State(Struct, frozen=True, kw_only=True):
     def rev(self, service: str) -> int:
         """Revision of the service's votes: any change of an opinion makes it larger."""
         return self.rev_base + self.service(service).rev
+
+    def queued(self) -> list[Notification]:
+        """The unfinished messages. A digest stands for its members."""
+        return [item for item in self.notifications.values() if item.stage in UNFINISHED]
 
     def open_incident(self, service: str) -> Incident | None:
         """The open incident of `service`, if any."""

@@ -23,12 +23,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core import retraction, unconfirmed
-from watchtower.core.alerting.context import Context
+from watchtower.core.alerting.context import Context, severity
 from watchtower.core.alerting.missed import summary_channel
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
 from watchtower.core.local_incidents import Announced, Due, LocalIncidents
-from watchtower.core.model import Instant, Level, NoticeKind, Notification, State, Vote
+from watchtower.core.model import Instant, Level, NoticeKind, Notification, Severity, State, Vote
 from watchtower.core.peer_answers import PeerAnswers
 from watchtower.core.progress import BACK_S, PAUSED_S
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
@@ -63,7 +63,10 @@ REJUDGED_S: Final = 2.0
 """After a long loss, the ledger has this long to close what has ended, before older alerts are sent."""
 NEWS_EVERY_S: Final = 60.0
 NEWS_BURST: Final = 3
-"""After this many messages on a channel, new outages are grouped into one a minute."""
+"""After this many messages on a channel, new outages are grouped into one a minute.
+
+Messages with a critical outage are counted apart, so that a storm of warnings does not hold them back.
+"""
 RETRY_S: Final = (5.0, 10.0, 20.0, 40.0, 60.0)
 ENDED_KEPT: Final = 200
 """Resolved alerts are kept so that a peer that returns late does not send them again."""
@@ -131,9 +134,10 @@ class QuorumLoss:
         self._is_refused = self._is_reserve = self._has_outdated_alerts = False
         self._refused_boot = -math.inf
         self._noticed_boot = -math.inf
-        # by a message's first channel: alerts in flight, the rate limit, failed attempts
+        # by a message's first channel: alerts in flight, both rate limits, which applies, failed attempts
         self._sending: dict[str, tuple[str, ...]] = {}
-        self._limit_boot: dict[str, float] = {}
+        self._limit_boot: dict[tuple[str, bool], float] = {}
+        self._is_critical: dict[str, bool] = {}
         self._retries: dict[str, tuple[int, float]] = {}
         self._forwarded: set[tuple[str, str]] = set()
         """Recoveries, by alert and subject, that another channel has got while their own one failed."""
@@ -420,7 +424,8 @@ class QuorumLoss:
         if message.content is Content.NO_MAJORITY:
             self._noticed_boot = now.boot
         elif message.content is Content.DOWN:
-            self._limit_boot[first] = max(self._limit_boot.get(first, 0.0), now.boot) + NEWS_EVERY_S
+            limit = first, self._is_critical[first]
+            self._limit_boot[limit] = max(self._limit_boot.get(limit, 0.0), now.boot) + NEWS_EVERY_S
         elif message.content is Content.MISSED:
             self._unsent.summarized(first, message.periods, now.boot)
 
@@ -579,16 +584,17 @@ class QuorumLoss:
     def _is_free(self, now: _Now, channel: str) -> bool:
         return channel not in self._sending and now.boot >= self._retries.get(channel, (0, 0.0))[1]
 
-    def _begun(self, message: Outgoing) -> Outgoing:
+    def _begun(self, now: _Now, message: Outgoing) -> Outgoing:
         """Mark the message as in flight: until `sent`, it may have been delivered."""
         self._sending[message.channels[0]] = tuple(alert.id for alert in message.alerts)
+        self._is_critical[message.channels[0]] = _has_critical(now, message.subjects)
         ends = message.subjects if message.content is Content.RESOLVED else ()
         for alert in () if message.content is Content.MISSED else message.alerts:
             attempt = {} if ends else {self._me: alert.attempts.get(self._me, 0) + 1}
             begun = replace(alert, attempts=alert.attempts | attempt)
             self._alerts[alert.id] = unconfirmed.with_ending(begun, ends)
         self.tries(message, message.channels[0])
-        return message
+        return replace(message, obstacles=self._obstacles(now))
 
     # Recoveries
 
@@ -648,7 +654,7 @@ class QuorumLoss:
             else:
                 message = next(filter(None, (self._closing(now, alert) for alert in alerts)), None)
             if message is not None:
-                yield self._begun(message)
+                yield self._begun(now, message)
 
     def _end(self, now: _Now, channel: str, alerts: list[Alert]) -> Outgoing | None:
         """One message with all recoveries for one channel.
@@ -680,7 +686,7 @@ class QuorumLoss:
     def _closing(self, now: _Now, alert: Alert) -> Outgoing | None:
         """Close a page once all its subjects are resolved or taken over."""
         goes_on = tuple(one for one in alert.subjects if self._is_taken_over(now, one, alert))
-        if not all(one in goes_on or self._is_resolved(now, one) for one in alert.subjects):
+        if not all(self._is_resolved(now, one) for one in unconfirmed.without(alert, goes_on).subjects):
             return None
         message = unconfirmed.message_about(now.context, Content.RESOLVED, (alert,), alert.subjects)
         return replace(message, is_confirmed=self._has_quorum, goes_on=goes_on, channels=message.channels[:1])
@@ -711,7 +717,8 @@ class QuorumLoss:
 
     def _news(self, now: _Now, wanted: Iterable[_Wanted]) -> Iterator[Outgoing]:
         for one in wanted:
-            ahead_s = self._limit_boot.get(one.channel, -math.inf) - now.boot
+            limit = one.channel, _has_critical(now, one.subjects)
+            ahead_s = self._limit_boot.get(limit, -math.inf) - now.boot
             is_unproven = now.own.is_cut_off and now.boot - self._noticed_boot < PROBED_S
             is_early = is_unproven or ahead_s > (NEWS_BURST - 1) * NEWS_EVERY_S
             if (one.content is Content.DOWN and is_early) or not self._is_free(now, one.channel):
@@ -721,14 +728,14 @@ class QuorumLoss:
                 unconfirmed.message_about(now.context, one.content, (alert,), alert.subjects),
                 seen=self._seen(now, alert.subjects),
                 is_cut_off=now.own.is_cut_off,
-                obstacles=self._obstacles(now),
                 elsewhere=now.elsewhere,
                 is_again=one.is_again,
             )
             yield self._begun(
+                now,
                 replace(message, channels=unconfirmed.own_chain(now.context, one.channel))
                 if one.is_forwarded
-                else message
+                else message,
             )
 
     def _seen(self, now: _Now, subjects: tuple[str, ...]) -> dict[str, Vote]:
@@ -803,13 +810,14 @@ class QuorumLoss:
                 alert = Alert(id=self._new_id(), by=self._me, channel=channel, subjects=(), at_wall=at_wall)
                 message = unconfirmed.message_about(now.context, Content.MISSED, (alert,), tuple(periods))
                 yield self._begun(
+                    now,
                     replace(
                         message,
                         channels=tuple(name for name in message.channels if name not in self._pagers),
                         periods=periods,
                         seen=self._seen(now, tuple(periods)),
                         is_again=channel in self._retries or is_doubted,
-                    )
+                    ),
                 )
 
     def _note_missed(self, now: _Now) -> None:
@@ -842,6 +850,10 @@ class _Wanted(Struct, frozen=True):
     step: int = 0
     is_again: bool = False
     is_forwarded: bool = False
+
+
+def _has_critical(now: _Now, subjects: Iterable[str]) -> bool:
+    return any(severity(one, Level.DOWN, now.settings) is Severity.CRITICAL for one in subjects)
 
 
 def _is_agreed_up(now: _Now, subject: str) -> bool:

@@ -5,7 +5,7 @@ The notice is sent before the peers switch, because afterwards they no longer kn
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from watchtower.core import oncall
@@ -17,7 +17,7 @@ from watchtower.core.formatting import duration
 from watchtower.core.ledger import peers, revisions
 from watchtower.core.model import Level
 from watchtower.core.revisions import NOTIFIED_MAX, Revision, RevisionStage, pending
-from watchtower.core.settings import CLUSTER_SUBJECT, Settings
+from watchtower.core.settings import CLUSTER_SUBJECT, Service, Settings
 from watchtower.core.verdicts import quorum
 from watchtower.core.view import STILL_S
 
@@ -103,11 +103,14 @@ def _reasons(lacking: dict[str, str]) -> str:
     return "; ".join(f"{', '.join(some)} cannot run it: {lacks}" for lacks, some in names.items())
 
 
-def channels_to_notify(old: Settings, new: Settings) -> tuple[str, ...]:
+def channels_to_notify(
+    old: Settings, new: Settings, rerouted: Iterable[set[str]] | None = None
+) -> tuple[str, ...]:
     """The channels of `old` that must learn of the change to `new`, because it changes who is notified.
 
     These are the channels that are removed or lead elsewhere, and those of a subject whose recipients change.
     Adding, pausing or removing a service changes what is monitored, and notifies nobody.
+    `rerouted` is what `rerouted_channels` yields, if the caller has collected that.
     """
     kept = new.alert_channels
     changed = {
@@ -120,15 +123,29 @@ def channels_to_notify(old: Settings, new: Settings) -> tuple[str, ...]:
     for name, rotation in old.rotations.items():
         if new.rotations.get(name) != rotation:
             changed.update(rotation.people)
+    changed.update(*(rerouted_channels(old, new) if rerouted is None else rerouted))
+    return tuple(name for name in old.alert_channels if name in changed)[:NOTIFIED_MAX]
+
+
+def rerouted_channels(old: Settings, new: Settings) -> Iterator[set[str]]:
+    """For each subject and level that has to be compared, its old channels if its recipients change."""
     has_same_rules = _rules(old) == _rules(new)
-    for subject in (CLUSTER_SUBJECT, *(old.services.keys() & new.services.keys())):
-        if has_same_rules and old.services.get(subject) == new.services.get(subject):
-            continue
+    is_by_name = any(one.label == "service" for route in (*old.routes, *new.routes) for one in route.match)
+    distinct = {}
+    for name in old.services.keys() & new.services.keys():
+        was, now = _routed_by(old.services[name]), _routed_by(new.services[name])
+        if was != now or not has_same_rules:
+            distinct[was, now, is_by_name and name] = name
+    for subject in (*(() if has_same_rules else (CLUSTER_SUBJECT,)), *distinct.values()):
         for level in (Level.DOWN, Level.PARTIAL, Level.DEGRADED):
             before = routing.at_any_time(subject, level, old)
-            if before != routing.at_any_time(subject, level, new):
-                changed.update(channel for channel, _, _ in before)
-    return tuple(name for name in old.alert_channels if name in changed)[:NOTIFIED_MAX]
+            is_same = before == routing.at_any_time(subject, level, new)
+            yield set() if is_same else {channel for channel, _, _ in before}
+
+
+def _routed_by(service: Service) -> object:
+    """All that routing reads of a service, besides its name."""
+    return service.alert, service.severity, service.group, service.labels
 
 
 def _without_quorum(settings: Settings) -> str:

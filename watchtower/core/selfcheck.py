@@ -15,6 +15,8 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import dropwhile
 from typing import Final
 
+from msgspec.structs import replace
+
 from watchtower.core import oncall, schedules
 from watchtower.core.channels import read_by_people
 from watchtower.core.commands import StartDrill
@@ -22,6 +24,7 @@ from watchtower.core.ledger import outbox
 from watchtower.core.ledger.peers import outsider
 from watchtower.core.model import (
     DRILL_PREFIX,
+    TOO_LATE,
     Attempt,
     Drill,
     Instant,
@@ -59,6 +62,10 @@ WAITED_MAX_S: Final = 300.0
 def channel_verdicts(state: State, settings: Settings, now: Instant) -> Iterator[tuple[str, Verdict]]:
     """The verdicts on the channels that fail or have an open incident."""
     stuck = _stuck(state, now)
+    # One search for all channels: the rules below read only what has failed.
+    state = replace(
+        state, notifications={one.id: one for one in state.notifications.values() if one.failures}
+    )
     for name in settings.channels:
         subject, trouble = f"{CHANNEL_PREFIX}{name}", _trouble(name, state, settings, stuck, now)
         if trouble is not None:
@@ -131,7 +138,8 @@ def _cut(name: str, state: State, now: Instant) -> tuple[str, float] | None:
         for item in state.notifications.values()
         if item.channel == name and item.failures and item.kind is not NoticeKind.TEST
         for attempt in item.attempts
-        if attempt.outcome in _UNREACHED and since_wall < attempt.at_wall <= now.wall
+        if attempt.outcome in _UNREACHED and attempt.detail != TOO_LATE
+        if since_wall < attempt.at_wall <= now.wall
     ]
     if not (failed and {attempt.peer for _, attempt in failed}.issuperset(living)):
         return None
@@ -166,8 +174,8 @@ def _last_shown_cut_wall(
 def _stuck(state: State, now: Instant) -> dict[str, Notification]:
     """By channel, the oldest notification that has failed and waited for too long."""
     stuck: dict[str, Notification] = {}
-    for item in state.notifications.values():
-        if item.stage.finished or item.kind is NoticeKind.TEST:
+    for item in state.queued():
+        if item.kind is NoticeKind.TEST:
             continue
         if now.wall - outbox.waits_since_wall(item, now.wall) < STUCK_S or not outbox.has_failed(state, item):
             continue
@@ -228,7 +236,7 @@ def drill_verdicts(state: State, settings: Settings, now: Instant) -> Iterator[t
     if current:
         reason = f"fire drill started by {drill.by}: acknowledge it to confirm that it arrived"
         yield known, Verdict(level=Level.DOWN, reason=reason, since_wall=drill.started_wall)
-    for subject, row in state.services.items():
+    for subject, row in state.services.items() if drill.started_wall else ():
         if row.open and subject.startswith(DRILL_PREFIX) and subject != current:
             has_arrived = subject == known and drill.arrived_wall
             reason = "it arrived, the channel works" if has_arrived else "nobody acknowledged it in time"
@@ -281,10 +289,8 @@ def _undelivered(snap: Snapshot) -> str:
     delivered = outbox.fallback_deliveries(state)
     waiting_since = [
         outbox.waits_since_wall(item, snap.now.wall)
-        for item in state.notifications.values()
-        if not item.stage.finished
-        and not item.kind.may_wait
-        and outbox.undelivered_parts(state, item, delivered)
+        for item in state.queued()
+        if not item.kind.may_wait and outbox.undelivered_parts(state, item, delivered)
     ]
     oldest_wall = min(waiting_since, default=snap.now.wall)
     if snap.now.wall - oldest_wall > WAITED_MAX_S:
@@ -313,12 +319,11 @@ def nobody_reached(snap: Snapshot) -> str:
 
 def _dead(state: State, now_wall: float) -> set[str]:
     """Channels with a permanent error, or without a delivery since a notification that keeps failing."""
-    rows, items = state.channels, state.notifications.values()
+    rows, items = state.channels, state.queued()
     return {name for name, row in rows.items() if row.trouble} | {
         item.channel
         for item in items
-        if not item.stage.finished
-        and item.kind is not NoticeKind.TEST
+        if item.kind is not NoticeKind.TEST
         and now_wall - outbox.waits_since_wall(item, now_wall) > FAILING_S
         and not _is_disproved(item, last_accepted_wall(rows, item.channel, now_wall), now_wall)
         and outbox.has_failed(state, item)

@@ -7,6 +7,8 @@ equal Settings except for `me`.
 from __future__ import annotations
 
 import re
+from functools import cached_property
+from operator import attrgetter
 from typing import Annotated, Final
 
 from msgspec import Struct
@@ -15,6 +17,7 @@ from msgspec.structs import replace
 from watchtower.core.chaos.experiments import Experiment
 from watchtower.core.conditions import Condition
 from watchtower.core.formatting import duration_text
+from watchtower.core.graph import Graph, build_graph
 from watchtower.core.hours import Hours
 from watchtower.core.keys import InvalidValue, Key, ListOf, MapOf, Section, Value
 from watchtower.core.model import Matcher, Severity
@@ -102,7 +105,7 @@ class Timing(Struct, frozen=True, kw_only=True):
 
     raft_min_s: float = 1.0
     raft_max_s: float = 2.0
-    heartbeat_s: float = 0.2
+    heartbeat_s: float = 0.25
     fallback_s: float = 1.0
     connection_s: float = 2.0
     lease_s: float = 3.0
@@ -504,6 +507,14 @@ class Service(Struct, frozen=True, kw_only=True):
         """The title, or else the name."""
         return self.title or self.name
 
+    def is_probed_like(self, other: Service | None) -> bool:
+        """Whether `other` differs at most in how it is shown and alerted, so that its results still count."""
+        return other is self or (other is not None and _OF_PROBING(other) == _OF_PROBING(self))
+
+
+_OF_ALERTING: Final = ("title", "group", "runbook", "dashboard", "labels", "severity", "alert", "slo")
+_OF_PROBING: Final = attrgetter(*(name for name in Service.__struct_fields__ if name not in _OF_ALERTING))
+
 
 class Flap(Struct, frozen=True, kw_only=True):
     """Flapping starts at a share `high` of changes in the last `window` probes, and ends below `low`."""
@@ -709,7 +720,7 @@ class HistorySettings(Struct, frozen=True, kw_only=True):
     ] = 86_400.0
 
 
-class Settings(Struct, frozen=True, kw_only=True):
+class Settings(Struct, frozen=True, kw_only=True, dict=True):
     """Everything one peer needs to know, from one file.
 
     Both hashes are of the parsed file before `${}` expansion, so peers with different secrets in their
@@ -755,6 +766,11 @@ class Settings(Struct, frozen=True, kw_only=True):
     def reported_hash(self, gate: int) -> str:
         """The hash that peers compare in command version `gate`: 0.1.0 knows that of the whole file alone."""
         return self.config_hash if gate >= HOST_KEYS_MAY_DIFFER else self.file_hash or self.config_hash
+
+    @cached_property
+    def graph(self) -> Graph:
+        """The dependencies between the services."""
+        return build_graph({name: one.needs for name, one in self.services.items() if one.needs})
 
     @property
     def watched(self) -> list[Service]:
@@ -810,6 +826,15 @@ def reload_refusal(old: Settings, new: Settings) -> str:
         services = "the one service" if count == 1 else f"all {count} services"
         return f"the file names no services any more. To stop monitoring {services}, restart the peer with it"
     return ""
+
+
+def sharing_services(old: Settings, new: Settings) -> Settings:
+    """`new` with the very objects of `old` for unchanged services, so that `is` finds the changed ones."""
+    services = {
+        name: before if (before := old.services.get(name, one)) == one else one
+        for name, one in new.services.items()
+    }
+    return replace(new, services=services)
 
 
 def waits_for_start(started: Settings, new: Settings) -> tuple[str, ...]:

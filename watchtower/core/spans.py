@@ -85,14 +85,20 @@ class Spans:
             return
         named = self._layers[layer]
         flat = named.get(name) or array("q")
-        first = 3 * bisect_left(memoryview(flat)[1::3], new[0][0])
-        old = _pairs(flat[first:])
-        merged = union(old + new) if old else new
-        if merged == old:
-            return
+        if flat and len(new) == 1 and flat[-3] <= new[0][0] <= flat[-2]:
+            # Every failing service extends its last span in each step, here and by the rows of each peer.
+            if new[0][1] <= flat[-2]:
+                return
+            flat[-2], flat[-1] = new[0][1], self.version + 1
+        else:
+            first = 3 * bisect_left(memoryview(flat)[1::3], new[0][0])
+            old = _pairs(flat[first:])
+            merged = union(old + new) if old else new
+            if merged == old:
+                return
+            self.count += len(merged) - len(old)
+            flat[first:] = array("q", [number for span in merged for number in (*span, self.version + 1)])
         self.version += 1
-        self.count += len(merged) - len(old)
-        flat[first:] = array("q", [number for span in merged for number in (*span, self.version)])
         named.pop(name, None)
         named[name] = flat
 

@@ -29,7 +29,7 @@ class Clock(Protocol):
 
 
 WRITE_S: Final = 2.0
-"""A write that takes longer is given up. Nothing is sent under such a claim."""
+"""A write that takes longer counts as failed (progress.py), and is normally given up."""
 
 
 class Submit(Protocol):
@@ -94,11 +94,17 @@ class Trouble(Struct, frozen=True, kw_only=True):
     """Why probe results cannot be trusted, or "".
 
     `is_stalled`: none arrive, so even successes are stale. `is_late`: probes only run late.
+    `ended_boot`: when a short lag was last seen; None for any other trouble.
+    `is_paused`: none has run for seconds, or their results were lost.
+    `read_boot`: the time up to which the workers' results have arrived; None if the peer itself probes.
     """
 
     reason: str = ""
     is_stalled: bool = False
     is_late: bool = False
+    ended_boot: float | None = None
+    is_paused: bool = False
+    read_boot: float | None = None
 
 
 class BreakerView(Struct, frozen=True, kw_only=True):

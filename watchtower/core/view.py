@@ -11,6 +11,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core.changes import changed
 from watchtower.core.model import Incident, Instant, Level, State, Verdict
 from watchtower.core.revisions import RevisionStage, is_behind, pending
 
@@ -160,11 +161,12 @@ def _with_start_times(view: View, state: State, now: Instant) -> View:
         return replace(view, left_boot=left) if left != view.left_boot else view
     if view.incidents is None:
         return replace(view, left_boot=left, incidents=state.incidents)
-    opened = {
-        number: view.opened_boot.get(number, now.boot)
-        for number, incident in state.incidents.items()
-        if incident.is_open and (number in view.opened_boot or number not in view.incidents)
-    }
+    opened = dict(view.opened_boot)
+    for number in changed(view.incidents, state.incidents):
+        if number not in state.incidents or not state.incidents[number].is_open:
+            opened.pop(number, None)
+        elif number not in view.incidents:
+            opened.setdefault(number, now.boot)
     return replace(view, left_boot=left, opened_boot=opened, incidents=state.incidents)
 
 

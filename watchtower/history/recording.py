@@ -10,12 +10,13 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from watchtower.core.alerting import muting
-from watchtower.core.model import Level, Matcher, MuteReason
+from watchtower.core.changes import changed
+from watchtower.core.model import Incident, Level, Matcher, MuteReason
 from watchtower.core.settings import Settings
 from watchtower.core.spans import CLUSTER, DAY_S, Layer, Span, Spans, split, union
 from watchtower.core.status import Snapshot
 from watchtower.core.verdicts import quorum
-from watchtower.core.view import STILL_S
+from watchtower.core.view import STILL_S, HeldVerdict
 
 STEP_S: Final = 10
 """Lasting spans grow at multiples of this, the same at all peers, so there is rarely anything to merge."""
@@ -63,24 +64,38 @@ class Recorder:
         self._settings: Settings | None = None
         self._in_maintenance: dict[str, Layer] = {}
         self._by_cause: dict[str, Layer] = {}
+        self._verdicts: Mapping[str, HeldVerdict] = {}
+        self._troubled: dict[str, Layer] = {}
+        self._incidents: Mapping[int, Incident] = {}
+        self._layers: dict[str, Layer] = {}
+        """The layers of `_open`."""
 
     def observe(self, snap: Snapshot) -> None:
         """Record the verdicts of this moment, if this peer knows them."""
         if not knows_verdicts(snap):
             self.flush()
             return
-        settings, up = snap.settings, Level.UP
+        settings = snap.settings
         rules = muting.maintenance_rules(snap.state, settings, snap.now.wall)
         if rules != self._rules or settings is not self._settings:
             self._rules, self._settings = rules, settings
             self._in_maintenance = dict.fromkeys(muting.muted_if_down(rules, settings), Layer.MAINTENANCE)
-        troubled = {
-            name: _LAYERS[held.level]
-            for name, held in snap.view.held_verdicts.items()
-            if held.level is not up and name in settings.services
-        }
-        self._follow_causes(snap)
-        self.record(int(snap.now.wall), settings.services, troubled | self._in_maintenance | self._by_cause)
+            self._verdicts, self._troubled = {}, {}
+        self._follow_verdicts(snap.view.held_verdicts, settings.services)
+        if snap.state.incidents is not self._incidents:
+            self._incidents = snap.state.incidents
+            self._follow_causes(snap)
+        troubled = self._troubled | self._in_maintenance | self._by_cause
+        self.record(int(snap.now.wall), settings.services, troubled)
+
+    def _follow_verdicts(self, verdicts: Mapping[str, HeldVerdict], services: Collection[str]) -> None:
+        for name in changed(self._verdicts, verdicts):
+            held = verdicts.get(name)
+            if held is not None and held.level is not Level.UP and name in services:
+                self._troubled[name] = _LAYERS[held.level]
+            else:
+                self._troubled.pop(name, None)
+        self._verdicts = verdicts
 
     def _follow_causes(self, snap: Snapshot) -> None:
         """What maintenance explains is maintenance too, with the waits for its cause before and after."""
@@ -100,15 +115,17 @@ class Recorder:
         """From `second` on, all `services` but the `troubled` are up."""
         if not 0 <= second - self._last <= GAP_MAX_S:  # this peer was blind, or the clock was set
             self.flush()
-            self._open, self._written, self._configured_until = {}, second, 0
+            self._open, self._layers, self._written, self._configured_until = {}, {}, second, 0
         self._last = second
         self._configure(second, services)
         layers = {**troubled, **dict.fromkeys(self._removed, Layer.REMOVED)}
-        for name in [name for name, (layer, _) in self._open.items() if layers.get(name) is not layer]:
-            layer, since = self._open.pop(name)
-            self._spans.add(layer, name, [(since, second)])
-        for name in layers.keys() - self._open.keys():
-            self._open[name] = (layers[name], second)
+        for name in changed(self._layers, layers):
+            if name in self._open:
+                layer, since = self._open.pop(name)
+                self._spans.add(layer, name, [(since, second)])
+            if name in layers:
+                self._open[name] = (layers[name], second)
+        self._layers = layers
         self._write(second // STEP_S * STEP_S)
 
     def flush(self) -> None:
@@ -155,6 +172,7 @@ class Recorder:
                 if configured[-1][1] > self._written:
                     self._removed.add(name)
                     self._open.setdefault(name, (Layer.REMOVED, self._written))
+                    self._layers.setdefault(name, Layer.REMOVED)
         self._seen_version = spans.version
 
     def _watched_without(self, name: str) -> list[Span]:

@@ -35,6 +35,8 @@ from watchtower.supervision import TaskSupervisor
 log = logging.getLogger(__name__)
 
 PULLED_AFTER_S: Final = 2
+PAGE_PAUSE_S: Final = 0.4
+"""Between the pages of what is new. Only a storm has several, and then on all peers at once."""
 SHOWN_AFTER_S: Final = 5
 PAGES_MAX: Final = 100
 """From one peer in one step. A longer transfer goes on in the next."""
@@ -220,6 +222,8 @@ class SharedHistory(LatencyReader):
             self._cursors[peer.name] = (reply.process, reply.cursor)
             if reply.cursor.after is None:
                 return
+            if reply.cursor.since:
+                await asyncio.sleep(PAGE_PAUSE_S)  # noqa: TID251 - alerts get the time in between
 
     async def answer(self, token: bytes) -> bytes:
         """The sealed reply to another peer; empty if the question is not from one. Raises HistoryError."""

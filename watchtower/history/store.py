@@ -48,11 +48,13 @@ PENDING_MAX: Final = 10_000
 """Rows per table that may wait for a failing disk."""
 NAMES_MAX: Final = 50_000
 TURN_S: Final = 1.0
+EARLY_WRITES_MAX: Final = 5
+"""So many changes of opinion in a turn are written at once."""
 LATE_S: Final = 15.0
 """A bucket is closed this long after its end, because a result is dated by the start of its probe."""
 CHUNK_S: Final = (300, 600)
 """Each service gets a chunk length in this range, which spreads the writes."""
-ADVANCE_EVERY_S: Final = 5.0
+ADVANCE_EVERY_S: Final = 30.0
 SWEEP_EVERY_S: Final = 60.0
 RETRY_S: Final = 10.0
 STOP_S: Final = 5.0
@@ -88,6 +90,7 @@ class History:
         self._opinions: dict[str, str] = {}
         self._lines: dict[str, bytes] = {}
         self._overflow = 0
+        self._changes = (0.0, 0)
         self._readers = ThreadPoolExecutor(READERS_MAX, thread_name_prefix="history-reader")
         # Owned by the writer thread; readers take the lock.
         self._lock = threading.Lock()
@@ -99,7 +102,7 @@ class History:
         self._was_open = False
         self._stats = HistoryStats()
         self._reader_saw_damage = False
-        self._due = {"advance": 0.0, "sweep": 0.0, "retry": 0.0}
+        self._due = {"advance": 0.0, "sweep": 0.0, "retry": 0.0, "roll": 0.0}
         self._wake = threading.Event()
         self._stopping = False
         self._thread = threading.Thread(target=self._run, name="history", daemon=True)
@@ -124,8 +127,15 @@ class History:
             )
         )
         if self._opinions.get(result.service, result.opinion) != result.opinion:
-            self._wake.set()
+            self._write_soon()
         self._opinions[result.service] = result.opinion
+
+    def _write_soon(self) -> None:
+        """In a storm the changes wait for the regular turn, and share its transaction."""
+        turn = self._clock.now().boot // TURN_S
+        self._changes = (turn, self._changes[1] + 1 if turn == self._changes[0] else 1)
+        if self._changes[1] <= EARLY_WRITES_MAX:
+            self._wake.set()
 
     def reload(self, settings: Settings) -> None:
         """Apply new services and retention."""
@@ -265,8 +275,8 @@ class History:
                 self._due["sweep"] = now.boot + SWEEP_EVERY_S
                 file.sweep(now.wall, self._settings.history.samples_kept_s)
             self._flush(file)
-        if not file.roll(HOURS, now.wall):
-            file.roll(DAYS, now.wall)
+        if now.boot >= self._due["roll"] and not (file.roll(HOURS, now.wall) or file.roll(DAYS, now.wall)):
+            self._due["roll"] = now.boot + ADVANCE_EVERY_S
         if self._stats.trouble:
             log.warning("history is written again")
         self._stats.trouble = ""

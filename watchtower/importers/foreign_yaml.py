@@ -7,22 +7,30 @@ Errors name a line and never quote it, because it may hold a secret.
 from __future__ import annotations
 
 import codecs
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from ruamel.yaml import YAML
-from ruamel.yaml.error import YAMLError
-from ruamel.yaml.nodes import MappingNode, Node, SequenceNode
+from yaml import (
+    AliasEvent,
+    DocumentStartEvent,
+    MappingEndEvent,
+    MappingStartEvent,
+    ScalarEvent,
+    SequenceEndEvent,
+)
 
-from watchtower.config.document import TabScanner
+from watchtower.config import syntax
 from watchtower.config.sources import normalized
+from watchtower.config.syntax.events import NULLS, BeyondLimit, InvalidYaml, is_null
 from watchtower.importers.result import CannotImport
 
 SUFFIXES: Final = (".yaml", ".yml")
 BYTES_MAX: Final = 16 * 1024 * 1024
 VALUES_MAX: Final = 1_000_000
 """Counted with aliases resolved: a few lines of them can stand for billions of values."""
+ENTRIES_MAX: Final = 100_000
+_TOO_LONG: Final = f"a list or mapping has more than {ENTRIES_MAX:,} entries"
 
 
 def documents(path: Path, prepare: Callable[[str], str] = str) -> list[dict[str, Any]]:
@@ -99,54 +107,94 @@ def _read(path: Path) -> str:
 
 
 def _parse(text: str, where: str, shape: Callable[[object], Any] = mapping) -> list[Any]:
-    yaml = YAML(typ="safe", pure=True)
-    if "\t" in text:
-        yaml.Scanner = TabScanner
-    yaml.composer.warn_double_anchors = False
-    builder = _Builder()
     try:
-        return [shape(one) for node in yaml.compose_all(text) if (one := builder.value(node))]
-    except (YAMLError, ValueError, AssertionError) as error:
-        mark = getattr(error, "problem_mark", None)
-        place = f" at line {mark.line + 1}" if mark else ""
+        return [shape(one) for one in syntax.read(text, lambda events: _Builder(events).documents()) if one]
+    except (CannotImport, BeyondLimit, _InvalidKey) as error:
+        raise CannotImport(f"{where}: {error}") from None
+    except InvalidYaml as error:
         hint = "; if it is a template, render it first" if "{{" in text else ""
-        raise CannotImport(f"{where} is not valid YAML{place}{hint}") from None
+        raise CannotImport(f"{where} is not valid YAML at line {error.line}{hint}") from None
     except RecursionError:
         raise CannotImport(f"{where} is nested too deeply, or an anchor contains itself") from None
-    except CannotImport as error:
-        raise CannotImport(f"{where}: {error}") from None
+
+
+class _InvalidKey(InvalidYaml):
+    """Valid YAML that makes no dict."""
 
 
 class _Builder:
-    """Turns nodes into dicts, lists and text, and counts them."""
+    """Turns events into dicts, lists and text, and counts them."""
 
-    def __init__(self) -> None:
+    def __init__(self, events: Iterator[Any]) -> None:
+        self._events = events
         self._count = 0
+        self._anchors: dict[str, Any] = {}
+        """The event that has each anchor."""
+        self._anchored: dict[Any, Any] = {}
+        """The values of these events, once they are complete."""
 
-    def value(self, node: Node) -> Any:
-        self._count += 1 + len(node.value) // 100
+    def documents(self) -> list[Any]:
+        return [
+            self._value(next(self._events)) for event in self._events if type(event) is DocumentStartEvent
+        ]
+
+    def _value(self, event: Any) -> Any:
+        kind = type(event)
+        if kind is AliasEvent:
+            if self._anchors[event.anchor] not in self._anchored:
+                raise RecursionError
+            return self._copy(self._anchored[self._anchors[event.anchor]])
+        if event.anchor:
+            self._anchors[event.anchor] = event
+        if kind is ScalarEvent:
+            value = None if (event.value in NULLS or event.tag) and is_null(event) else event.value
+        else:
+            value = self._mapping() if kind is MappingStartEvent else self._list()
+        if event.anchor:
+            self._anchored[event] = value
+        return self._counted(value)
+
+    def _counted(self, value: Any) -> Any:
+        self._count += 1 + len(value or "") // 100
         if self._count > VALUES_MAX:
-            raise CannotImport(f"more than {VALUES_MAX:,} values")
-        if isinstance(node, SequenceNode):
-            return [self.value(item) for item in node.value]
-        if isinstance(node, MappingNode):
-            return self._mapping(node)
-        return None if str(node.tag).endswith(":null") else node.value
+            raise BeyondLimit(f"more than {VALUES_MAX:,} values")
+        return value
 
-    def _mapping(self, node: MappingNode) -> dict[str, Any]:
+    def _copy(self, value: Any) -> Any:
+        """Importers change what they are given, so aliases share nothing."""
+        if isinstance(value, dict):
+            value = {key: self._copy(one) for key, one in value.items()}
+        elif isinstance(value, list):
+            value = [self._copy(one) for one in value]
+        return self._counted(value)
+
+    def _list(self) -> list[Any]:
+        values = []
+        while type(event := next(self._events)) is not SequenceEndEvent:
+            values.append(self._value(event))
+            if len(values) > ENTRIES_MAX:
+                raise BeyondLimit(_TOO_LONG)
+        return values
+
+    def _mapping(self) -> dict[str, Any]:
         own: dict[str, Any] = {}
-        merged: dict[str, Any] = {}
-        for key, child in node.value:
-            value, line = self.value(child), key.start_mark.line + 1
-            if not isinstance(key.value, str):
-                raise CannotImport(
-                    f"the key in line {line} is not text; if it is a template, render it first"
-                )
-            if str(key.tag).endswith(":merge"):
-                for other in value if isinstance(value, list) else [value]:
-                    merged = mapping(other) | merged
+        merged: list[Any] = []
+        while type(key := next(self._events)) is not MappingEndEvent:
+            if key.anchor:
+                self._value(key)
+                key = self._anchors[key.anchor]
+            if type(key) is not ScalarEvent:
+                line = key.start_mark.line + 1
+                raise _InvalidKey(f"the key in line {line} is not text; if it is a template, render it first")
+            value = self._value(next(self._events))
+            if (key.value == "<<" and key.implicit[0]) or (key.tag and key.tag.endswith(":merge")):
+                merged += value if isinstance(value, list) else [value]
             elif key.value in own:
-                raise CannotImport(f"the key in line {line} is a duplicate")
+                raise _InvalidKey(f"the key in line {key.start_mark.line + 1} is a duplicate")
+            elif len(own) == ENTRIES_MAX:
+                raise BeyondLimit(_TOO_LONG)
             else:
                 own[key.value] = value
-        return merged | own
+        if not merged:
+            return own
+        return {name: one for other in reversed(merged) for name, one in mapping(other).items()} | own

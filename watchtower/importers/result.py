@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterator, Mapping
 from itertools import count
 from typing import Any, Final, NamedTuple
 
@@ -13,10 +13,18 @@ from watchtower.importers.text import line, slug
 
 TITLE_MAX: Final = 120
 REMARK_MAX: Final = 2000
+MONITORS_MAX: Final = 50_000
+"""More than one cluster takes, since the result can be split among several."""
 
 
 class CannotImport(WatchtowerError):  # noqa: N818 - like InvalidValue
     """A file, or one entry of it, cannot be converted. The message is the reason."""
+
+
+def check_monitor_count(number: int) -> None:
+    """Raises CannotImport for too many. Call it before they are converted, which takes long."""
+    if number > MONITORS_MAX:
+        raise CannotImport(f"more than {MONITORS_MAX:,} monitors; import them in parts")
 
 
 class Remark(NamedTuple):
@@ -41,12 +49,14 @@ class Result:
         self.skipped: list[Remark] = []
         self.lost: list[Remark] = []
         self.notes: list[str] = []
+        self._noted: set[str] = set()
+        self._numbers: dict[str, Iterator[int]] = {}
 
     def add_service(
         self, name: str, settings: Mapping[str, Any], *, hint: str = "", comment: str = ""
     ) -> str:
         """Add a service without its None values, and return its key, made of `name` or else of `hint`."""
-        key = unique_key(name, self.services, slug(hint) or "service")
+        key = unique_key(name, self.services, slug(hint) or "service", self._numbers)
         service = {setting: value for setting, value in settings.items() if value is not None}
         if name != key and "title" not in service and (title := line(name, TITLE_MAX)):
             service = {"title": title, **service}
@@ -73,7 +83,8 @@ class Result:
 
     def note(self, text: str) -> None:
         """Record something that the user has to do or to know, once."""
-        if text not in self.notes:
+        if text not in self._noted:
+            self._noted.add(text)
             self.notes.append(text)
 
     def report(self) -> list[str]:
@@ -91,10 +102,16 @@ class Result:
         return lines
 
 
-def unique_key(name: str, taken: Container[str], fallback: str) -> str:
-    """A valid name that is not `taken`: `name` itself if possible."""
+def unique_key(
+    name: str, taken: Container[str], fallback: str, counters: dict[str, Iterator[int]] | None = None
+) -> str:
+    """A valid name that is not `taken`: `name` itself if possible.
+
+    With the same `counters`, each of many equal names continues after the number of the one before.
+    """
     stem = slug(name) or fallback
-    key, numbers = name if NAME.fullmatch(name) else stem, count(2)
+    key = name if NAME.fullmatch(name) else stem
+    numbers = count(2) if counters is None else counters.setdefault(stem, count(2))
     while key in taken or key == "cluster":
         key = f"{stem}-{next(numbers)}"
     return key

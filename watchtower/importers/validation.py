@@ -11,10 +11,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from watchtower.config.loader import load
+from watchtower.config.loader import Loader
 from watchtower.config.masking import InvalidConfig
+from watchtower.config.schema import SERVICES_MAX
 from watchtower.core.settings import Settings
-from watchtower.errors import DeliveryError
+from watchtower.errors import ConfigError, DeliveryError
 from watchtower.importers.result import Result
 from watchtower.importers.text import Expanded
 from watchtower.importers.writer import Place, document, placed_lines
@@ -44,7 +45,7 @@ def _load(result: Result) -> Settings:
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, "watchtower.yaml")
         path.write_text("".join(f"{text}\n" for _, text in placed_lines(result)), encoding="utf-8")
-        return load(path, peer=None, environ={}, is_peer=False)
+        return Loader(path, peer=None, environ={}, is_peer=False, invalid_services_max=SERVICES_MAX).load()[0]
 
 
 def channel_error(name: str, channel: Any) -> str:
@@ -66,6 +67,9 @@ def _refused(result: Result) -> dict[Place, str]:
         _load(result)
     except InvalidConfig as error:
         problems = error.problems
+    except ConfigError:
+        result.note("To do before `watchtower check` passes: split this file, which is larger than 4 MiB.")
+        return {}
     else:
         return {}
     places, sections = [place for place, _ in placed_lines(result)], document(result)

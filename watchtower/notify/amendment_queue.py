@@ -220,7 +220,10 @@ def sender(state: State, channel: str) -> tuple[str, int]:
     delivered = (
         item
         for item in state.notifications.values()
-        if item.channel == channel and item.stage is Stage.DELIVERED and item.kind is not NoticeKind.TEST
+        if item.attempt
+        and item.channel == channel
+        and item.stage is Stage.DELIVERED
+        and item.kind is not NoticeKind.TEST
     )
     latest = max(delivered, key=lambda item: item.order, default=None)
     if latest is not None and state.row(latest.owner).session == latest.session:
@@ -235,7 +238,7 @@ def _busy(state: State, settings: Settings, now_wall: float) -> Iterator[str]:
     for name, row in state.channels.items():
         if is_paused(row, now_wall) or any(0 <= now_wall - wall < EVERY_S for wall in row.recent):
             yield name
-    for item in queue.sendable(state):
+    for item in queue.sendable(state, settings):
         name, row = item.channel, state.channels.get(item.channel, ChannelRow())
         channel = channel_state(
             settings.channels.get(name), name, row, turns=(item.sender,), closed={}, now_wall=now_wall

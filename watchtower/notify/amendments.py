@@ -31,11 +31,12 @@ class First(Struct, frozen=True):
 
     message: Notification
     parts: tuple[Notification, ...]
+    open_incidents: frozenset[int]
 
     @property
     def has_ended(self) -> bool:
         """True once all its incidents have ended."""
-        return all(part.kind is NoticeKind.RESOLVED for part in self.parts)
+        return not self.open_incidents
 
     @property
     def opened(self) -> Opened:
@@ -77,20 +78,29 @@ def firsts(state: State, before: Iterable[First], now_wall: float) -> list[First
     posted = (
         one
         for one in state.notifications.values()
-        if one.stage is Stage.DELIVERED and is_receipt(one.receipt)
+        if one.receipt and one.stage is Stage.DELIVERED and is_receipt(one.receipt)
     )
     for item in sorted(posted, key=lambda item: item.order):
         if item.kind.is_alert and (item.incident, item.channel) not in begun:
             begun.add((item.incident, item.channel))
-            known.setdefault(item.id, First(item, (item,)))
+            known.setdefault(item.id, _first(item, (item,)))
         elif item.kind is NoticeKind.DIGEST and item.id not in known:
             members = tuple(state.notifications[name] for name in item.members if name in state.notifications)
             if any(member.kind.is_alert for member in members):
-                known[item.id] = First(item, members)
+                known[item.id] = _first(item, members)
+    still_open = {one.number for one in state.incidents.values() if not one.closed_wall} if known else set()
     return [
-        First(one.message, tuple(_latest(part, state, now_wall) for part in one.parts))
+        one
+        if one.open_incidents <= still_open
+        else _first(one.message, tuple(_latest(part, state, now_wall) for part in one.parts))
         for one in sorted(known.values(), key=lambda one: one.message.order)
     ]
+
+
+def _first(message: Notification, parts: tuple[Notification, ...]) -> First:
+    return First(
+        message, parts, frozenset(one.incident for one in parts if one.kind is not NoticeKind.RESOLVED)
+    )
 
 
 def _latest(part: Notification, state: State, now_wall: float) -> Notification:
@@ -111,6 +121,7 @@ def _latest(part: Notification, state: State, now_wall: float) -> Notification:
 def due(state: State, known: Iterable[First]) -> Iterator[Amendment]:
     """All amendments of these messages, whether or not they have been sent."""
     threads: dict[tuple[int, str], Amendment] = {}
+    acknowledged = {one.number: (one, one.ack) for one in state.incidents.values() if one.ack}
     for first in known:
         item = first.message
         if first.has_ended:
@@ -118,13 +129,12 @@ def due(state: State, known: Iterable[First]) -> Iterator[Amendment]:
             yield Amendment(
                 id=item.id, channel=item.channel, opened=first.opened, at_wall=at_wall, content=first
             )
-        for part in first.parts:
-            incident, place = state.incidents.get(part.incident), (part.incident, item.channel)
-            if incident is None or incident.ack is None:
-                continue
+        parts = first.parts if acknowledged else ()
+        for incident, ack in (acknowledged[part.incident] for part in parts if part.incident in acknowledged):
+            place = incident.number, item.channel
             # A thread of its own is better than a digest's, but a later message must not move the reply.
-            if place not in threads or (item.incident and item.settled_wall <= incident.ack.at_wall):
-                threads[place] = reply(incident, incident.ack, item.channel, first.opened)
+            if place not in threads or (item.incident and item.settled_wall <= ack.at_wall):
+                threads[place] = reply(incident, ack, item.channel, first.opened)
     yield from threads.values()
 
 
@@ -146,7 +156,7 @@ def describe(amendment: Amendment, state: State, settings: Settings) -> Message:
     if isinstance(content, Acknowledged):
         message = _acknowledged(amendment.id, content, settings)
     elif isinstance(content, Outgoing):
-        message = quorum_loss.describe(content, settings, amendment.at_wall, may_repeat=False)
+        message = quorum_loss.in_place_of_alert(content, settings, amendment.at_wall)
     elif content.message.kind is NoticeKind.DIGEST:
         ended = replace(state, notifications=state.notifications | {one.id: one for one in content.parts})
         notice = replace(content.message.notice, level=Level.UP, at_wall=amendment.at_wall)

@@ -22,7 +22,6 @@ from apprise import AppriseAsset
 from apprise.exception import AppriseException
 from apprise.manager_plugins import NotificationManager
 from apprise.plugins.base import NotifyBase
-from apprise.plugins.slack import SlackMode
 
 from watchtower.core.secret import secrets_in
 from watchtower.core.settings import Channel, Settings
@@ -34,7 +33,7 @@ from watchtower.notify.graph import Graph
 from watchtower.notify.pagers import Opsgenie, ServiceManagement
 from watchtower.notify.plugin import Plugin
 from watchtower.notify.recorder import Proof
-from watchtower.notify.slack import SERVER_OPTION, Slack
+from watchtower.notify.slack import Slack
 from watchtower.notify.smtp import as_utf8
 from watchtower.notify.webhook import Webhook
 
@@ -153,10 +152,6 @@ def validate(channel: Channel) -> None:
             f"channel {name}: `search` is for json:// and jsons:// webhooks; remove it "
             "(Slack bots are searched without it)"
         )
-    if isinstance(plugin, Slack) and plugin.mode in (SlackMode.WORKFLOW, SlackMode.WORKFLOW_TRIGGER):
-        raise DeliveryError(
-            f"channel {name}: Slack workflows cannot confirm a delivery; use a webhook or a bot"
-        )
 
 
 def cautions(channel: Channel) -> Iterator[str]:
@@ -169,13 +164,6 @@ def cautions(channel: Channel) -> Iterator[str]:
     yield from pagers.cautions(plugin)
     if pagers.is_joined(plugin) and "action" in arguments["qsd"]:
         yield "the option action= has no effect: an incident opens an alert, and its end closes it"
-    is_hook = isinstance(plugin, Slack) and plugin.mode in (SlackMode.WEBHOOK, SlackMode.WEBHOOK_GOV)
-    named = plugin.user or next((one for one in plugin.channels if one), "") if is_hook else ""  # type: ignore[attr-defined] # of Slack's plugin
-    if named and SERVER_OPTION not in arguments["qsd"]:
-        yield (
-            "a Slack webhook ignores the channel and the user name in this URL: it uses those that it was "
-            "created with; create one webhook for each channel, or use a bot token (xoxb-...)"
-        )
     if proof_of(plugin) is Proof.NONE and not isinstance(plugin, Mail):
         name = plugin.service_name
         yield f"{name} gives no answer that proves a delivery; what has left counts as accepted"
@@ -256,9 +244,6 @@ def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
     try:
         made = unpaced(plugin)  # type: ignore[arg-type] # mypy takes __hash__ for that of objects
         instance = made(**{**arguments, "asset": _asset()})
-        server = arguments["qsd"].get(SERVER_OPTION)
-        if server and isinstance(instance, Slack):
-            instance.direct_at(server)
     except (AppriseException, DeliveryError) as error:
         reason = Redactor([channel]).redact(str(error)).strip()
         raise DeliveryError(f"channel {channel.name}: {reason}") from None
@@ -343,7 +328,6 @@ def _asset() -> AppriseAsset:
 
 def _check_options(name: str, plugin: NotifyBase, arguments: dict[str, Any]) -> None:
     known = {*plugin.template_args, *_EVERYWHERE}
-    known |= {SERVER_OPTION} if isinstance(plugin, Slack) else set()
     known |= set(plugin.own_options) if isinstance(plugin, Plugin) else set()
     known |= {"name"} if isinstance(plugin, _ANY_MAIL) else set()
     # Every URL that Teams gives out has these two, and apprise sends them by itself.
@@ -357,7 +341,7 @@ def _check_options(name: str, plugin: NotifyBase, arguments: dict[str, Any]) -> 
             continue
         near = difflib.get_close_matches(option, known, n=1)
         hint = f"; did you mean {near[0]}=?" if near else ""
-        if "@" in option:
+        if "@" in option or " " in option:
             hint = "; & and ; end an option: within an address or a name, write them as %26 and %3B"
         # An option's name, unless it may be a secret that was written in the wrong place.
         shown = option if len(option) <= 20 and option.isidentifier() else "<unreadable>"

@@ -33,10 +33,12 @@ from watchtower.core.alerting.delivery import (
     next_attempt,
 )
 from watchtower.core.commands import Answer, Claim, Settle
+from watchtower.core.ledger.digests import can_split
 from watchtower.core.ledger.outbox import is_waiting
 from watchtower.core.model import (
     DEFERRED,
     REFUSED,
+    TOO_LATE,
     Arrival,
     ChannelRow,
     Instant,
@@ -143,7 +145,7 @@ class Sending(Struct, frozen=True, kw_only=True):
     """An order to send under a claim. The attempt is abandoned at `ends_boot`.
 
     `may_repeat`: an earlier copy may have arrived, and the message says so. `is_last`: another permanent
-    rejection is final.
+    rejection is final, unless it is about the content and the alerter `can_split` the message.
     """
 
     item: Notification
@@ -154,6 +156,7 @@ class Sending(Struct, frozen=True, kw_only=True):
     is_takeover: bool
     may_repeat: bool
     is_last: bool = False
+    can_split: bool = False
 
 
 class Orders(Struct, frozen=True, kw_only=True):
@@ -185,6 +188,11 @@ class Claims:
         """True when nothing is claimed, being sent, or waiting to be settled."""
         return not self._held
 
+    @property
+    def sees_queue(self) -> bool:
+        """True if any peer had something to send at the latest step."""
+        return bool(self._timers.queued)
+
     def drain(self) -> None:
         """Stop claiming. Attempts in progress finish."""
         self._is_draining = True
@@ -210,13 +218,20 @@ class Claims:
         begun = tuple(self._begun(state, session, settings, now, notified))
         settles = tuple(self._settles(state, session, now))
         full = full if notified is not None else settings.channels.keys()
-        claims = tuple(self._new_claims(state, settings, now, full))
+        # One claim per channel, so that a crash leaves at most one of its deliveries uncertain.
+        busy = {held.channel for held in self._held.values()}
+        wanted = [
+            item for item in self._timers.queued if item.sender == self._me and item.channel not in busy
+        ]
+        due_boots = self._due_boots(wanted, state, settings, now)
+        due = {item.id for item in wanted if item.channel not in full and due_boots[item.id] <= now.boot}
+        claims = tuple(self._new_claims(state, settings, now, due))
         return Orders(
             claims=claims,
             searches=tuple(order for order in begun if isinstance(order, Search)),
             sends=tuple(order for order in begun if isinstance(order, Sending)),
             settles=settles,
-            wake_boot=self._wake(state, settings, now),
+            wake_boot=self._wake(due_boots.values(), now),
         )
 
     def answered(self, command: Claim | Settle, answer: Answer | None, now: Instant) -> None:
@@ -245,7 +260,8 @@ class Claims:
         is_alone = order.item.arrival is Arrival.MAYBE and not order.may_repeat
         if is_alone and ending.outcome is Outcome.AMBIGUOUS:
             ending = replace(ending, detail=f"{ending.detail}{UNSEEN}")
-        outcome = outcome_of(order.item, ending, is_last=order.is_last)
+        is_last = order.is_last and not (order.can_split and ending.is_about_content)
+        outcome = outcome_of(order.item, ending, is_last=is_last)
         if ending.is_about_content and ending.outcome is Outcome.REJECTED:
             # The ledger holds a permanent error and a Retry-After against the whole channel.
             mark = REFUSED if ending.is_permanent else DEFERRED
@@ -332,6 +348,7 @@ class Claims:
             is_takeover=held.is_takeover,
             may_repeat=held.found is not None and held.found.trace is Trace.UNKNOWN,
             is_last=is_hopeless(item, state.channels.get(item.channel, ChannelRow())),
+            can_split=can_split(state, item),
         )
 
     @staticmethod
@@ -391,8 +408,7 @@ class Claims:
                     hold_s=HOLD_S,
                     is_takeover=False,
                 )
-                detail = "its time to send had run out"
-                self._settling(held, Ending(outcome=Outcome.NOT_SENT, detail=detail), now)
+                self._settling(held, Ending(outcome=Outcome.NOT_SENT, detail=TOO_LATE), now)
                 held.is_proposing = True
                 self._held[item.id] = held
                 if held.settle is not None:
@@ -401,35 +417,29 @@ class Claims:
     # New claims
 
     def _new_claims(
-        self, state: State, settings: Settings, now: Instant, full: Collection[str]
+        self, state: State, settings: Settings, now: Instant, due: Collection[str]
     ) -> Iterator[Claim]:
-        if self._is_draining:
+        if self._is_draining or not due:
             return
-        # One claim per channel, so that a crash leaves at most one of its deliveries uncertain.
-        busy = {held.channel for held in self._held.values()} | set(full)
-        due_boots = self._due_boots(state, settings, now)
-        for item in queue.sendable(state) if due_boots else ():
+        busy, silences = set[str](), muting.Silences(state, settings, now.wall)
+        for item in queue.sendable(state, settings):
             # An unknown channel is claimed (to settle it as dead) only under the config in force.
             is_free = item.channel not in busy and (
                 item.channel in settings.channels or settings.reported_hash(state.gate) == state.config.hash
             )
-            if not (is_free and due_boots.get(item.id, math.inf) <= now.boot):
+            if not (is_free and item.id in due):
                 continue
             # The alerter cancels waiting items that are muted; that is not a failure of the channel. An item
             # that another peer had claimed is always taken over, because it may have been sent.
-            if is_waiting(item) and muting.unwanted(state, settings, item, now.wall):
+            if is_waiting(item) and muting.unwanted(state, settings, item, now.wall, silences):
                 continue
             busy.add(item.channel)
             yield self._claim(state, item, settings.channels.get(item.channel), now)
 
-    def _wanted(self, state: State) -> Iterator[Notification]:
-        for item in state.notifications.values():
-            if item.sender == self._me and not item.stage.finished and item.id not in self._held:
-                yield item
-
-    def _due_boots(self, state: State, settings: Settings, now: Instant) -> dict[str, float]:
+    def _due_boots(
+        self, wanted: list[Notification], state: State, settings: Settings, now: Instant
+    ) -> dict[str, float]:
         """When this process may claim each item that it is to send, on its own clock."""
-        wanted = list(self._wanted(state))
         names = {item.channel for item in wanted}
         channels = {name: self._timers.channel(name, self._me, settings, now) for name in names}
         return {
@@ -461,10 +471,9 @@ class Claims:
             policy_rev=state.policy_rev,
         )
 
-    def _wake(self, state: State, settings: Settings, now: Instant) -> float:
+    def _wake(self, waiting: Collection[float], now: Instant) -> float:
         settling = [held.not_before_boot for held in self._held.values() if held.settle is not None]
         claiming = [held.send_until_boot for held in self._held.values() if held.phase in _NOT_YET_SENDING]
-        waiting = self._due_boots(state, settings, now).values()
         return min(
             (boot for boot in (*settling, *claiming, *waiting) if boot > now.boot), default=now.boot + IDLE_S
         )
@@ -506,13 +515,16 @@ class Timers:
         self._rows: dict[str, _Row] = {}
         self._refused: dict[str, float] = {}
         self._observed_boot = -math.inf
+        self._outbox: dict[str, Notification] = {}
+        self.queued: list[Notification] = []
+        """The unfinished messages of the state that was observed last."""
 
     def observe(self, state: State, now: Instant) -> None:
         """Start timers for what `state` shows for the first time. Call it before anything else."""
+        if state.notifications is not self._outbox:
+            self._outbox, self.queued = state.notifications, state.queued()
         known, self._seen = self._seen, {}
-        for item in state.notifications.values():
-            if item.stage.finished:
-                continue
+        for item in self.queued:
             seen = known.get(item.id) or _Seen()
             if seen.claim_id != item.claim_id:
                 seen.claim_id, seen.claim_boot = item.claim_id, now.boot
@@ -618,7 +630,7 @@ def _instead_of_sending(
     if channel is None:
         return Ending(outcome=Outcome.DEAD, detail="the channel is not configured")
     if is_too_late:
-        return Ending(outcome=Outcome.NOT_SENT, detail="its time to send had run out", is_fenced=True)
+        return Ending(outcome=Outcome.NOT_SENT, detail=TOO_LATE, is_fenced=True)
     return None
 
 

@@ -16,7 +16,7 @@ from watchtower.core.alerting import dependencies
 from watchtower.core.alerting.missed import DID_NOT_WORK
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
-from watchtower.core.model import Incident, Level, Notice, NoticeKind, Notification, Severity, State
+from watchtower.core.model import Incident, Level, Notice, NoticeKind, Notification, State
 from watchtower.core.settings import Settings
 from watchtower.notify import wording
 from watchtower.notify.layout import ACKNOWLEDGE, WHY
@@ -28,7 +28,6 @@ LABELS_MAX: Final = 4
 """Labels in one line."""
 ENDED_MAX: Final = 50
 _LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL, Level.UNKNOWN, Level.UP)
-_SEVERITIES: Final = tuple(Severity)
 _IN_TITLE: Final = ("alertname", "instance")
 _PREFERRED: Final = ("pod", "namespace", "reason", "container", "node", "device", "mountpoint")
 _BEFORE_LEVEL: Final = {NoticeKind.REMINDER: "STILL ", NoticeKind.WORSENED: "now "}
@@ -58,7 +57,7 @@ class _Row(Struct, frozen=True, kw_only=True):
     """The latest notification of one incident. `root` is its root cause, or its own subject.
 
     `end`: RECOVERED, EXPIRED and so on if the incident has ended, even if `item` is an alert.
-    `apart`: the labels that tell an alert from the others.
+    `was`: the cause of one that has ended. `apart`: the labels that tell an alert from the others.
     """
 
     item: Notification
@@ -68,13 +67,14 @@ class _Row(Struct, frozen=True, kw_only=True):
     labels: Mapping[str, str]
     end: str = ""
     ended_wall: float = 0.0
+    was: str = ""
     risk: str = ""
     apart: tuple[str, ...] = ()
 
     @property
     def rank(self) -> tuple[int, int, str, tuple[str, ...]]:
         notice = self.item.notice
-        return _SEVERITIES.index(notice.severity), _LEVELS.index(notice.level), self.name, self.apart
+        return notice.severity.rank, _LEVELS.index(notice.level), self.name, self.apart
 
     @property
     def brief(self) -> str:
@@ -99,8 +99,8 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
     if rest := [row for group in by_cause[GROUPS_MAX:] for row in group]:
         groups.append(_listing(f"and {len(rest)} more, of other causes", [_line(row) for row in rest], rest))
     again = {row.item.service for row in firing}
-    groups += [_ended_group(end, some, again) for end, some in ends.items()]
-    began = [row.item.notice.since_wall for row in firing]
+    began = [row.item.notice.since_wall for row in firing or rows]
+    since = utc_and_local(min(began), settings.alerting.timezone) if began else ""
     remarks = (
         ("Labels", _common_labels(rows)),
         ("Expired", _EXPIRY * any(row.end == "EXPIRED" for row in rows)),
@@ -108,11 +108,17 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
     outline = (
         _led_by(by_cause[0], len(firing) - 1, state, settings)
         if firing
-        else Outline(headline=_counted([], ends))
+        else Outline(headline=_counted([], ends), facts=(("Began", since),))
     )
+    shown = [
+        *outline.groups,
+        *groups[1:],
+        *(_ended_group(*pair, again, with_cause=True) for pair in ends.items()),
+    ]
+    groups += [_ended_group(*pair, again, with_cause=False) for pair in ends.items()]
     facts = (
         ("Why", clean(item.notice.reason, LINE_MAX)),
-        ("Since", utc_and_local(min(began), settings.alerting.timezone) if began else ""),
+        ("Since", since if firing else ""),
         *remarks,
     )
     own = outbox.incident_key(state, lead.item.incident) if lead else f"digest-{item.id}"
@@ -121,7 +127,7 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
         tone=_tone(firing),
         subject=subject_line(["[DIGEST]", _headline(by_cause, firing, ends, settings)], settings),
         summary=clean(f"{_counted(firing, ends)} in one message.", LINE_MAX),
-        outline=replace(outline, groups=(*outline.groups, *groups[bool(firing) :]), details=remarks),
+        outline=replace(outline, groups=tuple(shown), details=remarks),
         facts=tuple(fact for fact in facts if fact[1]),
         groups=tuple(groups),
         members=tuple(_member(row) for row in rows),
@@ -180,11 +186,11 @@ def ended_keys(members: Iterable[Notification], state: State) -> tuple[str, ...]
 
     A pager gets recoveries in a digest only from the alerter of an earlier release, during an upgrade.
     """
+    ends = [one for one in members if one.kind is NoticeKind.RESOLVED]
+    state = outbox.narrowed(state, {one.service for one in ends})
     alone = {one.incident for one in state.notifications.values() if one.kind.is_alert and not one.digest}
-    ends = sorted(
-        (one.incident for one in members if one.kind is NoticeKind.RESOLVED), key=lambda one: one not in alone
-    )
-    return tuple(outbox.incident_key(state, number) for number in ends[:ENDED_MAX])
+    ends.sort(key=lambda one: one.incident not in alone)
+    return tuple(outbox.incident_key(state, one.incident) for one in ends[:ENDED_MAX])
 
 
 def _rows(members: Iterable[Notification], state: State, settings: Settings) -> list[_Row]:
@@ -194,6 +200,7 @@ def _rows(members: Iterable[Notification], state: State, settings: Settings) -> 
         found = causes.roots(member.service, member.notice.level)
         incident = state.incidents.get(member.incident)
         ended_wall, reason = _ending(member, incident)
+        evidence = incident.evidence if incident and ended_wall else ()
         rows.append(
             _Row(
                 item=member,
@@ -203,6 +210,7 @@ def _rows(members: Iterable[Notification], state: State, settings: Settings) -> 
                 labels=_labels(member.service, incident, settings),
                 end=wording.ending(member.service, reason, settings)[0] if ended_wall else "",
                 ended_wall=ended_wall,
+                was=wording.headline_cause(evidence, wording.cause(evidence)),
                 risk=wording.risk_phrase(member.service, member.notice, state, settings),
             )
         )
@@ -337,11 +345,12 @@ def _group(group: list[_Row], state: State, settings: Settings) -> Group:
     return _listing(title, [_line(row) for row in rest], rest)
 
 
-def _ended_group(end: _End, rows: list[_Row], again: set[str]) -> Group:
+def _ended_group(end: _End, rows: list[_Row], again: set[str], *, with_cause: bool) -> Group:
     """`again`: the subjects that have failed anew in the same digest."""
     rows = sorted(rows, key=lambda row: (row.name, row.apart))
     lines = [
         f"{row.full} after {rounded_duration(row.ended_wall - row.item.notice.since_wall)}"
+        + f" (was: {row.was})" * bool(with_cause and row.was)
         + ", and fails again" * (row.item.service in again)
         for row in rows
     ]

@@ -8,7 +8,6 @@ threads or sockets.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 from collections import Counter
 from collections.abc import Callable
@@ -19,17 +18,29 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.breaker import Breaker, Breakers, Call, Event, Purpose
+from watchtower.clock import wait_event
 from watchtower.core.alerting import mentions
 from watchtower.core.commands import Answer, Claim, Settle
+from watchtower.core.decide import is_as_before
+from watchtower.core.formatting import plural
 from watchtower.core.model import Instant, NoticeKind, Notification, Outcome, State
 from watchtower.core.settings import Channel, Settings
-from watchtower.core.status import BreakerView, Clock, Content, DeliveryStats, Notified, Outgoing, Submit
+from watchtower.core.status import (
+    WRITE_S,
+    BreakerView,
+    Clock,
+    Content,
+    DeliveryStats,
+    Notified,
+    Outgoing,
+    Submit,
+)
 from watchtower.notify import amendments, plain_form, quorum_loss
 from watchtower.notify.amendment_queue import AmendmentQueue, Job
 from watchtower.notify.channels import Redactor, restrict_library_logs
 from watchtower.notify.claims import BEGIN_S, HOLD_S, SEARCH_S, Claims, Search, Sending, hold_s
 from watchtower.notify.message import Message, direct
-from watchtower.notify.recorder import Ending, Found, Recorder, Trace, is_own_fault, own_fault
+from watchtower.notify.recorder import DETAIL_MAX, Ending, Found, Recorder, Trace, is_own_fault, own_fault
 from watchtower.notify.render import opened, render
 from watchtower.notify.slack import is_receipt
 from watchtower.notify.transport import SEARCH_BODY_MAX, Transport
@@ -45,7 +56,6 @@ _BREAKER_EVENTS: Final = {
 _UNRENDERED: Final = "internal error while writing notification %s; it is sent in its plain form"
 
 STEP_AT_LEAST_S: Final = 1.0
-DETAIL_MAX: Final = 200
 
 _Result = TypeVar("_Result", Ending, Found)
 
@@ -77,6 +87,7 @@ class Dispatcher:
         self._has_lost_lease = has_lost_lease
         self._state = State()
         self._session = 0
+        self._may_sleep = False
         self._notified: Notified | None = {}
         self._notifying: Counter[str] = Counter()
         self._changed = asyncio.Event()
@@ -99,8 +110,9 @@ class Dispatcher:
 
     def on_state(self, state: State, session: int) -> None:
         """A newly applied state, and this process's session in it (0 before it joined)."""
+        if not (self._may_sleep and session == self._session and is_as_before(self._state, state)):
+            self._changed.set()
         self._state, self._session = state, session
-        self._changed.set()
 
     def on_notified(self, notified: Notified | None) -> None:
         """Set what was notified without a quorum (core/quorum_loss.py). None pauses claims until known."""
@@ -122,11 +134,17 @@ class Dispatcher:
         while True:
             self._changed.clear()
             wake_boot = self._step()
-            pause_s = max(0.01, min(STEP_AT_LEAST_S, wake_boot - self._clock.now().boot))
-            # Not asyncio.wait_for: in Python 3.11 it can swallow a cancellation (python/cpython#86296).
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(pause_s):
-                    await self._changed.wait()
+            pause_s = max(0.01, wake_boot - self._clock.now().boot)
+            self._may_sleep = self._has_nothing_to_send()
+            await wait_event(self._changed, pause_s if self._may_sleep else min(STEP_AT_LEAST_S, pause_s))
+
+    def _has_nothing_to_send(self) -> bool:
+        """True if neither time nor a renewal of the lease can bring work. Edits in Slack follow both."""
+        return (
+            self._claims.is_idle
+            and all(channel.schema != "slack" for channel in self._settings.channels.values())
+            and not self._claims.sees_queue
+        )
 
     async def drain(self, timeout_s: float) -> None:
         """Claim nothing more and wait for what is under way; `run` must be running."""
@@ -177,7 +195,9 @@ class Dispatcher:
         now_wall = self._clock.now().wall
         try:
             message = quorum_loss.describe(outgoing, self._settings, now_wall, may_repeat=may_repeat)
-            if outgoing.content is Content.DOWN:
+            # Where a majority goes on elsewhere, it mentions people in its alert about this peer.
+            is_blind = outgoing.content is Content.NO_MAJORITY and not outgoing.elsewhere
+            if is_blind or outgoing.content is Content.DOWN:
                 named = mentions.of_unconfirmed(
                     name, outgoing.subjects, self._settings, now_wall, self._state.swaps
                 )
@@ -209,9 +229,10 @@ class Dispatcher:
         orders = self._claims.step(self._state, self._session, self._settings, now, full, notified=notified)
         # If one of these tasks fails, its claim expires and is taken over.
         for claim in orders.claims:
-            self._tasks.once("a claim", self._propose(claim))
+            # For as long as it could be used: on slow disks, the next claim would be no faster.
+            self._tasks.once("a claim", self._propose(claim, BEGIN_S))
         for settle in orders.settles:
-            self._tasks.once("a settlement", self._propose(settle))
+            self._tasks.once("a settlement", self._propose(settle, WRITE_S))
         for search in orders.searches:
             self._tasks.once("a search", self._search(search))
         for sending in orders.sends:
@@ -256,10 +277,10 @@ class Dispatcher:
             ending.detail,
         )
 
-    async def _propose(self, command: Claim | Settle) -> None:
+    async def _propose(self, command: Claim | Settle, timeout_s: float) -> None:
         answer: Answer | None = None
         try:
-            answer = await self._submit(command)
+            answer = await self._submit(command, timeout_s=timeout_s)
         finally:
             self._claims.answered(command, answer, self._clock.now())
             self._changed.set()
@@ -478,7 +499,7 @@ def _about(item: Notification) -> str:
     if item.kind.is_of_incident:
         return f"incident {item.incident} {item.service.replace('/', ' ')} {item.kind}"
     if item.kind is NoticeKind.DIGEST:
-        return f"digest of {len(item.members)} alerts"
+        return f"digest of {plural(len(item.members), 'alert')}"
     if item.kind is NoticeKind.POST:
         return f"{item.notice.reason} on {item.service}"
     texts = {

@@ -95,7 +95,7 @@ class Mail(Plugin, NotifyEmail):  # type: ignore[no-untyped-call] # apprise is u
         is_local = host.lower() in _THIS_HOST
         text = "{}@{}".format(re.split(r"[\s@]", login)[0] or ("root" if is_local else ""), host)
         if not (made := mailbox(text) or next(iter(guesses(text)), None)):
-            raise DeliveryError(f"the URL names no sender; {_ADD_SENDER}")
+            raise DeliveryError(f"the URL names no sender; {_ADD_SENDER}, with %26 for an & in it")
         is_provider = self.user == made.address and self.smtp_host != host
         if login and not (is_provider or (is_domain and not own)):
             self._sender_shown = f"(the user)@{host}"  # at some providers the user is a token

@@ -175,7 +175,11 @@ class Addresses:
     def _sender(self) -> Mailbox:
         text, name = self._last("from"), self._last("name")
         # apprise takes a whole mailbox in either option.
-        if (named := mailbox(name) or _guess(name)) and (named.name or not text):
+        written = mailbox(text)
+        named = mailbox(name) or (None if written else _guess(name))
+        if named and (named.name or not text):
+            if written and written.address != named.address:
+                self.cautions.append("the address in name= is used in place of from=; remove one of them")
             text, name = name, ""
         found = mailbox(text)
         if found is None and (found := _guess(unquote(text))):

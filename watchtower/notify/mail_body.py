@@ -12,7 +12,7 @@ from msgspec import Struct
 from watchtower.core.formatting import utc
 from watchtower.core.status_pages import colour_on
 from watchtower.notify.layout import layout_of, post_layout
-from watchtower.notify.message import Message, Tone
+from watchtower.notify.message import Message, Tone, with_at_signs
 from watchtower.notify.text_formats import around_links, defused, plain
 
 
@@ -66,9 +66,13 @@ def mail_parts(message: Message, *, with_logo: bool = True) -> MailParts:
         colour=colour,
         linked=lambda text: _linked(text, message),
     )
+    subject, text = message.subject, plain(message)
+    if message.page:  # a post is no text from outside, so customers read it as it was written
+        paragraphs = (message.body or message.summary, *message.notes, message.footer)
+        subject, text = with_at_signs(subject), with_at_signs("\n\n".join(paragraphs))
     return MailParts(
-        subject=message.subject,
-        text=plain(message) + "\n",
+        subject=subject,
+        text=text + "\n",
         html=html,
         logo=logo.content if logo and subtype else b"",
         logo_subtype=subtype,
@@ -78,5 +82,6 @@ def mail_parts(message: Message, *, with_logo: bool = True) -> MailParts:
 def _linked(text: str, message: Message) -> Markup:
     """`text` with its line breaks, in which only the links of `message` are links."""
     anchor = Markup('<a href="{0}" style="color:inherit">{0}</a>')
-    html = around_links(text, message, lambda piece: escape(defused(piece)), anchor.format)
+    shown = with_at_signs if message.page else defused
+    html = around_links(text, message, lambda piece: escape(shown(piece)), anchor.format)
     return Markup(html.replace("\n", "<br>\n"))  # noqa: S704 - escaped piece by piece

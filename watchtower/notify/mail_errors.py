@@ -13,10 +13,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.model import Outcome
-from watchtower.notify.recorder import Ending
+from watchtower.notify.recorder import DETAIL_MAX, Ending
 from watchtower.notify.text_formats import cut
 
-_DETAIL_MAX: Final = 200
 USE_GRAPH: Final = "for Microsoft 365 use o365://, which needs no password"
 SET_EHLO: Final = "set the EHLO name with ehlo=host.example.com in the URL"
 _CHECK_LOGIN: Final = "check the user and the password in the URL"
@@ -26,7 +25,7 @@ _CHECK_RECIPIENT: Final = "check the recipient"
 
 def with_remedy(why: str, remedy: str) -> str:
     """Both within the length of a detail. Only `why` is shortened."""
-    return f"{cut(why.rstrip('. '), _DETAIL_MAX - len(remedy) - 2)}; {remedy}" if remedy else why
+    return f"{cut(why.rstrip('. '), DETAIL_MAX - len(remedy) - 2)}; {remedy}" if remedy else why
 
 
 # SMTP
@@ -54,10 +53,12 @@ def _reply(statuses: str, words: str) -> re.Pattern[str]:
 
 _OF_MESSAGE: Final = _reply(r"2.3|3.4|6.[0-6]|6.1\d", "message (?:is )?too (?:big|large)")
 _OF_FILTER: Final = re.compile(r"\b(?:spam|virus|content)\b", re.IGNORECASE)
+_OF_LOAD: Final = _reply("3.[12]|4.5", "too many|too busy|shutting down")
 _OF_CHANNEL: Final = (
     (_reply("7.30|7.139", "basic authentication|SmtpClientAuthentication"), USE_GRAPH),
     (re.compile(r"\b(?:helo|ehlo)\b", re.IGNORECASE), SET_EHLO),
     (_reply("7.1[01]", "^538|starttls"), "use mailtos://"),
+    (_reply("7.4", "authentication (?:type|mechanism)"), "allow a login by PLAIN or LOGIN, or use o365://"),
     (_reply("7.9", "application-specific"), "use an app password"),
     (_reply("7.8|7.57", "^53[05]|authentication (?:is )?required"), _CHECK_LOGIN),
     (
@@ -70,8 +71,14 @@ _OF_CHANNEL: Final = (
         _reply("7.54|7.64", "relay(?:ing)? (?:access )?(?:denied|not permitted)|unable to relay"),
         "log in, or have the server relay for this host",
     ),
-    (_reply("1.[1-36]|1.10|2.1", "^551|user unknown|no such user"), _CHECK_RECIPIENT),
-    # A full mailbox, a limit on sending, a system that takes no mail, a blocked account or host.
+    (
+        _reply(
+            "1.[1-36]|1.10|2.1", r"^551|user unknown|no such user|unroute?able address|5\.4\.1 +recipient"
+        ),
+        _CHECK_RECIPIENT,
+    ),
+    (re.compile("mailbox (?:is )?full", re.IGNORECASE), "make room in the mailbox"),
+    # A quota, a limit on sending, a system that takes no mail, a blocked account or host.
     (_reply(r"1.\d+|2.2|3.[125]|4.[1-5]|6.7|7.13|7.70\d", "^[45]21|quota|client host"), ""),
     (
         re.compile(
@@ -97,7 +104,8 @@ def smtp_refusal(step: Step, code: int, text: str, shown: str) -> Ending:
     if is_about_content or step in (Step.GREETING, Step.STARTTLS):
         remedy = ""
     elif step is Step.EHLO:
-        remedy = SET_EHLO
+        # Also if it is passing: Google's relay answers a name that it dislikes with "Try again later".
+        remedy = "" if _OF_LOAD.search(reply) else SET_EHLO
     elif known is None:
         remedy = _BY_STEP.get(step, "") if is_permanent else ""
     else:

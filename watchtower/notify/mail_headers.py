@@ -17,7 +17,7 @@ from typing import Final
 
 from watchtower.core import formatting
 from watchtower.notify.mail_addresses import Addresses, Mailbox
-from watchtower.notify.message import Message, clean
+from watchtower.notify.message import Message
 
 OWN_HEADERS: Final = frozenset(
     ("message-id", "date", "from", "to", "subject", "references", "in-reply-to", "auto-submitted", "list-id",
@@ -54,7 +54,7 @@ def header_lines(message: Message, subject: str, addresses: Addresses) -> bytes:
 
 def clean_subject(subject: str) -> str:
     """The subject as one line."""
-    return clean(subject, 200)
+    return formatting.clean(subject, 200)
 
 
 def sender_of(message: Message, addresses: Addresses) -> Mailbox:

@@ -246,3 +246,8 @@ def clean(text: str, limit: int) -> str:
     The at sign of mentions (`@everyone`, `@ops-lead`, `<@123>`) is replaced by a lookalike.
     """
     return _MENTION.sub(_LOOKALIKE, formatting.clean(text, limit))
+
+
+def with_at_signs(text: str) -> str:
+    """`text` with the at signs that `clean` has replaced, for where they mention nobody."""
+    return text.replace(_LOOKALIKE, "@")

@@ -135,7 +135,8 @@ def of_outgoing(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_r
     is_down = outgoing.content is Content.DOWN
     kind, level = (NoticeKind.FIRING, Level.DOWN) if is_down else (NoticeKind.RESOLVED, Level.UP)
     kind = NoticeKind.MISSED if outgoing.content is Content.MISSED else kind
-    names = [name for name in outgoing.subjects if name not in outgoing.goes_on]
+    goes_on = set(outgoing.goes_on)
+    names = [name for name in outgoing.subjects if name not in goes_on]
     severities = {name: settings.services[name].severity.value for name in names if name in settings.services}
     members = tuple(
         Member(

@@ -50,7 +50,6 @@ HINDERING_SYNC_S: Final = 0.4
 """With faster syncs a write is still confirmed in time."""
 REPEAT_NOTE: Final = "This may be a repeat: the first attempt was not confirmed."
 AGAIN_NOTE: Final = "This may be a repeat: this peer cannot know what the last message about it said."
-_SEVERITIES: Final = tuple(Severity)
 
 
 def describe(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_repeat: bool) -> Message:
@@ -76,6 +75,26 @@ def describe(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_repe
     )
 
 
+def in_place_of_alert(end: Outgoing, settings: Settings, at_wall: float) -> Message:
+    """The recovery that replaces an alert, whose evidence `end` still has. It keeps why, and since when."""
+    message = describe(end, settings, at_wall, may_repeat=False)
+    outline, names = message.outline or Outline(headline=message.subject), end.subjects
+    was = end.seen[names[0]].text if len(names) == 1 and end.seen else ""
+    if CLUSTER_SUBJECT in names:
+        was = _causes(end, settings)[0].brief
+    elif len(names) > 1:
+        lines = [_line(one, end, settings) for one in names]
+        outline = replace(outline, groups=_listing("Were down", names, lines, settings))
+    began = [vote.since_wall for vote in end.seen.values()]
+    zone = settings.alerting.timezone
+    facts = (
+        ("Was", clean(was, LINE_MAX)),
+        ("Began", utc_and_local(min(began), zone) if began else ""),
+        ("Ended", utc_and_local(at_wall, zone)),
+    )
+    return replace(message, outline=replace(outline, facts=facts))
+
+
 class _Cause(Struct, frozen=True):
     """Why there is no quorum: for the subject, as a sentence, and what to do about it."""
 
@@ -86,7 +105,7 @@ class _Cause(Struct, frozen=True):
 
 def _no_majority(outgoing: Outgoing, settings: Settings) -> Message:
     me, others, missing = settings.me, _listed(outgoing.elsewhere), outgoing.obstacles.missing
-    cause, *further = (*_named_causes(outgoing, settings),) or (_lack_of_majority(outgoing, settings),)
+    cause, *further = _causes(outgoing, settings)
     meanwhile = f"Alerts continue, based on the probes of peer {me} alone: unconfirmed."
     if others:
         meanwhile = f"The other peers continue: alerts come from {others}, not from {me}."
@@ -104,6 +123,10 @@ def _no_majority(outgoing: Outgoing, settings: Settings) -> Message:
         facts=(("Not reachable", _hosts(missing, settings)),) if missing else (),
         links=overview(settings),
     ).headed(f"Monitoring is blind{where}")
+
+
+def _causes(outgoing: Outgoing, settings: Settings) -> list[_Cause]:
+    return [*_named_causes(outgoing, settings)] or [_lack_of_majority(outgoing, settings)]
 
 
 def _named_causes(outgoing: Outgoing, settings: Settings) -> Iterator[_Cause]:
@@ -211,14 +234,15 @@ def _down(outgoing: Outgoing, settings: Settings) -> Message:
         members=_members(names, NoticeKind.FIRING, Level.DOWN, settings),
         links=links(names[0], settings) if count == 1 else overview(settings),
         level=Level.DOWN.value,
-        severity=min(severities, key=_SEVERITIES.index, default=Severity.CRITICAL).value,
+        severity=min(severities, key=lambda one: one.rank, default=Severity.CRITICAL).value,
         since_wall=since_wall,
     )
 
 
 def _resolved(outgoing: Outgoing, settings: Settings) -> Message:
     """The recovery of services, of the quorum, or of both. What was removed or paused has not recovered."""
-    ended = [one for one in outgoing.subjects if one not in (CLUSTER_SUBJECT, *outgoing.goes_on)]
+    others = {CLUSTER_SUBJECT, *outgoing.goes_on}
+    ended = [one for one in outgoing.subjects if one not in others]
     names = tuple(one for one in ended if one in settings.services)
     gone = tuple(one for one in ended if one not in settings.services)
     shown = [name_of(one, settings) for one in names]

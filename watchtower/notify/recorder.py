@@ -38,7 +38,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.formatting import clean
-from watchtower.core.model import Outcome
+from watchtower.core.model import TOO_LATE, Outcome
 from watchtower.errors import DeliveryError
 from watchtower.notify import late, logins
 from watchtower.notify.responses import asked_s, is_refusal, read, retry_after_s
@@ -62,6 +62,8 @@ _AMBIGUOUS_STATUS: Final = (502, 504, 520, 524)
 """Gateway errors: the upstream server may have accepted the message."""
 _WAIT: Final = 429
 _PROXY_LOGIN: Final = 407
+DETAIL_MAX: Final = 200
+"""The ledger keeps this much of an attempt's detail."""
 _LATE_S: Final = 1.0
 """A connection that took this long is named as the reason why the time to send ran out."""
 _DEFAULT_CA: Final = requests.utils.DEFAULT_CA_BUNDLE_PATH
@@ -354,7 +356,7 @@ def _negative(last: Exchange) -> Ending:
     if last.is_fenced:
         through = f" through {last.proxy}" if last.proxy else ""
         why = f": connecting{through} took {last.connect_s:.0f} s" if last.connect_s > _LATE_S else ""
-        return Ending(outcome=Outcome.NOT_SENT, detail=f"its time to send had run out{why}", is_fenced=True)
+        return Ending(outcome=Outcome.NOT_SENT, detail=f"{TOO_LATE}{why}", is_fenced=True)
     if _is_lost(last):
         return Ending(outcome=Outcome.NOT_SENT, detail=f"{_UNPREPARED}: {_loss(last)}")
     if not last.status:

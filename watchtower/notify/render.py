@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from msgspec import Struct
@@ -103,7 +103,7 @@ def render(
 def thread_of(item: Notification, state: State, settings: Settings) -> str:
     """The mail thread or page of a notification about one incident."""
     if settings.is_pager(item.channel):
-        return Pages(state).key(item)
+        return Pages(outbox.narrowed(state, {item.service})).key(item)
     return outbox.incident_key(state, item.incident)
 
 
@@ -140,12 +140,11 @@ def _notes(notification: Notification, state: State, *, is_repeat: bool) -> tupl
     if is_repeat:
         lost = any(attempt.outcome is Outcome.AMBIGUOUS for attempt in notification.attempts)
         notes.append(LOST_NOTE if lost else STOPPED_NOTE)
-    if notification.kind is NoticeKind.RESOLVED and _alert_may_be_lost(notification, state):
+    if _without_alert([notification], state):
         notes.append(UNDELIVERED_NOTE)
     # Services that the digest resolves although their alert may not have been delivered.
     members = (state.notifications[name] for name in notification.members if name in state.notifications)
-    ends = (member for member in members if member.kind is NoticeKind.RESOLVED)
-    if names := [member.service for member in ends if _alert_may_be_lost(member, state)]:
+    if names := _without_alert(members, state):
         notes.append(clean(f"{UNDELIVERED_NOTE.removesuffix('.')}: {listed(names, 5)}.", LINE_MAX))
     if notification.notice.instead_of:
         channel = clean(notification.notice.instead_of, NAME_MAX)
@@ -166,16 +165,20 @@ def _fallback_notes(item: Notification, state: State) -> Iterator[str]:
         yield f"{much} already sent by {clean(name, NAME_MAX)}."
 
 
-def _alert_may_be_lost(notification: Notification, state: State) -> bool:
-    """Nothing of the incident is known to have arrived on this channel, though something may have."""
-    earlier = [
+def _without_alert(parts: Iterable[Notification], state: State) -> list[str]:
+    """The services that recover here though none of their alerts is known to have arrived on this channel."""
+    ends = {part.incident: part for part in parts if part.kind is NoticeKind.RESOLVED}
+    alerts = [
         item
-        for item in state.notifications.values()
-        if item.lane == notification.lane
-        and item.incident == notification.incident
+        for item in (state.notifications.values() if ends else ())
+        if item.incident in ends
+        and item.lane == ends[item.incident].lane
         and item.kind is not NoticeKind.RESOLVED
     ]
-    return bool(earlier) and not any(outbox.has_arrived(state, item) for item in earlier)
+    lost = {one.incident for one in alerts} - {
+        one.incident for one in alerts if outbox.has_arrived(state, one)
+    }
+    return [end.service for number, end in ends.items() if number in lost]
 
 
 def _footer(notification: Notification, settings: Settings) -> str:

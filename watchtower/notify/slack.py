@@ -25,7 +25,7 @@ from watchtower.notify.message import Message
 from watchtower.notify.plugin import Plugin
 from watchtower.notify.recorder import Ending, Found, Proof, Recorder, Trace, current, phrase
 from watchtower.notify.responses import read
-from watchtower.notify.slack_blocks import SLACK_EVENT, Json, slack_bare, slack_payload, slack_update
+from watchtower.notify.slack_blocks import SLACK_EVENT, Json, slack_bare, slack_payload
 from watchtower.notify.slack_errors import CLASSES, UNKNOWN, Course, ErrorClass, Scope
 from watchtower.notify.slack_targets import Form, Target, target_of
 from watchtower.proxies import is_loopback
@@ -89,6 +89,7 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
     """
 
     request_rate_per_sec = 0
+    own_options = (SERVER_OPTION,)
 
     def __init__(self, *, has_lost_target: bool = False, **arguments: Any) -> None:
         super().__init__(**arguments)  # type: ignore[no-untyped-call] # apprise is untyped
@@ -97,6 +98,8 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
         self._has_lost_target = has_lost_target
         self._is_elsewhere = False
         self._error: SlackError | None = None
+        if server := arguments["qsd"].get(SERVER_OPTION):
+            self._direct_at(server)
 
     @staticmethod
     def parse_url(url: str) -> Any:  # type: ignore[override] # as in apprise's plugin
@@ -122,7 +125,7 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
         """True for a bot token, whose answers name channel and time of the message."""
         return self.mode == SlackMode.BOT
 
-    def direct_at(self, server: str) -> None:
+    def _direct_at(self, server: str) -> None:
         """Talk to a Slack-compatible server instead of Slack. Raises DeliveryError for an unusable one."""
         server = unquote(server)
         split = urlsplit(server)
@@ -138,6 +141,11 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
         self.api_url = f"{base}/api/{{}}"
         self._is_elsewhere = True
 
+    def check(self) -> None:
+        """Refuse a workflow."""
+        if self.workflow_path:
+            raise DeliveryError("Slack workflows cannot confirm a delivery; use a webhook or a bot")
+
     def cautions(self) -> Iterator[str]:
         """What may keep the message from the recipient that was meant."""
         if self._has_lost_target:
@@ -148,6 +156,11 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
             yield from self.target.cautions()
         elif self.target.form is Form.ADDRESS:
             yield "a Slack webhook cannot look up a mail address; use a bot token (xoxb-...)"
+        if (self.user or self._is_named) and not (self.is_bot or self._is_elsewhere):
+            yield (
+                "a Slack webhook ignores the channel and the user name in this URL: it uses those that it "
+                "was created with; create one webhook for each channel, or use a bot token (xoxb-...)"
+            )
 
     def addressing(self) -> str:
         """Who gets the message, and from whom. Slack's own webhooks ignore what the URL says about that."""
@@ -257,7 +270,7 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
             if is_reply:
                 self._post({"channel": channel, "thread_ts": thread_ts}, message)
             else:
-                payload = slack_update(message, channel=channel, ts=ts)
+                payload = slack_payload(message, is_bot=True)
                 payload["metadata"]["event_payload"][_ENDED] = True
                 # An edit that has only text must remove the old blocks.
                 self._write("chat.update", {"channel": channel, "ts": ts, "blocks": []}, payload, message)

@@ -203,15 +203,6 @@ def slack_bare(message: Message, *, is_bot: bool) -> Json:
     return payload | ({"metadata": _metadata(message)} if is_bot else {})
 
 
-def slack_update(message: Message, *, channel: str, ts: str) -> Json:
-    """The chat.update payload that marks the first message of an incident as resolved."""
-    first_id = message.opened.delivery_id if message.opened else message.delivery_id
-    resolved = replace(
-        message, footer=message.footer.replace(message.delivery_id, first_id), delivery_id=first_id
-    )
-    return slack_payload(resolved, is_bot=True) | {"channel": channel, "ts": ts}
-
-
 def _ever_shorter(message: Message, room: int) -> Iterator[str]:
     while room > 50:
         yield plain(replace(message, footer=""), room)

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from watchtower.core import formatting
 from watchtower.core.model import NoticeKind
 from watchtower.notify.layout import PEERS, WHY, Layout, layout_of
-from watchtower.notify.message import Fact, Group, Link, Message
+from watchtower.notify.message import Fact, Group, Link, Message, Tone
 
 UNLIMITED: Final = 1_000_000
 FEWER_LINES: Final = (UNLIMITED, 7, 5, 3, 2, 1)
@@ -199,7 +199,8 @@ def markdown(message: Message, limit: int = UNLIMITED) -> str:
 def _markdown(message: Message, layout: Layout) -> list[Part]:
     """The subject stands for the headline, because these channels have no other preview."""
     # The subject of a digest may name a cause in place of the first alert, or be cut before its labels.
-    headline = escaped(layout.headline) if message.kind == NoticeKind.DIGEST and layout.facts else ""
+    has_alerts = message.kind == NoticeKind.DIGEST and message.tone is not Tone.SUCCESS
+    headline = escaped(layout.headline) if has_alerts and layout.facts else ""
     head = (headline, _code(layout.address), around_links(layout.text, message, escaped, safe_url))
     facts = [(label, text) for label, text in layout.facts if label != WHY or text not in message.subject]
     peers = _markdown_facts((PEERS, line) for line in layout.peers)

@@ -18,6 +18,7 @@ from yarl import URL
 
 from watchtower import __version__
 from watchtower.breaker import Breakers, Purpose
+from watchtower.clock import next_tick
 from watchtower.core import selfcheck
 from watchtower.core.revisions import REVISIONS_SINCE
 from watchtower.core.secret import Secret
@@ -37,6 +38,7 @@ TIMEOUT_S: Final = 10.0
 RETRY_S: Final = 10.0
 CLUSTER: Final = "cluster"
 PEER: Final = "peer"
+CHECK_EVERY_S: Final = 1.0
 PING_REQUEST: Final = b'{"type":"ping"}'
 _SENT: Final = b"sent"
 _HEADERS: Final = {"User-Agent": f"watchtower/{__version__}"}
@@ -67,7 +69,7 @@ class Watchdog:
             snap = self._snapshot()
             self._log_reachability(snap)
             await asyncio.gather(*(self._ping(*one, snap) for one in self._due(snap)))
-            await asyncio.sleep(1.0)  # noqa: TID251 - it paces itself: a ping is due by the clock alone
+            await next_tick(CHECK_EVERY_S)
 
     async def ping_for(self, peer: str, _request: bytes) -> bytes:
         """Send the cluster's ping for the alerter `peer`, which cannot. The reply is empty if that fails."""
@@ -109,7 +111,8 @@ class Watchdog:
         now, every_s = self._clock.now(), snap.settings.watchdog.every_s
         if is_sent:
             self.stats.last_wall[name] = now.wall
-        self._due_boot[name] = now.boot + (every_s if is_sent else min(RETRY_S, every_s))
+        # At the nearest check, or every period would be one check too long.
+        self._due_boot[name] = now.boot + (every_s if is_sent else min(RETRY_S, every_s)) - CHECK_EVERY_S / 2
 
     async def _send(self, name: str, url: Secret) -> bool:
         breaker = self._breakers().get(Purpose.WATCHDOG, name, self._clock.now().boot)

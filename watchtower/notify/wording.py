@@ -154,7 +154,10 @@ def cause(evidence: tuple[Evidence, ...]) -> str:
     """What most of the failing peers saw; on a tie, the first."""
     finding = finding_of(evidence)
     failing = (item for item in evidence if item.opinion in _FAILING and (item.finding or "") == finding)
-    texts = [clean(item.text, LINE_MAX) for item in failing]
+    texts = [item.text for item in failing]
+    if len(set(texts)) == 1:  # as for nearly all of the thousand rows of a digest
+        return clean(texts[0], LINE_MAX)
+    texts = [clean(text, LINE_MAX) for text in texts]
     most = Counter(shortly(text) for text in texts if text).most_common(1)
     return next(text for text in texts if shortly(text) == most[0][0]) if most else ""
 
@@ -307,7 +310,9 @@ def _pages(label: str, page: str, settings: Settings, subject: str = "") -> list
 
 def causes(state: State, settings: Settings) -> dependencies.Causes:
     """Root causes according to the open incidents of `state`."""
-    return dependencies.Causes(dependencies.graph_of(settings), dependencies.failing(state))
+    graph = settings.graph
+    needed = filter(None, map(state.open_incident, graph.dependents))
+    return dependencies.Causes(graph, dependencies.failing(needed))
 
 
 def root_cause(subject: str, level: Level, state: State, settings: Settings) -> str:

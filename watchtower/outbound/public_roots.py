@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import ssl
 from collections.abc import Iterator, Mapping
+from functools import cache
 from typing import Final
 
 from requests.utils import DEFAULT_CA_BUNDLE_PATH
@@ -33,8 +34,13 @@ def warnings(environ: Mapping[str, str]) -> Iterator[str]:
 def _has_public(*paths: str) -> bool:
     """Half of them will do: the lists of browsers and systems differ, and change over the years."""
     trusted = files.certificates(*paths)
-    lists = (files.certificates(*places) for places in _PUBLIC)
+    lists = map(_public, _PUBLIC)
     return any(public and 2 * len(public & trusted) >= len(public) for public in lists)
+
+
+@cache
+def _public(places: tuple[str, ...]) -> set[bytes]:
+    return files.certificates(*places)
 
 
 def _warning(names: list[str], effect: str) -> str:

@@ -2,12 +2,17 @@
 
 An unhealthy peer votes unknown instead of down, but only on the failures that its trouble can explain. It
 recovers after two successful reference checks, or some seconds after the lag or the clock step.
+
+Lag counts only in the process that probes. Where workers do, the peer's own loop cannot falsify a result by
+being late. It only has to read what has arrived meanwhile before it reports.
 """
 
 from __future__ import annotations
 
 import asyncio
 import errno
+import math
+import os
 import socket
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
@@ -20,7 +25,7 @@ from watchtower.core.model import Basis, Instant, Opinion, Result, ResultKind
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Clock, Trouble
 from watchtower.probes.failures import LocalError
-from watchtower.probes.lookups import Lookups
+from watchtower.probes.lookups import Lookups, wait_in_parts
 from watchtower.probes.net.connection import NO_ANSWER, AddressInfo, Resolver, connect
 from watchtower.probes.probe import SLOW_LOOKUP_S, is_hung_file
 from watchtower.supervision import TaskSupervisor
@@ -28,12 +33,20 @@ from watchtower.supervision import TaskSupervisor
 LATE_S: Final = 1.0
 LATE_REMEMBERED_S: Final = 10.0
 PAUSED_S: Final = 5.0
+CATCH_UP_S: Final = 3.0
+"""After a pause of its loop, a peer has this long to read the results of its workers."""
+BEHIND_S_MAX: Final = 30.0
+"""A peer that is too busy to catch up reports what it has read, until that is as old as a stale result."""
 CLOCK_STEP_S: Final = 5.0
 STEP_REMEMBERED_S: Final = 30.0
 RECOVER_AFTER_CHECKS: Final = 2
 REPORT_AFTER_S: Final = 5.0
 """A problem affects votes at once, but is reported only if it lasts this long. One lag spike does not."""
 _LATE: Final = "its own event loop was "
+_BEHIND: Final = f"its probe results come more than {BEHIND_S_MAX:.0f} s late"
+CHECK_WAIT_S: Final = 3.0
+CHECK_WAIT_LATE_S: Final = 10.0
+"""How long a failure waits for its reference check, and how long while the loop that runs it is late."""
 
 EVERY_S: Final = 5.0
 AT_MOST_EVERY_S: Final = 0.5
@@ -67,7 +80,7 @@ class Cause(Enum):
     """A PEM file hangs. The probes that need it are inconclusive by themselves."""
     LAG = auto()
     PAUSE = auto()
-    """The peer did not run for seconds, so whatever it knows may be outdated."""
+    """No result has come for seconds, so whatever the peer knows may be outdated."""
     NETWORK = auto()
     REFERENCE_NAMES = auto()
     """The reference has no address, so the network may be gone."""
@@ -109,12 +122,13 @@ class Health:
     def __init__(self, now: Instant) -> None:
         self._successes = RECOVER_AFTER_CHECKS
         self._reference_bad: dict[Cause, str] = {}
-        self._checked_boot = 0.0
+        self._checked_boot = self._given_up_boot = 0.0
         self.reached_boot = float("-inf")
         """The start of the first successful reference check after a failed one."""
         self._late_until_boot = 0.0
         self._late_s = 0.0
         self._paused_until_boot = 0.0
+        self._behind_since_boot = math.inf
         self._stepped_until_boot = 0.0
         self._wall_minus_boot = now.wall - now.boot
         self._since_boot = 0.0
@@ -156,9 +170,29 @@ class Health:
             self._stepped_until_boot = now.boot + STEP_REMEMBERED_S
         self._wall_minus_boot = difference
 
-    def was_checked_since(self, boot: float) -> bool:
-        """Whether a reference check that began after `boot` has completed."""
-        return self._checked_boot >= boot
+    def awaits_check(self, since_boot: float, now: Instant) -> bool:
+        """Whether a failure from `since_boot` still waits for a reference check that began after it."""
+        wait_s = CHECK_WAIT_LATE_S if now.boot < self._late_until_boot else CHECK_WAIT_S
+        # A later lag must not take back a vote that has stopped waiting.
+        self._given_up_boot = max(self._given_up_boot, now.boot - wait_s)
+        return since_boot > max(self._checked_boot, self._given_up_boot)
+
+    def is_catching_up(self, now: Instant) -> bool:
+        """Whether the votes are old because results wait to be read, and that is no trouble yet."""
+        is_behind = self._behind_s(now) > PAUSED_S
+        self._behind_since_boot = min(self._behind_since_boot, now.boot) if is_behind else math.inf
+        return is_behind and now.boot - self._behind_since_boot < CATCH_UP_S
+
+    def _behind_s(self, now: Instant) -> float:
+        return 0.0 if self.trouble.read_boot is None else now.boot - self.trouble.read_boot
+
+    def _pause(self, late: str, now: Instant) -> str:
+        if self.trouble.is_paused:
+            return self.trouble.reason
+        if not self.is_catching_up(now) and self._behind_s(now) > BEHIND_S_MAX:
+            return _BEHIND
+        have_workers_probed = self.trouble.read_boot is not None and not self.trouble.reason
+        return late if now.boot < self._paused_until_boot and not have_workers_probed else ""
 
     def troubles(self, now: Instant) -> dict[Cause, str]:
         """Every current trouble with its description, the one to name first."""
@@ -169,8 +203,8 @@ class Health:
             (Cause.NETWORK, self._reference_bad.get(Cause.NETWORK)),
             (Cause.RESOLVER, self.lookups.fault),
             *self._reference_bad.items(),
-            (Cause.LAG, "" if self.trouble.is_late else late),
-            (Cause.PAUSE, late if now.boot < self._paused_until_boot else ""),
+            (Cause.LAG, late if self.trouble.read_boot is None else ""),
+            (Cause.PAUSE, self._pause(late, now)),
             (Cause.CLOCK, "its wall clock was stepped" if now.boot < self._stepped_until_boot else ""),
             (Cause.DISSENT, self.dissent),
         )
@@ -182,16 +216,21 @@ class Health:
 
     def lasting_reason(self, now: Instant) -> str:
         """The reason once it has lasted REPORT_AFTER_S, or at once without a descriptor; else ""."""
-        reason = self.reason(now)
-        if not reason:
+        reasons = self.troubles(now).values()
+        if not reasons:
             self._since_boot = 0.0
         elif not self._since_boot:
             self._since_boot = now.boot
         if Cause.PROCESS in self._reference_bad:
-            return reason  # it accepts no connection either, and the alert about that should say why
-        is_late = reason.startswith(_LATE)
-        latest_boot = self._late_until_boot - LATE_REMEMBERED_S if is_late else now.boot
-        return reason if reason and latest_boot - self._since_boot >= REPORT_AFTER_S else ""
+            return self.reason(now)  # it accepts no connection either, and the alert should say why
+        due_boot = self._since_boot + REPORT_AFTER_S
+        return next((one for one in reasons if self._seen_boot(one, now) >= due_boot), "")
+
+    def _seen_boot(self, reason: str, now: Instant) -> float:
+        """When this trouble was last present. A lag is remembered for longer than it lasts."""
+        if reason.startswith(_LATE):
+            return self._late_until_boot - LATE_REMEMBERED_S
+        return (self.trouble.ended_boot if reason == self.trouble.reason else None) or now.boot
 
 
 class Reference:
@@ -253,7 +292,7 @@ class Reference:
         lookup = self._lookups.get(target)
         if lookup is None or lookup.done():
             lookup = self._lookups[target] = self._tasks.once("a lookup", self._look_up(target))
-        await asyncio.wait([lookup], timeout=SLOW_LOOKUP_S if self._addresses.get(target) else TIMEOUT_S)
+        await wait_in_parts([lookup], SLOW_LOOKUP_S if self._addresses.get(target) else TIMEOUT_S)
         return await _any([self._connects(address) for address in self._addresses.get(target, ())])
 
     async def _look_up(self, target: tuple[str, int]) -> None:
@@ -269,8 +308,7 @@ class Reference:
         """Whether a TCP connect succeeds, or is refused where that counts. Raises LocalError."""
         try:
             with socket.socket(*address[:3]) as sock:
-                async with asyncio.timeout(TIMEOUT_S):
-                    await connect(sock, address[4])
+                await _connect_in_time(sock, address)
         except ConnectionRefusedError:
             return self._are_peers
         except OSError as error:
@@ -278,6 +316,17 @@ class Reference:
                 raise LocalError from error
             return False
         return True
+
+
+async def _connect_in_time(sock: socket.socket, address: AddressInfo) -> None:
+    """Raises OSError. The kernel decides: a late loop may run the timer before it sees the answer."""
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            await connect(sock, address[4])
+    except TimeoutError:
+        if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            raise OSError(code, os.strerror(code)) from None
+        sock.getpeername()
 
 
 async def _any(attempts: list[Coroutine[None, None, bool]]) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from typing import Final
 
 from watchtower.clock import wait_event
@@ -34,7 +34,6 @@ ROUNDS_TO_RECOVER: Final = 20
 RELAPSES_MAX: Final = 5
 """Each check that finds it unreliable must be made up for by a good one, up to this many."""
 _WAITS: Final = 5
-"""A round waits in parts. A stall of this process uses up only one, and is not held against the resolver."""
 
 SILENT: Final = "its resolver answers for no name"
 SLOW: Final = f"its resolver is slow or silent: no name is looked up within {SLOW_LOOKUP_S:g} s"
@@ -177,8 +176,7 @@ class ResolverCheck:
             form: self._tasks.once("a lookup", self._look_up(form)) for form in forms if form not in hanging
         }
         self._running, self._answered = hanging | started, set()
-        for _ in range(_WAITS if started else 0):
-            await asyncio.wait(started.values(), timeout=SLOW_LOOKUP_S / _WAITS)
+        await wait_in_parts(started.values(), SLOW_LOOKUP_S)
         quick = self._answered & started.keys()
         if {form for form in quick if form.endswith(".")} == {f"{CONTROL}."}:
             quick.add(CONTROL)  # the search domain may be the one broken zone that all other names are in
@@ -188,6 +186,13 @@ class ResolverCheck:
     async def _look_up(self, name: str) -> None:
         if await self._ask(name):
             self._answered.add(name)
+
+
+async def wait_in_parts(lookups: Collection[asyncio.Task[None]], timeout_s: float) -> None:
+    """Wait for lookups. A stall of this process uses up only one part, and is not held against them."""
+    for _ in range(_WAITS):
+        if not all(lookup.done() for lookup in lookups):
+            await asyncio.wait(lookups, timeout=timeout_s / _WAITS)
 
 
 def _forms(name: str) -> tuple[str, ...]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import ssl
 from collections import defaultdict
 from collections.abc import Iterator
+from functools import cache
 from typing import Final
 
 from watchtower.core.formatting import listed
@@ -35,11 +36,12 @@ def check_permissions(settings: Settings) -> None:
 def unreadable_files(settings: Settings) -> list[str]:
     """A warning for each PEM file that this process cannot use."""
     found = [*_unreadable_authorities(settings)]
+    unusable = cache(_unusable)  # a TLS context is costly, and services share their files
     found += [
         f"services.{service.name}.{key}: {reason}; its results will be unknown."
         for service in settings.probed_by(settings.me)
         if isinstance(service.target, Trusting)
-        for key, reason in _unusable(service.target)
+        for key, reason in unusable(service.target.ca, service.target.cert, service.target.key)
     ]
     more = len(found) - _WARNINGS_MAX
     return [*found[:_WARNINGS_MAX], f"... and {more} more files."] if more > 0 else found
@@ -55,19 +57,19 @@ def _unreadable_authorities(settings: Settings) -> Iterator[str]:
             yield f"{where}.ca: the CA file cannot be read ({error}); this host will send nothing there."
 
 
-def _unusable(target: Trusting) -> list[tuple[str, str]]:
+def _unusable(ca: str, cert: str, key: str) -> list[tuple[str, str]]:
     """Keys that name a file, and what is wrong with it."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     found = []
-    if target.ca:
+    if ca:
         try:
-            context.load_verify_locations(target.ca)
+            context.load_verify_locations(ca)
         except OSError as error:
             found.append(("ca", f"the CA file cannot be read ({_why(error)})"))
-    if target.cert:
+    if cert:
         try:
             # Without a password OpenSSL would prompt for one on the terminal.
-            context.load_cert_chain(target.cert, target.key or None, password="")
+            context.load_cert_chain(cert, key or None, password="")
         except OSError as error:
             found.append(("cert", f"this process cannot read a certificate and its key ({_why(error)})"))
     return found

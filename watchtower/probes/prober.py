@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import importlib
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
@@ -64,6 +64,11 @@ class Prober:
         self._tools = Tools(clock, me, link_up)
         self._probes: dict[type[Target], Probe] = {}
 
+    def prepare(self, services: Iterable[Service]) -> None:
+        """Import the kinds of `services`. Among running probes that would block the loop for seconds."""
+        for service in {type(one.target): one for one in services}.values():
+            self._preload(service)
+
     async def probe(self, service: Service, deadline_boot: float) -> Result:
         """Probe once, and return by `deadline_boot`."""
         late_s = 0.0 if type(service.target) in self._probes else self._preload(service)
@@ -98,7 +103,7 @@ class Prober:
     def _preload(self, service: Service) -> float:
         """Import the kind before the probe is timed. Returns how long that took."""
         began_boot = self._clock.now().boot
-        with contextlib.suppress(OSError):  # out of descriptors: the probe then fails with that reason
+        with contextlib.suppress(Exception):  # the probe tries again, and then fails with that reason
             self._load(service)
         return self._clock.now().boot - began_boot
 
@@ -165,6 +170,8 @@ def _result(service: Service, observed: Observation, run: ProbeRun) -> Result:
         reason = _timed_out(error)
     secrets = secrets_of(service.target)
     kept = {**kept, "unmet": reason.unmet} if reason.unmet else kept
+    if secrets:
+        kept = {name: hidden(fact, secrets) if isinstance(fact, str) else fact for name, fact in kept.items()}
     return Result(
         service=service.name,
         opinion=reason.opinion,
@@ -173,7 +180,7 @@ def _result(service: Service, observed: Observation, run: ProbeRun) -> Result:
         at_wall=run.begun.wall,
         duration_ms=round(run.elapsed_s() * 1000, 3),
         phases_ms=run.phases_ms(),
-        facts={name: hidden(fact, secrets) if isinstance(fact, str) else fact for name, fact in kept.items()},
+        facts=dict(kept),
         basis=reason.basis,
     )
 
@@ -187,6 +194,8 @@ def _evaluate(service: Service, observed: Observation, now_wall: float) -> Failu
         or (observed.is_server_error and fails_on_server_error(service.expect, service.warn))
     ):
         return observed.default
+    if not (service.expect or service.warn or observed.warnings):
+        return None
     facts = {"now": now_wall, **observed.facts}
     failed = unmet(service.expect, facts)
     if not failed:

@@ -20,13 +20,15 @@ from typing import Final
 
 import msgspec
 
-from watchtower.clock import until_tick, wait_event
+from watchtower.clock import wait_event
 from watchtower.core.model import Result
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Clock, ProbeStats, Trouble, WorkerStats
+from watchtower.probes.health import LATE_S, PAUSED_S
 from watchtower.probes.probe import is_hung_file
 from watchtower.probes.subprocesses import end_orphans
 from watchtower.probes.worker import (
+    SEND_AT_LEAST_EVERY_S,
     Batch,
     Links,
     LogEntry,
@@ -45,14 +47,14 @@ from watchtower.process import module_command
 log = logging.getLogger(__name__)
 
 TICK_S: Final = 0.25
-UNRESPONSIVE_S: Final = 2.0
+"""Silence is counted in such steps once a batch is overdue. A late loop takes only one."""
+UNRESPONSIVE_S: Final = SEND_AT_LEAST_EVERY_S + 1.5
 STARTUP_S: Final = 20.0
 """Time allowed until the first batch: imports are slow on a busy machine."""
-LATE_S: Final = 1.0
 REMEMBERED_S: Final = 12.0
 """How long a worker stays unhealthy after a problem.
 
-Its services must be probed again first, and the problem must last long enough to raise an alert: it is
+Its services must be probed again first, and a restart must last long enough to raise an alert: it is
 reported after 5 s and must hold for 5 s more, and each step can take half a second longer.
 """
 BACKOFF_S_MIN: Final = 0.1
@@ -69,6 +71,9 @@ COMMAND: Final = module_command("watchtower.probes.worker")
 
 _COUNTERS: Final = ("started_total", "skipped_total", "stale_total", "in_flight", "waiting")
 
+OnResult = Callable[[Result, float], None]
+"""Called with a result and the seconds for which it has waited to be read."""
+
 
 class Workers:
     """The worker pool, with the interface of a Scheduler. Its size is fixed at start."""
@@ -77,7 +82,7 @@ class Workers:
         self,
         settings: Settings,
         clock: Clock,
-        on_result: Callable[[Result], None],
+        on_result: OnResult,
         *,
         first: Callable[[], tuple[str, ...]],
         links: Callable[[], tuple[str, ...]],
@@ -109,16 +114,19 @@ class Workers:
         )
 
     def trouble(self) -> Trouble:
-        """The first problem of any worker. `is_stalled` is set only if none of them sends results."""
+        """The most lasting problem of any worker. `is_stalled` is set only if none of them sends results."""
         troubles = [supervisor.trouble() for supervisor in self._supervisors]
         named = [one for one in troubles if one.reason]
         # A file explains least, so it must not hide the trouble of another worker.
         named = [one for one in named if not is_hung_file(one.reason)] or named
-        reason = named[0].reason if named else ""
+        worst = max(named, key=lambda one: one.ended_boot or math.inf, default=Trouble())
         return Trouble(
-            reason=reason,
+            reason=worst.reason,
+            ended_boot=worst.ended_boot,
             is_stalled=all(one.is_stalled for one in troubles),
-            is_late=bool(reason) and all(one.is_late for one in named),
+            is_late=bool(named) and all(one.is_late for one in named),
+            is_paused=any(supervisor.is_paused for supervisor in self._supervisors),
+            read_boot=min(supervisor.read_boot for supervisor in self._supervisors),
         )
 
     def reload(self, settings: Settings) -> None:
@@ -130,7 +138,7 @@ class Workers:
         """Schedule an extra probe of these services in `in_s` seconds."""
         for number, supervisor in enumerate(self._supervisors):
             if mine := tuple(name for name in names if _worker_of(name, self._count) == number):
-                supervisor.send(ProbeNow(mine, in_s))
+                supervisor.probe_now(mine, in_s)
 
     async def run(self) -> None:
         """Keep all workers alive until cancelled."""
@@ -166,7 +174,7 @@ class Supervisor:
         share: Settings,
         clock: Clock,
         *,
-        on_result: Callable[[Result], None],
+        on_result: OnResult,
         first: Callable[[], tuple[str, ...]],
         links: Callable[[], tuple[str, ...]],
         on_unanswered: Callable[[str], None],
@@ -182,19 +190,42 @@ class Supervisor:
         self._before = ProbeStats()
         self._dropped_before = 0
         self._trouble = Trouble()
-        self._trouble_until_boot = float("-inf")
+        self._trouble_until_boot = self._paused_until_boot = -math.inf
+        self._sent_links: tuple[str, ...] = ()
         self._restarts_total = 0
+        self._requested: dict[float, list[str]] = {}
 
     def reload(self, share: Settings) -> None:
         """Send the worker its new share of the services."""
         self._share = share
-        self.send(Reload(share))
+        self._send(Reload(share))
+
+    def probe_now(self, names: tuple[str, ...], in_s: float) -> None:
+        """Request extra probes. The rechecks of one batch travel together, and wake the worker once."""
+        if not self._requested:
+            asyncio.get_running_loop().call_soon(self._send_requested)
+        self._requested.setdefault(in_s, []).extend(names)
+
+    def _send_requested(self) -> None:
+        requested, self._requested = self._requested, {}
+        for in_s, names in requested.items():
+            self._send(ProbeNow(tuple(names), in_s))
 
     def trouble(self) -> Trouble:
         """Why this worker's results cannot be trusted now."""
         if self._clock.now().boot < self._trouble_until_boot:
             return self._trouble
         return Trouble(reason=self._latest.trouble)
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether the results have a recent gap."""
+        return self._clock.now().boot < self._paused_until_boot
+
+    @property
+    def read_boot(self) -> float:
+        """The time up to which results have been read; infinity while no process has sent any."""
+        return self._latest.sent_boot or math.inf
 
     @property
     def counts(self) -> ProbeStats:
@@ -240,14 +271,11 @@ class Supervisor:
         except OSError as error:
             return f"cannot be started: {error.strerror}"
         self._process = process
-        links = self._links()
+        self._sent_links = self._links()
         try:
             first = tuple(name for name in self._first() if name in self._share.services)
-            self.send(Start(self._share, first=first, links=links))
-            while not await process.wait(until_tick(asyncio.get_running_loop().time(), TICK_S)):
-                if links != (links := self._links()):
-                    self.send(Links(links))
-                self._check(process)
+            self._send(Start(self._share, first=first, links=self._sent_links))
+            await process.wait()
             if process.dump_stack:
                 await asyncio.sleep(STACK_DUMP_S)  # noqa: TID251 - let it print its stack before it is killed
         except asyncio.CancelledError:
@@ -260,36 +288,48 @@ class Supervisor:
             self._process = None
         return process.reason
 
-    def _check(self, process: _Process) -> None:
-        """Stop a process that is unresponsive or too large."""
-        if process.unresponsive_s > (UNRESPONSIVE_S if process.latest else STARTUP_S):
-            process.abort(f"has said nothing for {process.unresponsive_s:.0f} s", dump_stack=True)
-        limit = RSS_BYTES_MAX + RSS_BYTES_PER_PROBE * self._share.probe.concurrency
-        if process.latest is not None and process.latest.rss_bytes > limit:
-            process.abort(f"has grown to {process.latest.rss_bytes >> 20} MiB, over its {limit >> 20} MiB")
-
-    def _on_batch(self, batch: Batch) -> None:
-        late_s = self._clock.now().boot - batch.sent_boot
+    def _check(self, process: _Process, batch: Batch) -> None:
+        """Judge the worker by its own times: how late this process reads a batch says nothing about it."""
         if self._trouble.is_stalled:  # the first batch of a new process
             self._set_trouble(Trouble(reason=self._trouble.reason))
-        if late_s > LATE_S or batch.lag_s > LATE_S:
-            what = "results come" if late_s > batch.lag_s else "worker was"
-            self._set_trouble(Trouble(reason=f"its probe {what} more than {LATE_S:.0f} s late", is_late=True))
+        gap_s = batch.sent_boot - (process.latest or batch).sent_boot
+        if gap_s > PAUSED_S:
+            self._paused_until_boot = self._clock.now().boot + REMEMBERED_S
+        if batch.lag_s > LATE_S or gap_s > PAUSED_S:
+            what = "results came" if batch.dropped_total > self._latest.dropped_total else "worker was"
+            before = self.trouble()
+            # A lag that replaces other trouble must not keep that from being reported.
+            is_short = not self.is_paused and (not before.reason or before.ended_boot is not None)
+            reason = f"its probe {what} more than {LATE_S:.0f} s late"
+            self._set_trouble(
+                Trouble(reason=reason, is_late=True, ended_boot=batch.sent_boot if is_short else None)
+            )
+        limit = RSS_BYTES_MAX + RSS_BYTES_PER_PROBE * self._share.probe.concurrency
+        if batch.rss_bytes > limit:
+            process.abort(f"has grown to {batch.rss_bytes >> 20} MiB, over its {limit >> 20} MiB")
+
+    def _on_batch(self, process: _Process, batch: Batch) -> None:
+        self._check(process, batch)
+        process.latest = batch
+        if (links := self._links()) != self._sent_links:
+            self._sent_links = links
+            self._send(Links(links))
         for entry in batch.logs:
             _forward_log(entry)
         if batch.config_hash != self._share.config_hash:
             return  # results of the previous configuration
         for name in batch.unanswered:  # before the results, which may include these probes
             self._on_unanswered(name)
+        age_s = max(0.0, self._clock.now().boot - batch.sent_boot)
         for result in batch.results:
-            self._on_result(result)
+            self._on_result(result, age_s)
 
     def _set_trouble(self, trouble: Trouble) -> None:
         """Record a problem. It lasts while the worker is unresponsive and for REMEMBERED_S afterwards."""
         self._trouble = trouble
         self._trouble_until_boot = math.inf if trouble.is_stalled else self._clock.now().boot + REMEMBERED_S
 
-    def send(self, request: Request) -> None:
+    def _send(self, request: Request) -> None:
         """Send a request, or drop it during a restart: a new process probes failing services first."""
         if self._process is not None:
             self._process.pipe.send(frame(request))
@@ -298,15 +338,13 @@ class Supervisor:
 class _Process:
     """One worker process with its pipe and latest batch. The end of the pipe announces its exit."""
 
-    def __init__(self, on_batch: Callable[[Batch], None]) -> None:
+    def __init__(self, on_batch: Callable[[_Process, Batch], None]) -> None:
         self._on_batch = on_batch
         self._loop = asyncio.get_running_loop()
         self._aborted = asyncio.Event()
         self.reason = ""
         self.dump_stack = False
         self.latest: Batch | None = None
-        self.unresponsive_s = 0.0
-        self._checked_s = self._loop.time()
         mine, theirs = socket.socketpair()
         try:
             self._process = _spawn(theirs)
@@ -319,14 +357,17 @@ class _Process:
         self._groups: tuple[int, ...] = ()
         self._next_poll: asyncio.TimerHandle | None = None
         self.pipe = Pipe(mine, self._on_body, self._on_pipe_end)
+        self._deadline = self._loop.call_later(TICK_S, self._on_silence, TICK_S)
 
-    async def wait(self, within_s: float) -> bool:
-        """Wait up to `within_s` for a reason to stop. Our own lag does not count as the worker's silence."""
-        await wait_event(self._aborted, within_s)
-        now_s = self._loop.time()
-        self.unresponsive_s += min(now_s - self._checked_s, 2 * within_s)
-        self._checked_s = now_s
-        return self._aborted.is_set()
+    async def wait(self) -> None:
+        """Wait for a reason to stop."""
+        await self._aborted.wait()
+
+    def _on_silence(self, silent_s: float) -> None:
+        if silent_s >= (UNRESPONSIVE_S if self.latest else STARTUP_S):
+            self.abort(f"has said nothing for {silent_s:.0f} s", dump_stack=True)
+        else:
+            self._deadline = self._loop.call_later(TICK_S, self._on_silence, silent_s + TICK_S)
 
     def abort(self, reason: str, *, dump_stack: bool = False) -> None:
         """Mark the process to be killed; the first reason is kept. `dump_stack` makes it print its stack."""
@@ -338,12 +379,14 @@ class _Process:
 
     async def stop(self) -> None:
         """Close the pipe and wait up to END_S for the process to exit."""
+        self._deadline.cancel()
         self.pipe.close()
         self._poll_exit()
         await wait_event(self._aborted, END_S)
 
     def close(self) -> None:
         """Kill and reap the process and its orphans, and close its descriptors. Call once."""
+        self._deadline.cancel()
         self.pipe.close()
         if self._next_poll is not None:
             self._next_poll.cancel()
@@ -376,8 +419,10 @@ class _Process:
         if isinstance(report, Programs):
             self._groups = report.groups
             return
-        self.latest, self.unresponsive_s = report, 0.0
-        self._on_batch(report)
+        self._deadline.cancel()
+        overdue_s = SEND_AT_LEAST_EVERY_S + TICK_S
+        self._deadline = self._loop.call_later(overdue_s, self._on_silence, overdue_s)
+        self._on_batch(self, report)
 
 
 def _spawn(theirs: socket.socket) -> subprocess.Popen[bytes]:

@@ -49,8 +49,9 @@ _LENGTH_BYTES: Final = 4
 READ_BYTES: Final = 256 * 1024
 
 SEND_EVERY_S: Final = 0.1
-SEND_AT_LEAST_EVERY_S: Final = 0.5
-BATCH_AT: Final = 50
+SEND_AT_LEAST_EVERY_S: Final = 1.0
+MEASURE_EVERY_S: Final = 5.0
+BATCH_AT: Final = 200
 """This many results are sent early: a large batch would block the peer's event loop."""
 BUFFERED_BYTES_MAX: Final = 4 * 1024 * 1024
 """Buffered while the peer does not read. Further results are dropped and counted."""
@@ -99,7 +100,7 @@ class Worker:
         self._flush = asyncio.Event()
         self._stopping = asyncio.Event()
         self._dropped_total = 0
-        self._measure_boot = 0.0
+        self._measure_boot = self._sent_boot = 0.0
         self._rss_bytes = self._open_files = 0
         self._fatal = ""
         self._scheduler: Scheduler | None = None
@@ -134,6 +135,7 @@ class Worker:
                 self._reset(settings)
                 self._scheduler.reload(settings)
             case ProbeNow(names, in_s) if self._scheduler is not None:
+                self._up.difference_update(names)  # the peer waits for these results
                 self._scheduler.probe_now(names, in_s)
 
     def _reset(self, settings: Settings) -> None:
@@ -147,6 +149,7 @@ class Worker:
         self._links = frozenset(links)
         self._reset(settings)
         prober = self._new_prober(self._clock, settings.me, lambda peer: peer in self._links)
+        prober.prepare(settings.services.values())
         if not can_find_orphans():
             prober.report_programs(lambda groups: self._pipe.send(frame(Programs(groups))))
         scheduler = Scheduler(
@@ -177,6 +180,7 @@ class Worker:
 
     def _note_unanswered(self, name: str) -> None:
         self._unanswered.append(name)
+        self._up.discard(name)
         self._flush.set()
 
     def _on_fatal(self, reason: str) -> None:
@@ -200,9 +204,7 @@ class Worker:
             self._unanswered.clear()
             return
         now_boot = self._clock.now().boot
-        if now_boot >= self._measure_boot:
-            self._measure_boot = now_boot + SEND_AT_LEAST_EVERY_S
-            self._measure(now_boot)
+        self._measure(now_boot)
         batch = Batch(
             sent_boot=now_boot,
             config_hash=self._config_hash,
@@ -210,7 +212,7 @@ class Worker:
             unanswered=tuple(self._unanswered),
             stats=scheduler.stats,
             trouble=scheduler.trouble().reason,
-            lag_s=scheduler.lag_s(),
+            lag_s=scheduler.lag_since(self._sent_boot),
             rss_bytes=self._rss_bytes,
             open_files=self._open_files,
             dropped_total=self._dropped_total,
@@ -219,12 +221,16 @@ class Worker:
         self._results.clear()
         self._unanswered.clear()
         self._logs.clear()
+        self._sent_boot = now_boot
         self._pipe.send(frame(batch))
 
     def _measure(self, now_boot: float) -> None:
-        """Measure memory and open files, and check that a descriptor is still available."""
+        """Check that a descriptor is still available, and now and then measure memory and open files."""
         try:
             os.close(os.dup(self._socket.fileno()))
+            if now_boot < self._measure_boot:
+                return
+            self._measure_boot = now_boot + MEASURE_EVERY_S
             self._rss_bytes = _rss_bytes()
             self._open_files = sum(1 for _ in Path("/dev/fd").iterdir())
         except OSError as error:
@@ -235,7 +241,7 @@ class Worker:
 def _rss_bytes() -> int:
     """Resident memory. Without /proc it is the peak so far, which serves as well to find a leak."""
     with contextlib.suppress(FileNotFoundError, PermissionError):
-        return int(Path("/proc/self/statm").read_text().split()[1]) * _PAGE_BYTES
+        return int(Path("/proc/self/statm").read_bytes().split()[1]) * _PAGE_BYTES
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     return peak * (1 if sys.platform == "darwin" else 1024) if peak > _INHERITED_PEAK else 0
 

@@ -18,6 +18,7 @@ import msgspec
 from aiohttp import web
 from msgspec import Struct
 
+from watchtower.core.changes import written
 from watchtower.core.model import Incident, Notification, PeerRow, State
 from watchtower.core.revisions import by_number
 from watchtower.core.status import ClusterStatus
@@ -168,10 +169,12 @@ class Ring:
     def publish(self, index: int, events: Iterable[Event]) -> None:
         """Append the events of a log index and wake the clients."""
         self.index = max(self.index, index)
+        end = self._next
         for event in events:
             self._make_room()
             self._frames.append(_Frame(self._next, self.index, _encode(self.index, event)))
             self._next += 1
+        if self._next != end:
             published, self._published = self._published, asyncio.Event()
             published.set()
 
@@ -248,10 +251,8 @@ def verdict_changes(before: Mapping[str, HeldVerdict], after: Mapping[str, HeldV
     # Healthy services share verdict objects, so each pair of objects is compared only once.
     alike: dict[tuple[int, int], bool] = {}
     events = []
-    for service, new in after.items():
-        old = before.get(service)
-        if old is new:
-            continue
+    for service in written(before, after):
+        old, new = before.get(service), after[service]
         if old is not None and old.level is new.level:
             pair = (id(old.verdict), id(new.verdict))
             is_alike = alike.get(pair)
@@ -438,9 +439,5 @@ def _drill(before: State, after: State) -> Iterator[Event]:
 
 
 def _changed(before: Mapping[K, V], after: Mapping[K, V]) -> list[tuple[K, V]]:
-    """The items of `after` that are new or changed. Identity is checked first, for speed."""
-    if before is after:
-        return []
-    return [
-        (key, value) for key, value in after.items() if (old := before.get(key)) is not value and old != value
-    ]
+    """The items of `after` that are new or differ."""
+    return [(key, after[key]) for key in written(before, after) if before.get(key) != after[key]]

@@ -11,9 +11,10 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.alerting.dependencies import Causes, Graph
+from watchtower.core.alerting.dependencies import Causes
 from watchtower.core.alerts import ALERT_PREFIX
 from watchtower.core.formatting import duration, listed, plural
+from watchtower.core.graph import Graph
 from watchtower.core.model import DRILL_PREFIX, Level, MuteReason, Opinion, trouble_text
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.verdicts.quorum import INELIGIBLE_TEXT

@@ -20,7 +20,6 @@ from msgspec.structs import replace
 
 from watchtower.core import action_links, risk
 from watchtower.core.alerting import routing
-from watchtower.core.alerting.dependencies import graph_of
 from watchtower.core.chaos.runs import deciding_runs
 from watchtower.core.formatting import duration, lifetime, listed, span, to_datetime, utc, vote_text
 from watchtower.core.ledger import outbox
@@ -295,7 +294,7 @@ class Pages:
             return self._fragments[wanted]
         fresh = freshness(snap)
         page, _ = notification_page(snap.state, limit=LATEST)
-        view = overview(doc, fresh.knowledge_age_s, graph_of(snap.settings), wanted)
+        view = overview(doc, fresh.knowledge_age_s, snap.settings.graph, wanted)
         fitting = trends.fitting_window(snap.uptime, snap.settings.services)
         window = WINDOWS.get(wanted.window, fitting)
         text = self._templates.render(

@@ -15,7 +15,7 @@ import pytest
 from support.ports import free_port, free_ports
 from support.raft.peers import OTHER_SECRET, PATIENCE_S, Peer, Trio, settings_of, until
 
-from watchtower.cluster import raft
+from watchtower.cluster import engine, raft
 from watchtower.core.commands import Answer, Entry, Found, Leaving, Ping, encode
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import COMMAND_VERSION, State
@@ -176,7 +176,7 @@ def test_without_a_majority_submit_answers_none_in_time(tmp_path: Path) -> None:
 
 def test_one_peer_alone_is_ready_at_once(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """A single peer is the same code without partners: it elects itself, opens no port, keeps its state."""
-    monkeypatch.setattr(raft, "TICK_ALONE_S", 600.0)  # whatever waited for the timer would hang
+    monkeypatch.setattr(engine, "SLEEP_S_MAX", 600.0)  # whatever waited for the timer would hang
 
     async def scenario() -> None:
         for boot in ("boot1", "boot2"):
@@ -250,7 +250,7 @@ def test_a_raft_thread_without_progress_ends_the_peer(
 def test_a_peer_that_catches_up_slowly_is_not_taken_for_stuck(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """All that a peer has missed is applied in one tick, which on a busy host outlasts the watchdog."""
+    """On a busy host that outlasts the watchdog. The application sees none of the states on the way."""
     missed, entry_s = 100, 0.05
 
     def slowly(state: State, entry: Entry) -> tuple[State, Answer]:
@@ -268,7 +268,7 @@ def test_a_peer_that_catches_up_slowly_is_not_taken_for_stuck(
             back.replica.apply = slowly
             await back.cluster.start()
             await until(trio.equal)
-            assert back.cluster.status().tick_gap_s > 0.9 * missed * entry_s
+            assert not [index for _, index in back.applied if missed / 10 < index < missed]
             assert back.fatal == []
 
     asyncio.run(scenario())
@@ -285,7 +285,7 @@ def test_a_tick_that_fails_is_counted_and_does_not_end_the_thread(
         consensus, left = peer.raft._engine._consensus, [1, 2, 3]
         good = consensus.tick
 
-        def bad() -> None:
+        def bad(_gather_s: float) -> None:
             if left:
                 raise RuntimeError(f"planned {left.pop()}")
             good()

@@ -43,6 +43,10 @@ def test_a_refusal_is_shown_at_every_step(step, code, end):
     ("step", "reply", "remedy"),
     [
         ("EHLO", "421 4.7.0 Try again later", "ehlo="),
+        ("AUTH", "504 5.7.4 Unrecognized authentication type", "PLAIN or LOGIN"),
+        ("RCPT", "550 Unrouteable address", "check the recipient"),
+        ("RCPT", "550 5.4.1 Recipient address rejected: Access denied", "check the recipient"),
+        ("RCPT", "552 5.2.2 Mailbox full", "make room"),
         ("RCPT", "504 5.5.2 <box>: Helo command rejected: need fully-qualified hostname", "ehlo="),
         ("AUTH", "535 5.7.139 Authentication unsuccessful", "o365://"),
         ("MAIL", "550 5.7.30 not supported for Client Submission", "o365://"),
@@ -161,3 +165,9 @@ def test_a_late_refusal_of_recipient_or_account_concerns_the_channel(text):
     """Some servers say so only after the message."""
     ending = smtp_refusal(Step.MESSAGE, 554, text, text)
     assert (ending.is_permanent, ending.is_about_content) == (True, False)
+
+
+def test_a_busy_server_is_no_reason_to_change_the_ehlo_name():
+    """Although it says so at that step."""
+    with scripted({"EHLO": "421 4.7.0 Too many connections"}) as (port, _):
+        assert send(port).detail == "SMTP 421: 4.7.0 Too many connections"

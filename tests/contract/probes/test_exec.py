@@ -12,6 +12,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -508,14 +509,19 @@ def test_closing_ends_what_runs(script: Write, tmp_path: Path) -> None:
     _until(lambda: not _is_alive(int(pid.read_text())))
 
 
-def _open_files() -> int:
-    return len(list(Path("/proc/self/fd").iterdir()))
+def _open_files() -> set[str]:
+    """What the descriptors refer to. Their number says nothing: those of earlier tests close at any time."""
+    found = set()
+    for entry in Path("/proc/self/fd").iterdir():
+        with suppress(FileNotFoundError):
+            found.add(f"{entry.name} {entry.readlink()}")
+    return found
 
 
 def test_a_hundred_plugins_leave_nothing_open(script: Write) -> None:
-    """Descriptors and children are as many after many probes as after one."""
+    """After many probes there is no descriptor that was not there after one, and no child."""
 
-    async def run() -> tuple[int, int]:
+    async def run() -> tuple[set[str], set[str]]:
         clock = SystemClock()
         prober = Prober(clock, "a", lambda _peer: True)
         fine, missing = script("echo fine"), ExecTarget(program="/nowhere")
@@ -532,7 +538,7 @@ def test_a_hundred_plugins_leave_nothing_open(script: Write) -> None:
         return before, after
 
     before, after = asyncio.run(run())
-    assert before == after
+    assert after - before == set()
     assert _children() == []
 
 

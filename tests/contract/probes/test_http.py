@@ -6,6 +6,7 @@ import asyncio
 import gzip
 import json
 import re
+import select
 import zlib
 from typing import Any
 
@@ -40,6 +41,12 @@ def see(answer: bytes, **fields: Any) -> Result:
 def outcome(result: Result) -> tuple[Opinion, ResultKind]:
     """Opinion and kind of a result."""
     return result.opinion, result.kind
+
+
+def test_a_system_without_epoll_probes_alike(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As on macOS and the BSDs."""
+    monkeypatch.delattr(select, "epoll", raising=False)
+    assert outcome(see(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")) == (Opinion.UP, ResultKind.OK)
 
 
 def test_a_good_answer_is_up_with_its_times() -> None:

@@ -193,6 +193,15 @@ def test_a_login_that_is_wanted_is_reported(offered: str, login: dict[str, Any],
     assert see({"/": refuse}, expect=(IS_200,), **login)[0].text == f"status 401, {text} (expected 200)"
 
 
+@pytest.mark.parametrize(
+    "location", ["/app/9f8e7d6c5b4a3928/", "/app;jsessionid=9f8e", "ftp://u:9f8e@a/app/9f8e7d6c5b4a3928"]
+)
+def test_a_redirect_shows_no_token(location: str) -> None:
+    """The text goes into alerts, beside an address from which it was removed."""
+    result, _ = see({"/": http(302, Location=location), location: http(500)})
+    assert ("/app" in result.text, "9f8e" in result.text) == (True, False), result.text
+
+
 @pytest.mark.parametrize("expect", [(), (condition("status == 302", "status", "==", 302.0),)])
 def test_what_was_found_behind_a_redirect_says_so(expect: Any) -> None:
     """Otherwise users would investigate the wrong host."""

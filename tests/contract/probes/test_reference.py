@@ -200,3 +200,11 @@ def test_targets_are_read_from_addresses() -> None:
     """A scheme that names a port needs none."""
     wanted = with_reference("tcp://192.0.2.1:53", "https://www.example", "http://[2001:db8::1]:8080/x")
     assert targets(wanted) == (("192.0.2.1", 53), ("www.example", 443), ("2001:db8::1", 8080))
+
+
+def test_a_late_loop_does_not_lose_the_network(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The connection is there, but the time is over before the loop has looked."""
+    monkeypatch.setattr(health, "TIMEOUT_S", 0.0)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        wanted = with_reference(f"tcp://127.0.0.1:{server.getsockname()[1]}")
+        assert Reach.UNREACHED not in asyncio.run(notes(wanted, lambda found: Reach.REACHED in found))

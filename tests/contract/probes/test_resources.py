@@ -30,8 +30,8 @@ from watchtower.probes.prober import Prober
 def few_descriptors() -> Iterator[None]:
     """No descriptor more than this process holds already."""
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with socket.socket() as lowest:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (lowest.fileno(), before[1]))
+    # Only the standard streams: a higher number may become free when what an earlier test has left closes.
+    resource.setrlimit(resource.RLIMIT_NOFILE, (3, before[1]))
     try:
         yield
     finally:

@@ -8,13 +8,14 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from support.core.builders import service, settings
 from support.probes.vantage import DOWN, UNKNOWN, UP, result
 from support.probes.virtual_time import LoopClock, now_s, run_virtually, stand_still
 
-from watchtower.core.model import Result, ResultKind
+from watchtower.core.model import Basis, Opinion, Result, ResultKind, Severity
 from watchtower.core.settings import Confirm, ProbeSettings, Service
-from watchtower.probes import scheduler
+from watchtower.probes import admission
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.scheduler import Scheduler
 
@@ -152,7 +153,7 @@ def farm(count: int, **fields: Any) -> list[Service]:
 
 def test_names_of_one_address_are_one_host_from_the_first_probe_on(monkeypatch: pytest.MonkeyPatch) -> None:
     """Never more probes of one address and port than configured; meanwhile another host is probed."""
-    monkeypatch.setattr(scheduler, "HOST_HELD_S", 60.0)  # the held probes keep their places
+    monkeypatch.setattr(admission, "HOST_HELD_S", 60.0)  # the held probes keep their places
 
     async def run() -> None:
         gate = asyncio.Event()
@@ -416,3 +417,55 @@ def test_its_end_ends_every_probe() -> None:
         return rig.results
 
     assert run_virtually(run()) == []
+
+
+@pytest.mark.parametrize("teams", [1, 12])
+@pytest.mark.parametrize("severity", [Severity.WARNING, Severity.CRITICAL])
+def test_probes_that_time_out_leave_a_slot_to_another_team(teams: int, severity: Severity) -> None:
+    """They and their rechecks would fill every slot many times over."""
+
+    async def run() -> None:
+        async def fake_probe(probed: Service) -> Result:
+            return await (good if probed.name == "shop" else held(asyncio.Event()))(probed)
+
+        hanging = [service(f"s{n}", severity=severity, alert=(f"team{n % teams}",)) for n in range(400)]
+        async with Rig(
+            fake_probe, *hanging, service("shop", interval_s=1.0), concurrency=80
+        ).running() as rig:
+            rig.scheduler.probe_now(tuple(one.name for one in hanging))
+            await rig.until(lambda: len(rig.results) == 8, within_s=9.0)
+            assert 90 < rig.most_at_once <= 100
+
+    run_virtually(run())
+
+
+def test_an_overloaded_scheduler_prefers_critical_services_and_starves_none() -> None:
+    """One probe in ten is left to the lower severities."""
+
+    async def slow(probed: Service) -> Result:
+        await asyncio.sleep(0.1)  # noqa: TID251 - a probe takes its time
+        return await good(probed)
+
+    async def run() -> None:
+        lower = [service(f"w{number}", interval_s=1.0, severity=Severity.WARNING) for number in range(30)]
+        async with Rig(slow, *lower, *many(30, interval_s=1.0), concurrency=1).running() as rig:
+            await rig.until(lambda: len(rig.probes) >= 120, within_s=20.0)
+            assert sum(name.startswith("w") for name in rig.probes[20:120]) == 10
+
+    run_virtually(run())
+
+
+@pytest.mark.parametrize(("basis", "expected"), [(Basis.TRANSPORT, UNKNOWN), (Basis.CONTENT, DOWN)])
+def test_a_time_that_a_late_loop_has_measured_proves_nothing(basis: Basis, expected: Opinion) -> None:
+    """What the answer contains still does."""
+
+    async def late(probed: Service) -> Result:
+        stand_still(0.6)
+        return replace(result(probed.name, DOWN, kind=ResultKind.CONDITION), basis=basis, duration_ms=600.0)
+
+    async def run() -> None:
+        async with Rig(late, service("web")).running() as rig:
+            await rig.until(lambda: bool(rig.results))
+            assert rig.results[0].opinion is expected
+
+    run_virtually(run())

@@ -43,7 +43,7 @@ Web = Callable[[str], HttpTarget]
 @pytest.fixture(autouse=True)
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """A worker that is slow because the machine is busy is neither replaced nor reported."""
-    for name in ("UNRESPONSIVE_S", "STARTUP_S", "REMEMBERED_S"):
+    for name in ("UNRESPONSIVE_S", "STARTUP_S", "REMEMBERED_S", "PAUSED_S"):
         monkeypatch.setattr(supervisor, name, 600.0)
     monkeypatch.setattr(supervisor, "LATE_S", 6_000.0)
 
@@ -83,7 +83,7 @@ class Rig:
         """Settings with these services and this rig's limits."""
         return settings(*services, probe=ProbeSettings(**self._probe))
 
-    def _on_result(self, found: Result) -> None:
+    def _on_result(self, found: Result, _age_s: float) -> None:
         self.results.append(found)
         self._news.set()
 
@@ -234,6 +234,35 @@ async def test_a_stopped_worker_is_replaced(web: Web) -> None:
         assert not is_alive(first[0])
         assert rig.workers.stats.started_total >= started
         assert {one.opinion for one in rig.results} == {UP}
+
+
+@pytest.mark.parametrize("was_killed", [False, True])
+@on_a_loop
+async def test_a_lag_has_an_end_unless_it_follows_a_restart(
+    web: Web, monkeypatch: pytest.MonkeyPatch, was_killed: bool
+) -> None:
+    """Only trouble without an end is reported for as long as it is remembered."""
+    async with Rig(often("web", web("x"))).running() as rig:
+        await rig.until_seen("web")
+        if was_killed:
+            os.kill(rig.pids[0], signal.SIGKILL)
+            await rig.until(lambda: rig.workers.stats.workers[0].restarts_total, "a restart")
+            await rig.until_seen("web")
+        monkeypatch.setattr(supervisor, "LATE_S", 0.3)
+        os.kill(rig.pids[0], signal.SIGSTOP)
+        asyncio.get_running_loop().call_later(1.5, os.kill, rig.pids[0], signal.SIGCONT)
+        await rig.until(lambda: rig.workers.trouble().is_late, "the lag")
+        assert (rig.workers.trouble().ended_boot is None) == was_killed
+
+
+@on_a_loop
+async def test_a_worker_imports_its_kinds_before_it_probes(web: Web, monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a busy host, an import would make every new worker late."""
+    monkeypatch.setattr(supervisor, "COMMAND", (sys.executable, "-c", IMPORTS_SLOWLY))
+    monkeypatch.setattr(supervisor, "LATE_S", 3.0)
+    async with Rig(often("web", web("x"))).running() as rig:
+        await rig.until_seen("web")
+        assert not rig.workers.trouble().reason
 
 
 @on_a_loop
@@ -393,6 +422,15 @@ def test_a_worker_imports_only_what_probing_needs() -> None:
     assert loaded & unwanted == set()
 
 
+IMPORTS_SLOWLY = """
+import sys, time
+from watchtower.probes import worker
+class Slow:
+    def find_spec(self, name, *_):
+        time.sleep(4 if name == "watchtower.probes.kinds.http.probe" else 0)
+sys.meta_path.insert(0, Slow())
+worker.main()
+"""
 STANDS_STILL_ON_SIGUSR1 = """
 import signal, sys
 from watchtower.probes import worker

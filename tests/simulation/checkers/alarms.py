@@ -16,7 +16,7 @@ from simulation.checkers.convergence import outlasts_the_faults
 from simulation.configuration import WITHOUT_QUORUM_AFTER_S
 from simulation.history import History
 from simulation.plans import PODS
-from simulation.replay import Closed, Opened, Replay
+from simulation.replay import Closed, Opened, Replay, members
 
 from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
 from watchtower.core.commands import decode
@@ -144,7 +144,11 @@ def _is_only_committed_late(history: History, replay: Replay, opened: Opened) ->
     ):
         return False
     entries = [one.entry for one in history.log.values() if one.at == opened.at]
-    mine = [one for one in entries if getattr(one.command, "service", "") == opened.service]
+    mine = [
+        one
+        for one in entries
+        if any(getattr(part, "service", "") == opened.service for part in members(one.command))
+    ]
     proposed = (one.at for one in history.proposals if decode(one.text) in mine)
     return _was_in_trouble(history, replace(opened, at=min(proposed, default=opened.at)))
 

@@ -149,6 +149,7 @@ class Cluster:
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.program: list[str] = ["-m", "watchtower"]
         self.options: list[str] = []
+        self.command_version = COMMAND_VERSION
         self.environ: dict[str, dict[str, str]] = {}
         self.output: dict[str, int] = {}
         """The descriptor that a peer writes to, in place of its log file."""
@@ -293,7 +294,7 @@ class Cluster:
             docs = (self.get(peer, "/api/v1/cluster", token=ADMIN_TOKEN) or {} for peer in self.processes)
             return min(doc.get("gate", 0) for doc in docs)
 
-        wait_for(lambda: lowest() >= COMMAND_VERSION, timeout_s, "the newest command version")
+        wait_for(lambda: lowest() >= self.command_version, timeout_s, "the newest command version")
 
     def alerter(self, timeout_s: float = 30.0) -> str:
         """The peer that is the alerter, once there is one."""

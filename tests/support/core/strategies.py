@@ -109,6 +109,7 @@ commands: st.SearchStrategy[Command] = st.one_of(
     st.builds(
         c.Coalesce, epoch=small, draft=drafts, members=st.lists(ids, max_size=3).map(tuple), at_wall=walls
     ),
+    st.builds(c.Split, epoch=small, id=ids, parts=st.lists(drafts, max_size=2).map(tuple)),
     st.builds(c.AddNote, incident=small, note=st.builds(Note, by=texts, text=texts, at_wall=walls)),
     st.builds(r.SetSilence, silence=silences),
     st.builds(r.EndSilence, id=ids, by=texts, at_wall=walls),

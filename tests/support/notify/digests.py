@@ -191,7 +191,8 @@ def digest_of_recoveries() -> Message:
     members = [
         member(at, name, NoticeKind.RESOLVED, at_wall=BEGAN + 252 + at) for at, name in enumerate(names, 1)
     ]
-    return digest([], members, 12)
+    ended = [incident(one.incident, one.service, closed_wall=one.notice.at_wall) for one in members]
+    return digest(ended, members, 12)
 
 
 CASES: dict[str, Callable[[], Message]] = {

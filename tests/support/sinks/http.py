@@ -111,7 +111,9 @@ RETRY_AFTER_S = 7
 class HttpSink:
     """Slack webhook (`/services/...`), Slack bot (`/api/chat.postMessage`) and any JSON endpoint in one."""
 
-    def __init__(self, port: int = 0, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(
+        self, port: int = 0, tls: ssl.SSLContext | None = None, *, body_bytes_max: int = 2**20
+    ) -> None:
         self.log = Log()
         self.searches = Log()
         self.memory = Memory()
@@ -131,6 +133,7 @@ class HttpSink:
         self.echo_status = 503
         self.port = port or free_port()
         self._tls = tls
+        self._body_bytes_max = body_bytes_max
         self._loop = asyncio.new_event_loop()
         self._runner: web.AppRunner | None = None
         self._site: web.TCPSite | None = None
@@ -182,7 +185,7 @@ class HttpSink:
 
     async def _start(self) -> None:
         self._released = asyncio.Event()
-        app = web.Application()
+        app = web.Application(client_max_size=self._body_bytes_max)
         app.router.add_route("*", "/{path:.*}", self._handle)
         self._runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.1)
         await self._runner.setup()

@@ -483,7 +483,7 @@ class ProtocolWalk(Walk):
         """It had been silenced when the claim entered the log, and still was for all that its sender knew."""
         for known in (self.log.states[self.claimed_at[claim_id]], state):
             incident = known.incidents[one.incident]
-            if not muting.silence_or_maintenance(known, CONFIGS["a", "h1"], incident, instant(BOOT).wall):
+            if not muting.Silences(known, CONFIGS["a", "h1"], instant(BOOT).wall).matching(incident):
                 return
         raise AssertionError("told although it had been silenced before the claim")
 

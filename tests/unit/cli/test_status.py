@@ -104,6 +104,7 @@ def test_without_services_nothing_is_ok() -> None:
     made = world(http_service("shop"))
     doc = document(made)
     doc["services"] = [service for service in doc["services"] if service["name"] != "shop"]
+    doc["summary"] |= {"services": 0, "up": 0}
     health, text = summarize(doc)
     assert health is Health.UNKNOWN
     assert "no services configured, nothing is monitored" in text

@@ -11,13 +11,14 @@ from support.core.builders import HASH, WALL, Book, instant, settings
 from support.raft.sim_disk import SimDisk
 
 from watchtower.cluster import library
-from watchtower.cluster.engine import Engine
+from watchtower.cluster.engine import GATHER_S, Engine
 from watchtower.cluster.frames import Message
 from watchtower.cluster.replica import Replica
 from watchtower.cluster.snapshot import Content, encode
 from watchtower.cluster.storage import Storage
 from watchtower.core import commands as c
-from watchtower.core.model import Instant
+from watchtower.core.model import Instant, State
+from watchtower.core.settings import LAN
 from watchtower.errors import ClusterError
 
 CONFIG = settings()
@@ -146,6 +147,7 @@ class Trio:
         self.clock_s = 1000.0
         library.use(now_s=lambda: self.clock_s, dice=Random(3))  # noqa: S311 - the same in every run
         self.flying: list[tuple[str, str, Message]] = []
+        self.disks: list[SimDisk] = []
         self.engines = {me: self._engine(me) for me in PEERS}
         for me, other in permutations(PEERS, 2):
             self.engines[me].connected(other)
@@ -153,13 +155,31 @@ class Trio:
 
     def _engine(self, me: str) -> Engine:
         disk = SimDisk()
+        self.disks.append(disk)
         storage = Storage(disk, cluster="test", peer=me, alone=False, new_id=lambda: f"disk-{me}")
 
         def send(peer: str, message: Message) -> bool:
             self.flying.append((me, peer, message))
             return True
 
-        return Engine(settings(me=me), storage, Replica(), StillClock(), send)
+        return Engine(settings(me=me), storage, Replica(), self, send)
+
+    def now(self) -> Instant:
+        """Both clocks."""
+        return instant(self.clock_s)
+
+    def sleep(self, seconds: float) -> int:
+        """Let time pass, and tick each engine only when that is due. Returns the number of ticks."""
+        until_s = self.clock_s + seconds
+        for ticks in range(10_000):
+            while self.flying:
+                self.deliver()
+            engine = min(self.engines.values(), key=lambda engine: engine._due_s)
+            self.clock_s = min(until_s, self.clock_s + engine.sleep_s)
+            if self.clock_s == until_s:
+                return ticks
+            engine.tick()
+        raise AssertionError("the engines do not sleep")
 
     def turn(self, times: int = 1) -> None:
         """Tick every engine, then deliver the messages."""
@@ -212,3 +232,84 @@ def test_a_leader_that_hands_over_takes_no_more_proposals(trio: Trio) -> None:
     trio.engines[first].propose("afterwards", fates.append)
     trio.turn(10)
     assert fates[2:] == [c.Answer(ok=False, reason="not an entry")]
+
+
+def test_idle_engines_tick_only_for_heartbeats(trio: Trio) -> None:
+    """The leader ticks once for each and stays. A follower ticks once a second at most."""
+    term = trio.engines["a"].status.term
+    assert trio.sleep(60) <= 60 / LAN.heartbeat_s + 2 * 60
+    assert {engine.status.term for engine in trio.engines.values()} == {term}
+
+
+def test_sleeping_engines_notice_a_cut_in_time_and_do_not_spin(trio: Trio) -> None:
+    """Only their deadlines wake them then."""
+    leader = trio.engines[trio.leader]
+    trio.deliver = trio.flying.clear
+    trio.sleep(LAN.fallback_s + 0.01)
+    assert leader.status.role == "follower"
+    trio.sleep(LAN.raft_max_s - LAN.fallback_s)
+    assert {engine.status.leader for engine in trio.engines.values()} == {""}
+    assert trio.sleep(60) < 3 * 60 * 4
+
+
+@pytest.mark.parametrize(("after_tick_s", "syncs"), [(-0.01, 1), (0.5, 3)])
+def test_entries_at_the_idle_tick_share_a_sync(trio: Trio, after_tick_s: float, syncs: int) -> None:
+    """At other times none waits for another."""
+    trio.sleep(2 + after_tick_s - trio.now().wall % 1)
+    before, fates = [disk.syncs for disk in trio.disks], []
+    for engine in trio.engines.values():
+        engine.propose("anything", fates.append)
+        trio.sleep(0.01)
+    trio.sleep(GATHER_S)
+    assert fates == [c.Answer(ok=False, reason="not an entry")] * 3
+    assert [disk.syncs - syncs for disk in trio.disks] == before
+
+
+def test_heartbeats_are_fewer_only_while_the_log_is_idle(trio: Trio) -> None:
+    """A late commit, as on slow disks, or a second one soon after, brings the usual period back."""
+    leader = trio.engines[trio.leader]
+    for after_tick_s, factor in ((0.0, 1.5), (0.7, 1), (0.0, 1), (0.0, 1.5)):
+        trio.sleep((after_tick_s - trio.now().wall) % 1)
+        leader.propose("anything", lambda _: None)
+        trio.sleep(0.04)
+        assert leader.sleep_s == pytest.approx(factor * LAN.heartbeat_s, abs=0.05)
+
+
+def test_a_backlog_that_takes_seconds_to_apply_causes_no_election(trio: Trio) -> None:
+    """Heartbeats are sent and answered in between."""
+
+    def slowly(state: State, _entry: c.Entry) -> tuple[State, c.Answer]:
+        trio.clock_s += 0.03
+        return state, c.Answer(ok=True)
+
+    leader, fates = trio.engines[trio.leader], []
+    term = leader.status.term
+    for engine in trio.engines.values():
+        engine.replica.apply = slowly
+    for _ in range(100):
+        leader.propose(c.encode(Book().entries[0]), fates.append)
+    trio.sleep(20)
+    assert (leader.status.role, leader.status.term, fates) == ("leader", term, [c.Answer(ok=True)] * 100)
+
+
+@pytest.mark.parametrize(("pause_s", "stays"), [(1.1, True), (1.9, True), (5.0, False)])
+def test_a_short_pause_of_all_peers_causes_no_election(trio: Trio, pause_s: float, stays: bool) -> None:
+    """As when they hash a large state."""
+    term = trio.engines["a"].status.term
+    trio.clock_s += pause_s
+    for engine in trio.engines.values():
+        engine.note_pause(pause_s)
+    trio.sleep(10)
+    assert (trio.engines[trio.leader].status.term == term) is stays
+
+
+def test_peers_that_always_wake_late_still_notice_a_cut(trio: Trio) -> None:
+    """The leader steps down, and the followers ask for an election."""
+    leader = trio.leader
+    for _ in range(12):
+        trio.clock_s += 0.5
+        for engine in trio.engines.values():
+            engine.note_pause(0.5)
+            engine.tick()
+    assert trio.engines[leader].status.role == "follower"
+    assert {me for me, _, message in trio.flying if message["type"] == "pre_vote"} >= set(PEERS) - {leader}

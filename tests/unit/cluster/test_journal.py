@@ -79,6 +79,17 @@ def test_the_commit_index_waits_for_what_it_may_rest_on(disk: SimDisk, journal: 
     assert (journal.getRaftCommitIndex(), disk.syncs) == (4, syncs)
 
 
+def test_a_commit_syncs_only_for_its_own_entries(disk: SimDisk, journal: Journal) -> None:
+    """An entry that has replaced a durable one is not durable."""
+    journal.add(command(4, 1), 4, 1)
+    journal.setRaftCommitIndex(2)
+    assert journal.is_dirty
+    journal.deleteEntriesFrom(2)
+    journal.add(command(3, 2), 3, 2)
+    journal.setRaftCommitIndex(3)
+    assert on_disk(disk).entries[-1] == (command(3, 2), 3, 2)
+
+
 def test_the_commit_index_goes_with_the_next_batch_or_the_end(disk: SimDisk, journal: Journal) -> None:
     """It is a hint and costs no sync of its own."""
     journal.setRaftCommitIndex(2)

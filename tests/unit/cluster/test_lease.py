@@ -328,3 +328,17 @@ def test_forgotten_proposals_only_lose_the_lease() -> None:
     bench.log.append("a", first)
     bench.see("a", 10.5)
     assert not bench.is_held("a", 10.5)
+
+
+def test_steps_at_the_deadlines_alone_keep_the_lease_and_take_it_over() -> None:
+    """A lost renewal is repeated in time, and a rival wakes just when it may claim."""
+    bench = Bench()
+    bench.hold("a", 100.0)
+    bench.see("b", 100.0)
+    for _ in range(2):
+        due = bench.leases["a"].due_boot
+        assert isinstance(bench.step("a", due), Renew)
+        assert bench.is_held("a", due + 0.5)
+    due = bench.leases["b"].due_boot
+    assert bench.step("b", due - 0.001) is None
+    assert isinstance(bench.step("b", due), ClaimLease)

@@ -8,8 +8,10 @@ from hypothesis import strategies as st
 
 from watchtower.config.document import as_content
 from watchtower.config.masking import parsed
+from watchtower.config.placeholders import mask, unmask
 from watchtower.config.service_edits import service_keys, with_service
 from watchtower.core.editing import ServiceKeys
+from watchtower.errors import ConfigError
 
 PAUSE: ServiceKeys = {"enabled": "false"}
 NEW: ServiceKeys = {"url": "tcp://h:1"}
@@ -68,4 +70,28 @@ def test_what_is_typed_stays_one_value(case: tuple[str, object, str], typed: str
     """No input becomes YAML syntax."""
     text = with_service(_file(case[0]), "a", {"title": typed, "warn": [typed]})
     assert as_content(parsed(text))["services"]["a"]["title"] == typed
-    assert (service_keys(text, "a") or {})["warn"] == [typed]
+    masked = as_content(parsed(mask(text)))["services"]["a"]["warn"]
+    assert as_content(parsed(text))["services"]["a"]["warn"] == [typed]
+    assert (service_keys(text, "a") or {})["warn"] == masked
+
+
+@pytest.mark.parametrize(
+    "entry",
+    ["'https://u:hunter2@h/?k=hunter2'", "{exec: [/bin/true, hunter2]}", "{url: 'tcp://h:1', title: *s}"],
+)
+def test_the_keys_are_masked_as_in_the_whole_text(entry: str) -> None:
+    """So their placeholders can be put back. A value is secret if any of its aliases is."""
+    text = f"cluster: {{secret: &s hunter2}}\nservices:\n  a: {entry}\n"
+    keys = service_keys(text, "a")
+    assert "hunter2" not in str(keys)
+    masked = as_content(parsed(mask(text)))["services"]["a"]
+    assert keys in (masked, {"url": masked})
+
+
+def test_a_secret_is_not_written_out_at_a_public_key() -> None:
+    """The alias is masked only as long as its anchor stands at a secret key."""
+    text = "services:\n  a: {url: 'http://h', headers: {X: &k hunter2}}\n  b: {url: 'http://h', title: *k}\n"
+    with pytest.raises(ConfigError, match="would be visible"):
+        unmask(with_service(text, "a", None), text)
+    text = text.replace("title: *k", "headers: {X: *k}")
+    assert "{X: hunter2}" in unmask(with_service(text, "a", None), text)

@@ -12,7 +12,7 @@ from watchtower.core.alerts import Alert, merged
 from watchtower.core.ledger import alerts as ledger
 from watchtower.core.model import Level, ServiceRow, Severity, State, Watch
 from watchtower.core.settings import EscalationStep, Route
-from watchtower.core.verdicts.alerts import alert_verdicts
+from watchtower.core.verdicts.alerts import alert_verdict
 
 SUBJECT = "alert/A/1"
 
@@ -62,7 +62,7 @@ def test_a_peer_whose_clock_is_ahead_ends_no_alert(gate: int, *, is_resolved: bo
     state = State(gate=gate)
     for sent in (_sent(0), _sent(3_660, ends_s=300), _sent(120)):
         state, _ = ledger.put(state, c.PutAlerts(alerts={SUBJECT: sent}))
-        assert dict(alert_verdicts(state, Watch(), WALL + 120))[SUBJECT].level is Level.DOWN
+        assert alert_verdict(state, SUBJECT, Watch(), WALL + 120).level is Level.DOWN
     assert state.alerts[SUBJECT].is_resolved is is_resolved
 
 
@@ -85,7 +85,7 @@ def test_expiry(since_s: float, last_s: float, level: Level) -> None:
     """Not while, or just after, resends could not be received."""
     state = State(alerts={SUBJECT: _sent(0)}, services={SUBJECT: ServiceRow(open=True)})
     watch = Watch(since_wall=WALL + since_s, last_wall=WALL + last_s)
-    assert dict(alert_verdicts(state, watch, WALL + 1000))[SUBJECT].level is level
+    assert alert_verdict(state, SUBJECT, watch, WALL + 1000).level is level
 
 
 @pytest.mark.parametrize("text", ["service=api", f"service={SUBJECT}", "severity=page", "severity=critical"])

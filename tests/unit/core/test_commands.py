@@ -58,6 +58,8 @@ SAMPLES: list[Command] = [
         members=("x", "y"),
         at_wall=WALL,
     ),
+    c.Split(epoch=1, id="d", parts=()),
+    c.Batch(commands=(c.Assign(epoch=1, id="d", sender="b"),)),
     r.SetSilence(silence=QUIET),
     r.EndSilence(id="s1", by="ops-lead", at_wall=WALL),
     r.Sweep(epoch=1, silences=("s1",)),

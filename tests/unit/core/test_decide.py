@@ -305,7 +305,7 @@ def test_one_forget_fits_into_an_entry() -> None:
 
 def test_one_pass_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """A storm is decided in passes of bounded size; what is left over comes next."""
-    monkeypatch.setattr(decide_module, "COMMANDS_MAX", 3)
+    monkeypatch.setattr(decide_module, "UNBATCHED_MAX", 3)
     names = [f"s{number}" for number in range(5)]
     config = settings(*(service(name) for name in names), *peer_services())
     book = Book()

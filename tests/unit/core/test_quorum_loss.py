@@ -122,6 +122,7 @@ def test_the_loss_an_outage_and_both_ends_are_notified_once() -> None:
     assert peer.live(30) == [LOSS]
     assert peer.live(30, ALONE, "web") == [("chat", Content.DOWN, "web")]
     assert peer.live(30, ALONE, up=("web",)) == [("chat", Content.RESOLVED, "web")]
+    assert {one.obstacles.missing for _, one in peer.sent} == {("b", "c")}  # no message links to these
     assert peer.live(int(BACK_S), WELL) == []
     assert peer.live(60, WELL) == [("chat", Content.RESOLVED, CLUSTER_SUBJECT)]
 
@@ -486,7 +487,9 @@ def test_an_alert_that_a_recovery_may_have_overtaken_is_retracted() -> None:
     book.settle(item, Outcome.ACCEPTED)
     peer.state = book.state
     peer.live(1, WELL, "web")
-    assert peer.loss.retraction(instant(peer.now)).ids == (item.id,)
+    command = peer.loss.retraction(instant(peer.now))
+    assert command is not None
+    assert command.ids == (item.id,)
 
 
 def test_one_alert_that_two_peers_have_delivered_is_ended_on_both_channels() -> None:
@@ -1004,21 +1007,18 @@ def test_a_summary_does_not_go_to_a_channel_that_has_become_a_pager(others: tupl
     assert peer.loss.unsent == ()
 
 
-@pytest.mark.parametrize("was_confirmed", [False, True])
-def test_an_alert_whose_end_could_not_be_sent_does_not_stand_for_the_next_outage(
-    *, was_confirmed: bool
-) -> None:
+def test_an_alert_whose_end_could_not_be_sent_does_not_stand_for_the_next_outage() -> None:
     """A peer that this one does not reach may have reported the recovery."""
-    peer = announced(config(), "web")[0] if was_confirmed else Peer(config())
-    peer.live(40, ALONE, "web")
-    peer.broken = {"chat"}
-    peer.live(3, ALONE, up=("web",))
-    assert [(one.subjects, one.ending) for one in peer.loss.alerts if "web" in one.subjects] == [
-        (("web",), ("web",))
-    ]
-    peer.broken = set()
-    assert peer.live(30, ALONE, "web") == [("chat", Content.DOWN, "web")]
-    assert peer.sent[-1][1].is_again
+    for peer in (Peer(config()), announced(config(), "web")[0]):
+        peer.live(40, ALONE, "web")
+        peer.broken = {"chat"}
+        peer.live(3, ALONE, up=("web",))
+        assert [(one.subjects, one.ending) for one in peer.loss.alerts if "web" in one.subjects] == [
+            (("web",), ("web",))
+        ]
+        peer.broken = set()
+        assert peer.live(30, ALONE, "web") == [("chat", Content.DOWN, "web")]
+        assert peer.sent[-1][1].is_again
 
 
 @pytest.mark.parametrize(("after_s", "expected"), [(5, set()), (-5, {("web", "chat")})])
@@ -1163,3 +1163,38 @@ def test_a_channel_of_a_status_page_is_never_tried() -> None:
     peer.live(60, ALONE, "web")
     assert {one.content for _, one in peer.sent} == {Content.NO_MAJORITY, Content.DOWN}
     assert not any("list" in one.channels for _, one in peer.sent)
+
+
+def test_an_end_is_not_left_to_a_peer_that_has_ended_the_alert_before() -> None:
+    """That peer comes first by name, but has nothing left to send."""
+    alert = Alert(id="x", by="a", channel="chat", taken_by="chat", subjects=("web",), at_wall=WALL)
+    peer = Peer(config())
+    peer.loss = QuorumLoss("b", peer._new_id, (replace(alert, attempts={"a": 1, "b": 1}),), 1.0)
+    ended = replace(alert, subjects=(), attempts={"a": 1})
+    peer.answers = {"a": PeerAnswer(has_quorum=True, can_notify=True, alerts=(ended,))}
+    assert peer.live(60, WELL, up=("web",)) == [("chat", Content.RESOLVED, "web")]
+
+
+def test_the_ledger_takes_nothing_over_before_the_other_peers_are_asked() -> None:
+    """One of them may have ended the ledger's alert, so that the one from here is all that stands."""
+    peer = Peer(config())
+    peer.live(60, ALONE, "web")
+    peer.state = announced(config(), "web")[1].state
+    peer.loss.asks = lambda _now: False
+    peer.live(3, WELL, "web")
+    assert any("web" in alert.subjects for alert in peer.loss.alerts)
+    del peer.loss.asks
+    peer.live(3, WELL, "web")
+    assert not any("web" in alert.subjects for alert in peer.loss.alerts)
+
+
+def test_a_storm_of_warnings_does_not_use_up_the_pace_of_critical_alerts() -> None:
+    """Each has three messages at once."""
+    warnings, critical = [f"w{n}" for n in range(5)], [f"c{n}" for n in range(5)]
+    peer = Peer(
+        config(*(service(one, severity=Severity.WARNING) for one in warnings), *map(service, critical))
+    )
+    peer.live(20)
+    sent = [peer.live(1, ALONE, *(warnings + critical)[:count]) for count in range(1, 11)]
+    assert [len(messages) for messages in sent] == [1, 1, 1, 0, 0] * 2
+    assert sent[5] == [("chat", Content.DOWN, "c0", "w3", "w4")]

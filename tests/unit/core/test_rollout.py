@@ -50,3 +50,11 @@ def test_the_old_recipients_are_notified(old: str, new: str, notified: str) -> N
     assert old in FILE
     before, after = (configured(text, "a", PEERS, "h") for text in (FILE, FILE.replace(old, new)))
     assert channels_to_notify(before, after) == tuple(notified.split())
+
+
+@pytest.mark.parametrize("name", ["s0", "s1", "s2"])
+def test_services_that_differ_only_in_their_name(name: str) -> None:
+    """One of them is compared for all, unless a route tells them apart."""
+    text = FILE + "".join(f"  s{number}: https://blog.example\n" for number in range(3))
+    routed = text.replace("routes:\n", f"routes:\n  - {{match: {{service: {name}}}, notify: spare}}\n")
+    assert channels_to_notify(*(configured(one, "a", PEERS, "h") for one in (text, routed))) == ("chat",)

@@ -8,13 +8,14 @@ from support.core.builders import WALL, Book
 from support.notify import builders
 
 from watchtower.core import commands as c
-from watchtower.core.model import Acknowledgement, Instant, NoticeKind, Notification, Outcome
+from watchtower.core.model import Acknowledgement, Instant, NoticeKind, Notification, Opinion, Outcome, Vote
 from watchtower.core.status import Alert, Content, Outgoing
 from watchtower.notify import amendments
 from watchtower.notify.amendment_queue import INHERITED_S, AmendmentQueue
 from watchtower.notify.message import Message, Tone
 from watchtower.notify.recorder import Ending
 from watchtower.notify.slack_blocks import slack_payload
+from watchtower.notify.text_formats import plain
 
 SETTINGS = builders.settings({"chat": "slack://xoxb-1/#ops"})
 ACCEPTED = Ending(outcome=Outcome.ACCEPTED, detail="")
@@ -155,6 +156,7 @@ def test_an_unconfirmed_alert_ends_too(is_taken_over: bool) -> None:
     peer = Peer(Book(), "b")
     alert = Alert(id="u1", by="b", channel="chat", subjects=("shop",), at_wall=WALL)
     down = Outgoing(id="u1", content=Content.DOWN, channels=("chat",), alerts=(alert,), subjects=("shop",))
+    down = replace(down, seen={"shop": Vote(opinion=Opinion.DOWN, text="HTTP 503", since_wall=WALL)})
     peer.queue.notified("chat", down, RECEIPT, peer.now)
     peer.book.fails("shop")
     assert peer.run() == []
@@ -168,3 +170,4 @@ def test_an_unconfirmed_alert_ends_too(is_taken_over: bool) -> None:
         peer.queue.notified("spare", replace(down, id="u2", content=Content.RESOLVED), "", peer.now)
     (edit,) = peer.run()
     assert (edit.state, edit.delivery_id) == ("RECOVERED", "u1")
+    assert "Was: HTTP 503\nBegan: " in plain(edit)

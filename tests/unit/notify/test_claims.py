@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from support.core.builders import Book, instant, service, settings
 from support.notify.claims_bench import ABSENT, ACCEPTED, BUSY, LOST, NOT_SENT, WRONG, Bench
 
-from watchtower.core.commands import Answer, Claim, Coalesce, Settle
-from watchtower.core.model import Arrival, ChannelRow, NoticeKind, Outcome, Stage
+from watchtower.core import selfcheck
+from watchtower.core.commands import Answer, Assign, Claim, Coalesce, Settle
+from watchtower.core.model import TOO_LATE, Arrival, ChannelRow, NoticeKind, Outcome, Stage
 from watchtower.notify.claims import BUDGET_S, HOLD_S, Claims, Orders, rival_wait_s
 from watchtower.notify.recorder import Ending
 
@@ -651,3 +652,18 @@ def test_a_digest_leaves_out_what_was_notified_without_quorum(
     # It is dated by its earliest part, so that a cut-off peer's recovery since then is corrected.
     (settle,) = orders.settles or bench.step().settles
     assert settle.took_s == (40 if known else 0)
+
+
+@pytest.mark.parametrize(
+    ("detail", "is_down"), [(TOO_LATE, False), (f"{TOO_LATE}: connecting took 6 s", True)]
+)
+def test_a_slow_cluster_is_not_held_against_the_channel(detail: str, is_down: bool) -> None:
+    """Every peer has failed to send in time, for longer than a channel may be out of reach."""
+    book = Book()
+    (item,) = book.opened()
+    for peer in "abc":
+        book.must("a", Assign(epoch=1, id=item.id, sender=peer))
+        bench = Bench(book, peer)
+        bench.apply(bench.ended(bench.claimed(), Ending(outcome=Outcome.NOT_SENT, detail=detail)))
+    verdicts = selfcheck.channel_verdicts(book.state, bench.settings, instant(bench.boot + selfcheck.CUT_S))
+    assert ("channel/chat" in dict(verdicts)) is is_down

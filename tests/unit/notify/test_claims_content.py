@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+
 import pytest
 from msgspec.structs import replace
-from support.core.builders import instant, service, settings
-from support.notify.claims_bench import ACCEPTED, Bench
+from support.core.builders import WALL, instant, service, settings
+from support.notify.claims_bench import ACCEPTED, LOST, NOT_SENT, Bench
 
 from watchtower.core import selfcheck
 from watchtower.core.alerting import delivery
-from watchtower.core.commands import Coalesce
-from watchtower.core.model import NoticeKind, Notification, Outcome, Stage
+from watchtower.core.alerting.grouping import APART_MAX
+from watchtower.core.commands import Coalesce, Enqueue, Split
+from watchtower.core.ledger.digests import SPLITS_SINCE
+from watchtower.core.model import Arrival, NoticeKind, Notification, Outcome, Stage
 from watchtower.notify.dispatcher import is_failure
 from watchtower.notify.recorder import Ending
 
@@ -110,3 +114,85 @@ def test_a_refused_alert_does_not_hold_up_a_newer_one_for_ever(bench: Bench, end
     tired = replace(item, failures=delivery.FAILURES_MAX)
     found = [delivery.is_in_the_way(*pair) for pair in ((behind, item), (state, tired), (behind, tired))]
     assert found == [False, False, True]
+
+
+def storm(
+    count: int,
+    is_refused: Callable[[set[str]], bool],
+    attempts: int,
+    refusal: Ending = LASTING,
+    before: Sequence[Ending] = (),
+) -> tuple[Bench, list[set[str]]]:
+    """So many alerts are in one digest. Returns the services in each message that was then accepted."""
+    names = [f"s{number}" for number in range(count)]
+    bench = Bench(wanted=settings(*map(service, names), channels={"chat": ""}))
+    book, accepted = bench.book, []
+    book.state, bench.boot = replace(book.state, gate=SPLITS_SINCE), 1.0
+    for name in names:
+        fail(bench, name)
+    draft = book.draft("chat", "*", "1", NoticeKind.DIGEST)
+    book.must("a", Coalesce(epoch=1, draft=draft, members=tuple(book.state.notifications), at_wall=WALL))
+    for ending in before:
+        attempt(bench, ending, 30.0)
+    for _ in range(attempts):
+        if not delivery.waiting(book.state):
+            break
+        order = bench.claimed(30.0)
+        named = {book.state.notifications[name].service for name in order.item.members}
+        accepted += [] if is_refused(named) else [named]
+        bench.apply(bench.ended(order, refusal if is_refused(named) else ACCEPTED))
+        for command in book.decided(bench.settings, 1.0)[0]:
+            if isinstance(command, Split):
+                book.must("a", command)
+    return bench, accepted
+
+
+def test_one_refused_name_does_not_silence_a_digest() -> None:
+    """All others arrive once, in few messages, and the one shows as refused."""
+    bench, accepted = storm(64, lambda named: "s37" in named, attempts=13)
+    assert [len(named) for named in accepted] == [32, 16, 8, 4, 2, 1]
+    assert len(set().union(*accepted)) == 63
+    assert [item.service for item in delivery.refused(bench.book.state)] == ["s37"]
+
+
+def test_a_digest_that_is_too_large_arrives_in_parts() -> None:
+    """Although that takes more refusals than a channel gets that accepts nothing."""
+    _, accepted = storm(128, lambda named: len(named) > 4, attempts=63)
+    assert (len(accepted), len(set().union(*accepted))) == (32, 128)
+
+
+@BOTH
+def test_a_channel_that_refuses_all_is_not_flooded_after_its_repair(ending: Ending) -> None:
+    """The halving stops."""
+    bench, _ = storm(128, lambda _named: True, attempts=200, refusal=ending)
+    assert APART_MAX < len(delivery.waiting(bench.book.state)) < 2 * APART_MAX
+
+
+def test_a_digest_does_not_wait_for_a_refused_message() -> None:
+    """It was made while that was being sent, and has later news of the same service."""
+    bench, _ = storm(2, lambda named: "s0" in named, attempts=3)
+    book = bench.book
+    drafts = [book.draft("chat", f"s{number}", "later", NoticeKind.REMINDER) for number in range(2)]
+    for number, draft in enumerate(drafts, 1):
+        book.must("a", Enqueue(epoch=1, incident=number, draft=draft, at_wall=WALL))
+    digest = book.draft("chat", "*", "2", NoticeKind.DIGEST)
+    book.must("a", Coalesce(epoch=1, draft=digest, members=tuple(one.id for one in drafts), at_wall=WALL))
+    book.must("a", *(one for one in book.decided(bench.settings, 1.0)[0] if isinstance(one, Split)))
+    assert attempt(bench, ACCEPTED, 30.0).members == (drafts[1].id,)
+
+
+@BOTH
+@pytest.mark.parametrize("before", [(), (LOST,), (NOT_SENT,) * 9], ids=["new", "unanswered", "unreached"])
+def test_a_digest_is_split_whatever_has_happened_to_it(ending: Ending, before: Sequence[Ending]) -> None:
+    """Its parts may be repeats if it may have arrived."""
+    bench, accepted = storm(8, lambda named: "s5" in named, 6 if ending is LASTING else 14, ending, before)
+    assert [len(named) for named in accepted] == [4, 2, 1]
+    (left,) = (item for item in bench.book.state.notifications.values() if not item.stage.finished)
+    assert left.arrival is (Arrival.MAYBE if LOST in before else Arrival.NO)
+
+
+def test_a_digest_is_not_given_up_while_the_halving_pauses() -> None:
+    """That goes on when the refused alerts have been given up."""
+    refused = {f"s{number}" for number in (*range(12), 40)}
+    _, accepted = storm(64, lambda named: bool(named & refused), attempts=400)
+    assert len(set().union(*accepted)) == 64 - len(refused)

@@ -105,7 +105,7 @@ def test_what_may_have_arrived_is_superseded_and_gets_its_resolution(found: Foun
     (settle,) = bench.searched(bench.step(), found).settles
     assert settle.outcome is Outcome.SUPERSEDED
     bench.apply(settle)
-    assert notified_channels(bench.book.state, 1) == ("chat",)
+    assert notified_channels(bench.book.state, bench.book.items(1)) == ("chat",)
 
 
 def test_what_is_found_to_have_arrived_is_accepted_although_it_is_silenced() -> None:

@@ -10,10 +10,12 @@ import pytest
 from msgspec.structs import replace
 from support.core.builders import Book, instant, service, settings
 from support.notify.claims_bench import ACCEPTED, LOST
+from support.notify.samples import unconfirmed
 
 from watchtower.core.commands import Answer, Claim, Command, Settle
-from watchtower.core.model import Instant, Outcome, Stage
-from watchtower.core.settings import BreakerSettings, Channel
+from watchtower.core.model import Instant, Outcome, Severity, Stage
+from watchtower.core.settings import BreakerSettings, Channel, Mention
+from watchtower.core.status import Content
 from watchtower.notify.claims import BUDGET_S, HOLD_S
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.message import Message
@@ -376,5 +378,25 @@ def test_a_plugin_that_breaks_opens_no_breaker_and_gets_the_plain_form_next() ->
             assert [message.summary == SUMMARY for message, _, _ in table.hands.posts] == [False, True]
             (view,) = table.dispatcher.stats.breakers
             assert view.totals["failure"] == 0
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("elsewhere", "expected"), [((), ("here",)), (("b", "c"), ())])
+def test_blind_monitoring_mentions_like_a_critical_alert(
+    elsewhere: tuple[str, ...], expected: tuple[str, ...]
+) -> None:
+    """With `policy: hold` nothing else would. Where a majority goes on, that one mentions."""
+
+    async def scenario() -> None:
+        table, wanted = Table(), settings(service("web"))
+        chat = replace(wanted.channels["chat"], mention=(Mention(Severity.CRITICAL, "here"),))
+        table.dispatcher.reload(replace(wanted, channels={"chat": chat}))
+        notice = unconfirmed(Content.NO_MAJORITY, "cluster", elsewhere=elsewhere)
+        sending = asyncio.create_task(table.dispatcher.notify("chat", notice))
+        await table.turns()
+        ((message, _, future),) = table.hands.posts
+        future.set_result(ACCEPTED)
+        assert (await sending, message.mentions) == (Outcome.ACCEPTED, expected)
 
     asyncio.run(scenario())

@@ -73,6 +73,7 @@ def test_a_recipient_is_used_as_written(form, written, meant, caplog):
         ("a:pw@corp.test?smtp=mx.test&from=Ops", "Ops <a@corp.test>, via mx.test:587", "a"),
         ("localhost?", "root@localhost, via localhost:587", None),
         ("mail_relay:25?from=A, B <p.o'n@x.test>", "A, B <p.o'n@x.test>, via mail_relay:25", None),
+        ("mx.test?from=a@x.test&name=For o@y.test", "For o@y.test <a@x.test>, via mx.test:587", None),
         ("mx.test?from=ö@x.test&name=A", "A <ö@x.test>, via mx.test:587 (needs SMTPUTF8)", None),
         (
             "mx.test?from=a@b&reply=p.o'n@c&reply=D <d@e>",

@@ -25,7 +25,7 @@ from support.notify.injection import (
 
 from watchtower.notify.mail_body import mail_parts
 from watchtower.notify.message import Group, Link, Message, Opened, PeerEvidence, Tone, direct
-from watchtower.notify.slack_blocks import slack_bare, slack_payload, slack_update
+from watchtower.notify.slack_blocks import slack_bare, slack_payload
 from watchtower.notify.text_formats import markdown, plain, short
 from watchtower.notify.webhook import webhook_body
 
@@ -39,7 +39,6 @@ SHAPES: dict[str, Callable[[Message], None]] = {
     "slack, webhook": lambda message: assert_inert_slack(slack_payload(message, is_bot=False)),
     "slack, bot": lambda message: assert_inert_slack(slack_payload(message, is_bot=True)),
     "slack, bare": lambda message: assert_inert_slack(slack_bare(message, is_bot=True)),
-    "slack, update": lambda message: assert_inert_slack(slack_update(message, channel="C1", ts="1.0")),
     "mail, text": lambda message: assert_inert_text(mail_parts(message).text),
     "mail, html": lambda message: assert_inert_html(mail_parts(message).html),
 }
@@ -145,7 +144,6 @@ def test_no_message_makes_a_payload_beyond_the_limits_of_slack(message: Message)
     """Whatever grows out of a digest or a future release, Slack takes it: header, sections, blocks."""
     _assert_limits(slack_payload(message, is_bot=True))
     _assert_limits(slack_bare(message, is_bot=True))
-    _assert_limits(slack_update(message, channel="C1", ts="1.0"))
 
 
 @given(MESSAGES, st.sampled_from([1, 67, 160, 240, 512, 1_024, 2_000, 4_096, 7_800]))

@@ -8,7 +8,7 @@ from support.probes.vantage import DEGRADED, DOWN, UNKNOWN, UP, Watch
 
 from watchtower.core.commands import Gone
 from watchtower.core.model import Instant, ResultKind, Vote
-from watchtower.core.status import Trouble
+from watchtower.core.status import OwnVotes, Trouble
 from watchtower.probes.health import Health
 
 SUSPECT = Vote(opinion=UP, suspect=True)
@@ -169,6 +169,21 @@ def test_one_lag_spike_is_not_reported() -> None:
     assert [boot for boot, reason in reported.items() if reason] == [117.0]
 
 
+@pytest.mark.parametrize(
+    ("ended_boot", "dissent", "reported"),
+    [(100.0, "", ""), (104.0, "", ""), (106.0, "", "late"), (None, "", "late"), (100.0, "alone", "alone")],
+)
+def test_a_short_lag_of_a_worker_is_not_reported(
+    ended_boot: float | None, dissent: str, reported: str
+) -> None:
+    """Unless it recurs. Nor does it hide a trouble that lasts."""
+    health = Health(instant(100.0))
+    health.trouble, health.dissent = Trouble(reason="late", is_late=True, ended_boot=100.0), dissent
+    assert not health.lasting_reason(instant(100.0))
+    health.trouble = Trouble(reason="late", is_late=True, ended_boot=ended_boot)
+    assert (health.reason(instant(111.0)), health.lasting_reason(instant(111.0))) == ("late", reported)
+
+
 @pytest.mark.parametrize(("step_s", "is_stepped"), [(4.0, False), (6.0, True), (-6.0, True)])
 def test_a_clock_step_makes_a_peer_unhealthy_for_a_while(step_s: float, is_stepped: bool) -> None:
     """A step is more than five seconds of wall time against the boot clock."""
@@ -283,3 +298,39 @@ def test_who_sees_nothing_at_all_votes_on_nothing() -> None:
     watch.settle()
     assert watch.votes()["db"] == (UP, False)
     assert watch.votes()["web"] == (UNKNOWN, False)
+
+
+@pytest.mark.parametrize("lag_s", [2.0, 20.0])
+def test_a_late_loop_voids_nothing_that_a_worker_has_measured(lag_s: float) -> None:
+    """Nor does it make the peer unhealthy, however long it goes on."""
+    watch = failing("web")
+    for _ in range(4):
+        watch.pass_s(lag_s)
+        watch.vantage.note_loop_lag(lag_s, watch.now)
+        watch.vantage.note_trouble(Trouble(read_boot=watch.boot))
+        assert (watch.vote("web").opinion, watch.vantage.unhealthy_reason(watch.now)) == (DOWN, "")
+
+
+def test_nothing_is_reported_before_the_waiting_results_are_read() -> None:
+    """The votes are old. If the results do not come, the peer says so."""
+    watch = failing("web")
+    watch.vantage.note_trouble(Trouble(read_boot=watch.boot))
+    watch.pass_s(40.0)
+    assert (watch.report(), watch.vantage.unhealthy_reason(watch.now)) == (None, "")
+    assert watch.vantage.own_votes(("db",), watch.now) == OwnVotes()
+    watch.pass_s(3.0)
+    assert watch.vote("web").text == "unhealthy: its probe results come more than 30 s late"
+    watch.vantage.note_trouble(Trouble(read_boot=watch.boot - 10))
+    assert watch.vote("web").opinion is DOWN, "a busy peer is late, not blind"
+
+
+def test_a_late_loop_has_longer_for_its_reference_check() -> None:
+    """The failure may still be that of this peer's network."""
+    watch = Watch("web", "db")
+    watch.all_up()
+    watch.see("web", DOWN, DOWN)
+    for expected in (UP, UP, DOWN):
+        watch.pass_s(4.0)
+        watch.vantage.note_loop_lag(4.0, watch.now)
+        watch.vantage.note_trouble(Trouble(read_boot=watch.boot))
+        assert watch.vote("web").opinion is expected

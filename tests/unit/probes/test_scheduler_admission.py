@@ -5,7 +5,8 @@ from __future__ import annotations
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from watchtower.probes.scheduler import HOST_HELD_S, Admission, Due
+from watchtower.probes.admission import HOST_HELD_S, Admission
+from watchtower.probes.schedule import Due
 
 
 class Queue:
@@ -19,12 +20,12 @@ class Queue:
     def put(self, name: str, host: str = "", *, at: float = 0.0, is_extra: bool = False) -> bool:
         """A probe of `name`, due at that moment."""
         self._number += 1
-        return self.admission.put(Due(at, self._number, name, is_extra), host)
+        return self.admission.put(Due(at, self._number, name, is_extra), host, (0, ()))
 
     def take(self, now: float = 0.0) -> list[str]:
         """All that may start now."""
         taken = []
-        while (admitted := self.admission.take(len(self.flying), now)) is not None:
+        while (admitted := self.admission.take(now)) is not None:
             due, host = admitted
             if due.name in self.flying:  # it waited in both lines; the scheduler lets the second one go
                 self.admission.end(due.number, host)
@@ -112,16 +113,17 @@ def test_one_probe_stands_for_all_that_wait_for_the_same_service() -> None:
     assert queue.take() == ["web"]
 
 
-def test_a_reload_takes_away_what_waits_for_what_is_gone() -> None:
-    """The place of the others stays."""
+def test_a_reload_takes_out_what_waits_in_its_order() -> None:
+    """The scheduler queues again what is still configured, with its new priority."""
     queue = Queue(bound=1)
     queue.put("first", "host")
     queue.take()
-    for name in ("gone", "kept", "gone too"):
-        queue.put(name, "host")
-    queue.admission.forget({"gone", "gone too"})
+    for name, host in (("a", "host"), ("b", ""), ("c", "host")):
+        queue.put(name, host)
+    assert [due.name for due in queue.admission.clear()] == ["a", "b", "c"]
+    queue.put("c", "host")
     queue.admission.set_bounds(5, 5)
-    assert queue.take() == ["kept"]
+    assert queue.take() == ["c"]
     assert queue.admission.waiting == 0
 
 

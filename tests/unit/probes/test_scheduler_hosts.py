@@ -6,8 +6,8 @@ import pytest
 from support.core.builders import service
 
 from watchtower.core.secret import Secret
+from watchtower.probes.admission import Hosts
 from watchtower.probes.kinds.http import HttpTarget
-from watchtower.probes.scheduler import Hosts
 
 URL = "https://shop.example:8443/healthz"
 

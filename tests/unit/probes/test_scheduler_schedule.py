@@ -13,7 +13,7 @@ from support.core.builders import WALL, service, settings
 from watchtower.core.model import Instant
 from watchtower.core.settings import Service, Settings
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
-from watchtower.probes.scheduler import Schedule
+from watchtower.probes.schedule import Schedule
 
 
 def schedule(wanted: Settings, boot: float = 1000.0, wall: float = WALL) -> Schedule:
@@ -145,6 +145,7 @@ def test_a_reload_keeps_the_rhythm_of_what_did_not_change() -> None:
     begun = schedule(settings(same, old, service("gone")))
     run(begun, 1000.0, 1100.0)
     planned = [due.at_boot for due in begun._heap if due.name == "same"]
+    same = service("same", group="another heading")
     assert begun.reload(settings(same, new, service("fresh")), 1100.0) == ("gone", "moved")
     assert [due.at_boot for due in begun._heap if due.name == "same"] == planned
     assert {name for _, name in run(begun, 1100.0, 1100.1)} >= {"moved", "fresh"}

@@ -11,7 +11,7 @@ from watchtower.core.model import EVIDENCE_TEXT_MAX, ResultKind, Vote
 from watchtower.core.revisions import Revision
 from watchtower.core.settings import ProbeSettings, Service
 from watchtower.core.targets import PeerTarget
-from watchtower.probes.votes import Track
+from watchtower.probes.track import Track
 
 SUSPECT = Vote(opinion=UP, suspect=True)
 
@@ -79,7 +79,7 @@ def test_an_idle_peer_sends_one_empty_report_every_five_seconds() -> None:
     """The empty report is a keepalive."""
     watch = Watch("web")
     watch.all_up()
-    for _ in range(49):
+    for _ in range(47):
         watch.pass_s(0.1)
         watch.see("web", UP)
         assert watch.report() is None
@@ -199,6 +199,7 @@ def test_a_reload_voids_only_what_changed() -> None:
     watch.settle()
     services = dict(watch.settings.services)
     services["mail"] = Service(name="mail", target=services["mail"].target, voters=("a",), timeout_s=1.0)
+    services["db"] = replace(services["db"], title="Database", labels=(("team", "data"),))  # probed as before
     watch.settings = watching(*services.values(), peers=("a",), config_hash="h2")
     watch.vantage.reload(watch.settings, watch.now)
     report = watch.report()
@@ -348,7 +349,7 @@ def test_own_suspicions_and_foreign_services_ask_for_nothing() -> None:
 
 
 def test_a_storm_of_suspicions_is_budgeted() -> None:
-    """At most fifty services a second are probed because others suspect them."""
+    """At most fifty services a second are probed because others suspect them, and none that fails here."""
     names = [f"s{number:03}" for number in range(120)]
     watch = Watch(*names)
     watch.all_up()
@@ -356,10 +357,11 @@ def test_a_storm_of_suspicions_is_budgeted() -> None:
     assert len(watch.vantage.others_suspect(watch.book.state, watch.now)) == 50
     watch.pass_s(0.5)
     watch.others_see(dict.fromkeys(names, SUSPECT), "b")
-    assert watch.vantage.others_suspect(watch.book.state, watch.now) == ()
+    assert watch.vantage.others_suspect(watch.book.state, watch.now) == tuple(names[50:75])
     watch.pass_s(0.6)
-    watch.others_see(dict.fromkeys(names[:10], SUSPECT), "c")
-    assert len(watch.vantage.others_suspect(watch.book.state, watch.now)) == 10
+    for name in names[:110]:
+        watch.see(name, DOWN)
+    assert watch.vantage.others_suspect(watch.book.state, watch.now) == tuple(names[110:])
 
 
 def test_what_cannot_be_probed_fades() -> None:
@@ -381,7 +383,7 @@ def test_what_cannot_be_probed_fades() -> None:
 
 
 def test_idle_passes_do_not_visit_every_service() -> None:
-    """The cost of a pass depends on the number of failing services only."""
+    """The cost of a pass depends on what has changed, not on what is failing."""
     watch = Watch(*(f"s{number}" for number in range(500)))
     watch.all_up()
     watch.see("s7", DOWN)
@@ -395,8 +397,9 @@ def test_idle_passes_do_not_visit_every_service() -> None:
 
     for track in watch.vantage._tracks.values():
         track.__class__ = Counted
-    watch.report()
-    assert asked == ["s7"]
+    watch.see("s8", DOWN)
+    watch.settle()
+    assert set(asked) == {"s8"}
 
 
 def test_what_is_up_as_before_is_no_news() -> None:

@@ -11,7 +11,7 @@ from support.probes.vantage import DEGRADED, DOWN, UNKNOWN, UP, result
 
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.settings import Confirm, Recover
-from watchtower.probes.votes import Track
+from watchtower.probes.track import Track
 
 LETTERS = {"u": UP, "g": DEGRADED, "d": DOWN, "?": UNKNOWN}
 CONFIRM = Confirm(failures=2, recheck_s=1.0)

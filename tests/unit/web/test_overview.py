@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from support.web.fleet import break_redis, fail, fleet
 from support.web.world import World, http_service, settings, world
 
-from watchtower.core.alerting.dependencies import graph_of
 from watchtower.core.formatting import duration
 from watchtower.core.model import Level, Opinion
 from watchtower.core.parts import Need
@@ -20,7 +19,7 @@ from watchtower.web.service_list import Filter
 
 
 def _view(made: World, **query: str) -> Overview:
-    return overview(status_doc(made.snap), 1.0, graph_of(made.snap.settings), Filter.of(query))
+    return overview(status_doc(made.snap), 1.0, made.snap.settings.graph, Filter.of(query))
 
 
 def _say(made: World) -> tuple[str, str, str]:

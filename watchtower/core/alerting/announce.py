@@ -13,7 +13,15 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.alerting import muting, routing
-from watchtower.core.alerting.context import Context, agreed_finding, is_full, notice_of, per_pass
+from watchtower.core.alerting.context import (
+    Context,
+    agreed_finding,
+    is_full,
+    narrowed,
+    notice_of,
+    notifications_of,
+    open_incidents,
+)
 from watchtower.core.alerting.routing import Audience, Recipient
 from watchtower.core.chaos.builtin import wanted_fault
 from watchtower.core.commands import Command, Draft, Enqueue, Mute
@@ -28,7 +36,6 @@ from watchtower.core.model import (
     NoticeKind,
     Notification,
     Opinion,
-    Severity,
     finding_of,
 )
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Settings
@@ -42,7 +49,6 @@ ON_ITS_WAY_S: Final = 60.0
 """After a handover, what has not reached the previous person within this time goes to the new one too."""
 SEEN_LATE_S: Final = 1.0
 """An incident may be announced this long before the View records it."""
-_SEVERITIES: Final = tuple(Severity)
 WINDOW_MIN_S: Final = 300.0
 """The shortest window of flap detection."""
 LASTING_PROBES: Final = 4
@@ -53,7 +59,6 @@ _INTERVAL_S: Final = 30.0
 """Assumed for subjects that are not services."""
 UNKNOWN_BELIEVED_S: Final = 120.0
 """An incident whose subject is unknown for longer is notified at its last level."""
-_NONE: Final[list[Notification]] = []
 _TRANSITIONS: Final = (
     NoticeKind.FIRING,
     NoticeKind.WORSENED,
@@ -65,28 +70,20 @@ _TRANSITIONS: Final = (
 
 def announcements(context: Context) -> Iterator[Command]:
     """Mute or unmute each open incident, and withdraw or queue its notifications accordingly."""
-    by_incident: dict[int, list[Notification]] = {}
-    for item in context.state.notifications.values():
-        if item.incident:
-            by_incident.setdefault(item.incident, []).append(item)
-    later: list[tuple[Incident, Muted, list[Notification]]] = []
-    for incident in context.state.incidents.values():
-        if incident.closed_wall != 0.0:
-            continue
-        why, items = mute_reason(context, incident), by_incident.get(incident.number, _NONE)
-        if why is None:
-            yield from _of_incident(context, incident, why, items)
-        elif items or why != incident.muted:
-            later.append((incident, why, items))
+    unmuted, muted = dict[str, list[Command]](), dict[str, list[Command]]()
+    for incident in open_incidents(context):
+        why = mute_reason(context, incident)
+        if commands := list(_of_incident(context, incident, why, notifications_of(context, incident))):
+            (unmuted if why is None else muted)[incident.service] = commands
     # Notifications go first; there may be thousands of muted incidents to record.
-    for incident, why, items in later:
-        yield from _of_incident(context, incident, why, items)
+    for commands in (*routing.in_order(context, unmuted), *muted.values()):
+        yield from commands
 
 
 def mute_reason(context: Context, incident: Incident) -> Muted | None:
     """The first reason to mute `incident`, if any. It need not be in the ledger yet."""
     return (
-        muting.silence_or_maintenance(context.state, context.settings, incident, context.now.wall)
+        muting.silences(context).matching(incident)
         or muting.suppressed(context, incident)
         or muting.held(context, incident)
         or flaps(context, incident)
@@ -268,7 +265,7 @@ def enqueued(
 ) -> Iterator[Enqueue]:
     """Queue one notification, with `note` added to its reason, unless it is among `items` already."""
     state = context.state
-    if is_full(context):
+    if is_full(context, channel):
         return
     id_ = outbox.notification_id(state, incident.service, kind, number, channel)
     if any(outbox.is_same(item.id, id_) for item in items):
@@ -290,7 +287,7 @@ def _page(context: Context, incident: Incident, channel: str, items: list[Notifi
         if (key := pages.standing_key(state, mine)) is not None:
             return key  # it must lead to the same page if the first is retracted too
         # The peer that has reported the end may close the old page at any time.
-        return f"{outbox.incident_key(state, incident.number)}-{state.last_order}"
+        return f"{outbox.incident_key(narrowed(context), incident.number)}-{state.last_order}"
     # A renamed pager still has the page that was opened under its old name.
     return next(
         filter(None, (pages.shared_key(state, item) for item in items if _is_lost(context, item))), ""
@@ -349,8 +346,7 @@ def first_alert(context: Context, incident: Incident, items: list[Notification])
 
     The one that was retracted last counts if only a follow-up has outlasted it: no new alert is sent then.
     """
-    rank = _SEVERITIES.index(incident.severity)
-    severe = [item for item in items if _SEVERITIES.index(item.notice.severity) <= rank]
+    severe = [item for item in items if item.notice.severity.rank <= incident.severity.rank]
     standing = [item for item in severe if outbox.announces(context.state, item)]
     alerts = [item for item in standing if not item.kind.is_follow_up]
     if standing and not alerts:
@@ -548,17 +544,12 @@ def _turns(context: Context, subject: str) -> int:
 
 def flaps(context: Context, incident: Incident) -> Muted | None:
     """Mute a flapping incident once the flapping has been announced."""
-    if not incident.is_flapping or not is_flapping_announced(context, incident.number):
+    if not incident.is_flapping or not is_flapping_announced(context, incident):
         return None
     return Muted(why=MuteReason.FLAPPING, text="flapping, the next notification follows when it is stable")
 
 
-def is_flapping_announced(context: Context, number: int) -> bool:
+def is_flapping_announced(context: Context, incident: Incident) -> bool:
     """True if a notification that the incident is flapping is queued or sent."""
-    return number in _announced_as_flapping(context)
-
-
-@per_pass
-def _announced_as_flapping(context: Context) -> set[int]:
-    items = (item for item in context.state.notifications.values() if item.kind is NoticeKind.FLAPPING)
-    return {item.incident for item in items if outbox.announces(context.state, item)}
+    items = notifications_of(context, incident)
+    return any(item.kind is NoticeKind.FLAPPING and outbox.announces(context.state, item) for item in items)

@@ -11,8 +11,8 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core.alerting import announce, muting, routing
-from watchtower.core.alerting.context import Context, is_full, per_pass
+from watchtower.core.alerting import announce, muting, queue, routing
+from watchtower.core.alerting.context import Context, is_full, narrowed, notifications_of, per_pass, queued
 from watchtower.core.alerting.delivery import (
     ChannelState,
     NextAttempt,
@@ -24,7 +24,9 @@ from watchtower.core.alerting.delivery import (
 from watchtower.core.commands import Assign, Command, Draft
 from watchtower.core.formatting import duration
 from watchtower.core.ledger import outbox, pages
+from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import NoticeKind, Notification, Stage, State
+from watchtower.core.priority import by_priority
 from watchtower.core.settings import CHANNEL_PREFIX
 from watchtower.core.verdicts import quorum
 
@@ -42,8 +44,8 @@ def senders(context: Context) -> Iterator[Command]:
     state, peers = context.state, sender_order(context)
     # The item stays on its own channel; a fallback gets a separate copy.
     alone = {name: replace(channel, fallback="") for name, channel in channels(context).items()}
-    for item in state.notifications.values():
-        if item.stage.finished or _is_being_sent(item, peers, state):
+    for item in by_priority(queued(context), queue.priority_of):
+        if _is_being_sent(item, peers, state):
             continue
         if item.kind is NoticeKind.TEST and item.stage is Stage.PENDING:
             continue
@@ -89,12 +91,12 @@ def sender_order(context: Context) -> tuple[str, ...]:
 @per_pass
 def channels(context: Context) -> dict[str, ChannelState]:
     """The delivery state of every channel."""
-    return channel_states(context.state, context.settings, sender_order(context), context.now.wall)
+    return channel_states(narrowed(context), context.settings, sender_order(context), context.now.wall)
 
 
 def unsendable_tests(context: Context) -> Iterator[Command]:
     """Withdraw test messages that their peer cannot send. Each tests one peer, so none is reassigned."""
-    for item in context.state.notifications.values():
+    for item in queued(context):
         if item.kind is not NoticeKind.TEST or not outbox.is_waiting(item):
             continue
         if why := quorum.ineligible(context.state, item.sender, context.view, context.now):
@@ -109,44 +111,54 @@ def unsendable_tests(context: Context) -> Iterator[Command]:
 
 def fallbacks(context: Context) -> Iterator[Command]:
     """Copy to a channel's fallback what the channel rejects permanently or delays for too long."""
-    state = context.state
-    if is_full(context):
+    if not any(channel.fallback for channel in context.settings.channels.values()):
         return
+    state, copies = narrowed(context), dict[str, list[Command]]()
     drafted: set[outbox.TransitionKey] = set()
     latest = _latest_copies(state)
     for item, found in _due_for_fallback(context):
         key = outbox.transition_key(item, found.channel)
-        if key in drafted:
+        if key in drafted or is_full(context, found.channel):
             continue
         drafted.add(key)
-        yield context.enqueue(item.incident, _copy(state, item, found, latest.get((item.channel, key), 0)))
+        copy = _copy(state, item, found, latest.get((item.channel, key), 0))
+        copies.setdefault(item.service, []).append(context.enqueue(item.incident, copy))
+    for commands in routing.in_order(context, copies):
+        yield from commands
+
+
+def may_be_copied(context: Context, item: Notification) -> bool:
+    """True while `fallbacks` or `successors` may yet copy it, depending on the time and on other messages."""
+    if item.channel not in context.settings.alert_channels and _is_recent_recovery(context, item):
+        return True
+    channel = channels(context)[item.channel]
+    return bool(channel.fallback) and item.id not in channel.elsewhere and _may_fall_back(context.state, item)
+
+
+def _is_recent_recovery(context: Context, item: Notification) -> bool:
+    incident = context.state.incidents.get(item.incident) if item.kind is NoticeKind.RESOLVED else None
+    return incident is not None and context.now.wall - incident.closed_wall < SUCCEEDS_WITHIN_S
 
 
 def successors(context: Context) -> Iterator[Command]:
     """Send the recoveries of a removed channel to the incident's current audience."""
     state, settings = context.state, context.settings
-    items = [item for item in state.notifications.values() if item.kind is NoticeKind.RESOLVED]
-    recoveries = [item for item in items if item.channel not in settings.alert_channels]
-    if not recoveries or is_full(context):
+    items, configured = narrowed(context).notifications.values(), settings.alert_channels
+    recoveries = [one for one in items if one.channel not in configured and _is_recent_recovery(context, one)]
+    if not recoveries:
         return
-    queued = {outbox.transition_key(item, item.channel) for item in items}
+    known = {outbox.transition_key(item, item.channel) for item in items}
+    closed = Transaction(state, {item.incident for item in recoveries})
     for item in recoveries:
-        incident = state.incidents.get(item.incident)
-        if incident is None or not 0 <= context.now.wall - incident.closed_wall < SUCCEEDS_WITHIN_S:
-            continue
-        reason = f"{item.channel} is no longer configured"
-        for name in routing.channels(context, incident):
+        incident, reason = state.incidents[item.incident], f"{item.channel} is no longer configured"
+        for name in routing.channels(context, incident) if incident.closed_wall <= context.now.wall else ():
             key = outbox.transition_key(item, name)
-            if key in queued or pages.stays_open(state, item.incident, name):
+            if key in known or is_full(context, name) or pages.stays_open(closed, item.incident, name):
                 continue
-            queued.add(key)
+            known.add(key)
             found = NextAttempt(peer=context.view.me, channel=name, at_wall=context.now.wall, reason=reason)
             # If that is the same pager under a new name, it has the page of the old one.
-            mine = (
-                one
-                for one in state.notifications.values()
-                if (one.incident, one.channel) == (item.incident, item.channel)
-            )
+            mine = (one for one in notifications_of(context, incident) if one.channel == item.channel)
             page = next(filter(None, (pages.shared_key(state, one) for one in mine)), UNSET)
             paged = replace(item, notice=replace(item.notice, page=page))
             yield context.enqueue(item.incident, _copy(state, paged, found, 0))
@@ -161,7 +173,7 @@ def stranded_channel_alerts(context: Context) -> Iterator[Command]:
         incident = state.open_incident(f"{CHANNEL_PREFIX}{name}")
         if incident is None or announce.mute_reason(context, incident) is not None:
             continue
-        items = [item for item in state.notifications.values() if item.incident == incident.number]
+        items = notifications_of(context, incident)
         is_stuck = any(item.channel in last and outbox.announces(state, item) for item in items)
         if not is_stuck or any(outbox.has_arrived(state, item) for item in items):
             continue
@@ -175,7 +187,7 @@ def stranded_channel_alerts(context: Context) -> Iterator[Command]:
 
 def _due_for_fallback(context: Context) -> list[tuple[Notification, NextAttempt]]:
     """What goes to a fallback now, oldest first. Older items of the same lane go too, to keep the order."""
-    state = context.state
+    state = narrowed(context)
     by_name = channels(context)
     due: list[tuple[Notification, NextAttempt]] = []
     lanes: dict[str, NextAttempt] = {}

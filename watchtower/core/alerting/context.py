@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
+from collections.abc import Set as AbstractSet
 from typing import Any, TypeVar, TypeVarTuple
 
 from msgspec import Struct, field
@@ -10,6 +12,7 @@ from msgspec.structs import replace
 
 from watchtower.core.commands import Draft, Drop, Enqueue
 from watchtower.core.ledger import outbox
+from watchtower.core.ledger.transaction import queue_lengths
 from watchtower.core.model import (
     Evidence,
     Incident,
@@ -33,12 +36,16 @@ _T = TypeVar("_T")
 
 
 class Context(Struct, frozen=True):
-    """The input of one pass. `memo` holds the results of `per_pass` functions."""
+    """The input of one pass. `memo` holds the results of `per_pass` functions.
+
+    The rules for incidents are applied only to `subjects`; None stands for all.
+    """
 
     state: State
     settings: Settings
     view: View
     now: Instant
+    subjects: AbstractSet[str] | None = None
     memo: dict[object, Any] = field(default_factory=dict)
 
     def enqueue(self, incident: int, draft: Draft) -> Enqueue:
@@ -64,9 +71,51 @@ def per_pass(function: Callable[[Context, *_Args], _T]) -> Callable[[Context, *_
 
 
 @per_pass
-def is_full(context: Context) -> bool:
-    """True if the outbox sheds further alerts."""
-    return outbox.is_full(context.state)
+def queued(context: Context) -> list[Notification]:
+    """The unfinished messages, oldest first."""
+    return sorted(context.state.queued(), key=lambda item: item.order)
+
+
+@per_pass
+def narrowed(context: Context) -> State:
+    """The state, `outbox.narrowed` to the subjects of this pass and of the `queued` messages."""
+    if context.subjects is None:
+        return context.state
+    return outbox.narrowed(context.state, context.subjects | {item.service for item in queued(context)})
+
+
+@per_pass
+def notifications_by_subject(context: Context) -> dict[str, list[Notification]]:
+    """Those of `narrowed`."""
+    found: dict[str, list[Notification]] = {}
+    for item in narrowed(context).notifications.values():
+        found.setdefault(item.service, []).append(item)
+    return found
+
+
+def notifications_of(context: Context, incident: Incident) -> list[Notification]:
+    """Those about an incident of one of the subjects."""
+    items = notifications_by_subject(context).get(incident.service, ())
+    return [item for item in items if item.incident == incident.number]
+
+
+@per_pass
+def open_incidents(context: Context) -> list[Incident]:
+    """Those of the subjects, oldest first."""
+    state = context.state
+    if context.subjects is None:
+        return [one for one in state.incidents.values() if one.is_open]
+    return sorted(filter(None, map(state.open_incident, context.subjects)), key=lambda one: one.number)
+
+
+def is_full(context: Context, channel: str) -> bool:
+    """True if the outbox sheds further alerts for the channel."""
+    return outbox.is_full(_queue_lengths(context), channel, context.state.gate)
+
+
+@per_pass
+def _queue_lengths(context: Context) -> Counter[str]:
+    return queue_lengths(queued(context))
 
 
 def severity(subject: str, level: Level, settings: Settings) -> Severity:
@@ -76,7 +125,7 @@ def severity(subject: str, level: Level, settings: Settings) -> Severity:
     return whole if level in (Level.DOWN, Level.UP) else whole.milder
 
 
-def _severity_now(context: Context, subject: str, level: Level) -> Severity:
+def severity_now(context: Context, subject: str, level: Level) -> Severity:
     """As `severity`, but not lowered for a partial outage in which no voter sees the service up."""
     if alert := (context.state.alerts or {}).get(subject):
         return alert_severity(alert)
@@ -100,7 +149,7 @@ def notice(context: Context, subject: str, level: Level, reason: str, since_wall
         since_wall=since_wall or context.now.wall,
         at_wall=context.now.wall,
         evidence=seen,
-        severity=_severity_now(context, subject, level),
+        severity=severity_now(context, subject, level),
     )
 
 

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from watchtower.core import oncall
 from watchtower.core.formatting import clean
 from watchtower.core.ledger import outbox
+from watchtower.core.ledger.digests import can_split
 from watchtower.core.model import (
     DRILL_PREFIX,
     HOUR_S,
@@ -247,9 +248,14 @@ def _is_unacceptable(item: Notification) -> bool:
     return item.stage is Stage.DEAD or (not item.stage.finished and _last_error(item).startswith(REFUSED))
 
 
+def is_filtered(item: Notification) -> bool:
+    """True if it is refused for its content, or deferred for that again and again."""
+    return item.is_singled_out and (_is_unacceptable(item) or item.failures >= DEFERRALS_MAX)
+
+
 def is_in_the_way(state: State, item: Notification) -> bool:
-    """True if it is singled out and holds up a newer alert. That of an open incident is tried longer."""
-    if not item.is_singled_out or not (_is_unacceptable(item) or item.failures >= DEFERRALS_MAX):
+    """True if it is filtered and holds up a newer alert. That of an open incident is tried longer."""
+    if not is_filtered(item) or can_split(state, item):
         return False
     parts = outbox.worth_sending(state, item) if item.kind is NoticeKind.DIGEST else (item,)
     if item.failures < FAILURES_MAX and any(outbox.is_open(state, part) for part in parts):
@@ -366,9 +372,10 @@ def channel_states(
 ) -> dict[str, ChannelState]:
     """Every channel that is configured or has something in the outbox; `turns`: who may send, in order."""
     items = state.notifications.values()
+    has_fallbacks = any(channel.fallback for channel in settings.channels.values())
     covered = {
         outbox.transition_key(item, item.channel)
-        for item in items
+        for item in (items if has_fallbacks else ())
         if item.kind.is_of_incident and not outbox.is_withdrawn(state, item)
     }
     stuck = frozenset(_stuck(state))
@@ -486,9 +493,14 @@ def unknown(state: State, now_wall: float) -> frozenset[int]:
 
 def _undelivered_after_failure(state: State) -> list[Notification]:
     """`undelivered`, but none if no message has failed: every status and scrape asks, and that is usual."""
+    return undelivered(state) if has_any_failed(state) else []
+
+
+def has_any_failed(state: State) -> bool:
+    """True if a message that is still to be sent has failed, or one was given up."""
     dead = Stage.DEAD
-    has_failed = any(item.failures or item.stage is dead for item in state.notifications.values())
-    return undelivered(state) if has_failed else []
+    failed = [item for item in state.notifications.values() if item.failures or item.stage is dead]
+    return any(item.stage is dead or not item.stage.finished for item in failed)
 
 
 def _is_refused(state: State, item: Notification) -> bool:

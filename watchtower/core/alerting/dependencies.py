@@ -5,78 +5,23 @@ A subject is failing if it has an open incident and its verdict is not `unknown`
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.model import Level, State
+from watchtower.core.graph import Graph, names_in
+from watchtower.core.model import Incident, Level, State
 from watchtower.core.parts import Need
-from watchtower.core.settings import Service, Settings
+from watchtower.core.settings import Settings
 from watchtower.core.view import HeldVerdict
 
 AFFECTED_SHOWN_MAX: Final = 50
-_GRAPHS_KEPT: Final = 8
+PROBES_PER_S: Final = 200
+PROBES_MAX: Final = 2_000
+"""When a service changes, so many related ones are probed at that rate. Others wait for their turn."""
 _MILD: Final = (Level.DEGRADED, Level.PARTIAL)
-
-
-class Graph(Struct, frozen=True):
-    """The dependencies. `depths`: the longest path from a service to one without any.
-
-    `alike`: the first service with identical needs, so that thousands with one cause share one computation.
-    """
-
-    needs: dict[str, tuple[Need, ...]]
-    dependents: dict[str, tuple[str, ...]]
-    depths: dict[str, int]
-    alike: dict[str, str]
-
-
-_graphs: list[tuple[dict[str, Service], Graph]] = []
-
-
-def graph_of(settings: Settings) -> Graph:
-    """The graph of `settings`, cached by identity because Settings are not hashable."""
-    services = settings.services
-    for known, graph in _graphs:
-        if known is services:
-            return graph
-    graph = _graph(services)
-    _graphs.insert(0, (services, graph))
-    del _graphs[_GRAPHS_KEPT:]
-    return graph
-
-
-def _graph(services: Mapping[str, Service]) -> Graph:
-    needs = {name: service.needs for name, service in services.items() if service.needs}
-    first: dict[tuple[Need, ...], str] = {}
-    alike = {name: first.setdefault(groups, name) for name, groups in needs.items()}
-    dependents: dict[str, dict[str, None]] = {}
-    for name, groups in needs.items():
-        for needed in _names(groups):
-            dependents.setdefault(needed, {})[name] = None
-    return Graph(needs, {name: tuple(some) for name, some in dependents.items()}, _depths(needs), alike)
-
-
-def _depths(needs: Mapping[str, tuple[Need, ...]]) -> dict[str, int]:
-    """Iterative, because a configured chain can exceed the recursion limit."""
-    depths: dict[str, int] = {}
-    for start in needs:
-        path = [start]
-        while path:
-            below = dict.fromkeys(_names(needs.get(path[-1], ())))
-            missing = [name for name in below if name in needs and name not in depths]
-            if missing:
-                path.append(missing[0])
-                continue
-            depths[path.pop()] = 1 + max((depths.get(name, 0) for name in below), default=-1)
-    return depths
-
-
-def _names(groups: Iterable[Need]) -> Iterator[str]:
-    for need in groups:
-        yield from need.names
 
 
 class Causes:
@@ -106,7 +51,7 @@ class Causes:
         known = self._roots.get(key)
         if known is None:
             found: dict[str, None] = {}
-            for cause in dict.fromkeys(_names(self.unmet(alike, level))):
+            for cause in dict.fromkeys(names_in(self.unmet(alike, level))):
                 if not self._explains(cause, level):
                     continue
                 own = (cause,) if cause in self._candidates else ()
@@ -133,12 +78,12 @@ def sole_causes(graph: Graph, failing: Mapping[str, Level], names: AbstractSet[s
     return Causes(graph, explained, names)
 
 
-def failing(state: State, held_verdicts: Mapping[str, HeldVerdict] | None = None) -> dict[str, Level]:
+def failing(
+    incidents: Iterable[Incident], held_verdicts: Mapping[str, HeldVerdict] | None = None
+) -> dict[str, Level]:
     """The level of each subject with an open incident, except unknown ones. Flapping counts as down."""
-    levels: dict[str, Level] = {
-        incident.service: Level.DOWN if incident.is_flapping else incident.level
-        for incident in state.incidents.values()
-        if incident.closed_wall == 0.0
+    levels = {
+        one.service: Level.DOWN if one.is_flapping else one.level for one in incidents if not one.closed_wall
     }
     if held_verdicts is None:
         return levels
@@ -149,21 +94,21 @@ def _is_unknown(held: HeldVerdict | None) -> bool:
     return held is None or held.level is Level.UNKNOWN
 
 
-def needed_by(settings: Settings, name: str) -> tuple[str, ...]:
-    """Everything that `name` needs, directly or not, the nearest first."""
-    graph, found, ring = graph_of(settings), dict[str, None](), [name]
+def needed_by(settings: Settings, *names: str) -> tuple[str, ...]:
+    """Everything that one of `names` needs, directly or not, the nearest first."""
+    graph, found, ring = settings.graph, dict[str, None](), dict.fromkeys(names)
     while ring:
-        ring = [n for one in ring for n in dict.fromkeys(_names(graph.needs.get(one, ()))) if n not in found]
-        found.update(dict.fromkeys(ring))
+        ring = {n: None for one in ring for n in names_in(graph.needs.get(one, ())) if n not in found}
+        found.update(ring)
     return tuple(found)
 
 
-def dependents_of(settings: Settings, name: str) -> tuple[str, ...]:
-    """Everything that needs `name`, directly or not, the nearest first."""
-    graph, found, ring = graph_of(settings), dict[str, None](), [name]
+def dependents_of(settings: Settings, *names: str) -> tuple[str, ...]:
+    """Everything that needs one of `names`, directly or not, the nearest first."""
+    graph, found, ring = settings.graph, dict[str, None](), dict.fromkeys(names)
     while ring:
-        ring = [n for one in ring for n in graph.dependents.get(one, ()) if n not in found]
-        found.update(dict.fromkeys(ring))
+        ring = {n: None for one in ring for n in graph.dependents.get(one, ()) if n not in found}
+        found.update(ring)
     return tuple(found)
 
 
@@ -191,10 +136,10 @@ def impact(state: State, settings: Settings, subject: str) -> Impact:
     A need with enough members left is met. A service that runs on (`degraded:`) affects others only if it
     fails.
     """
-    graph = graph_of(settings)
+    graph = settings.graph
     if subject not in graph.dependents:
         return Impact()
-    bad, gone, found = failing(state), {subject: 0}, dict[str, Affected]()
+    bad, gone, found = failing(state.incidents.values()), {subject: 0}, dict[str, Affected]()
     # Dependencies first, so that each service is visited once.
     for name in sorted(dependents_of(settings, subject), key=lambda one: graph.depths[one]):
         need = _lacking(graph.needs[name], gone, bad)

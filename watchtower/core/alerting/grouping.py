@@ -1,7 +1,7 @@
 """Fewer messages for busy or failing channels: digests, and the notice of the hourly limit.
 
 An alert for an idle channel is sent at once. Only alerts queued for a busy channel are grouped, in lane
-order, into its latest unsent digest or a new one.
+order, into its latest unsent digest or a new one. A digest that is refused for its content is halved.
 """
 
 from __future__ import annotations
@@ -11,13 +11,20 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.alerting import muting
+from watchtower.core.alerting import muting, queue
 from watchtower.core.alerting.assignment import channels
-from watchtower.core.alerting.context import Context, is_full
-from watchtower.core.alerting.delivery import FAILURES_MAX, ChannelState
-from watchtower.core.commands import Coalesce, Command, Draft
+from watchtower.core.alerting.context import (
+    Context,
+    is_full,
+    narrowed,
+    notifications_by_subject,
+    queued,
+)
+from watchtower.core.alerting.delivery import FAILURES_MAX, ChannelState, is_filtered
+from watchtower.core.commands import Coalesce, Command, Draft, Split
 from watchtower.core.ledger import outbox
-from watchtower.core.ledger.outbox import DIGEST_SUBJECT, MEMBERS_MAX
+from watchtower.core.ledger.digests import MEMBERS_MAX, SPLIT, can_split, is_part, lanes
+from watchtower.core.ledger.outbox import DIGEST_SUBJECT
 from watchtower.core.ledger.pages import PAGES_SINCE, Pages, is_shared
 from watchtower.core.model import (
     DRILL_PREFIX,
@@ -36,15 +43,13 @@ WAITING_MAX: Final = 3
 APART_MAX: Final = 10
 """Messages refused for their content that are kept apart. With more, the channel seems to refuse all."""
 _LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL, Level.UNKNOWN, Level.UP)
-_SEVERITIES: Final = tuple(Severity)
 
 
 def digests(context: Context) -> Iterator[Command]:
     """Group the queue of each busy channel, and notify it when it reaches its hourly limit."""
     queues: dict[str, list[Notification]] = {}
-    for item in sorted(context.state.notifications.values(), key=lambda item: item.order):
-        if not item.stage.finished:
-            queues.setdefault(item.channel, []).append(item)
+    for item in queued(context):
+        queues.setdefault(item.channel, []).append(item)
     for name, items in queues.items():
         if name in context.settings.channels:
             yield from _outdated(context, items)
@@ -52,6 +57,7 @@ def digests(context: Context) -> Iterator[Command]:
             channel = channels(context)[name]
             yield from _limit_notice(context, channel)
             yield from _digest(context, channel, items)
+            yield from _split(context, channel, items)
 
 
 def _digest(context: Context, channel: ChannelState, items: list[Notification]) -> Iterator[Command]:
@@ -60,9 +66,9 @@ def _digest(context: Context, channel: ChannelState, items: list[Notification]) 
     apart = [item for item in items if item.is_singled_out]
     if 0 < len(apart) <= APART_MAX:
         # What shares a message with them would be refused too, and what follows them would hold a digest up.
-        lanes = {lane for item in apart for lane in _lanes(context.state, item) or {item.lane}}
-        items = [item for item in items if item.lane not in lanes and item not in apart]
-        known = None if known in apart else known
+        held = _held(context.state, apart)
+        items = [item for item in items if item.lane not in held and item not in apart]
+        known = None if known is None or held & lanes(context.state, known) else known
     joining = _joining(items)
     refused = [item.id for item in items if item.kind is NoticeKind.DIGEST and item.failures >= FAILURES_MAX]
     if refused and (channel.trouble or len(apart) > APART_MAX):
@@ -86,25 +92,63 @@ def _coalesced(
 ) -> Coalesce:
     """The command that moves alerts into the `known` digest, or a new one. `page` as in `_by_page`."""
     state, before = context.state, known.members if known else ()
-    members = joining[: MEMBERS_MAX - len(before)]
-    identifier = outbox.notification_id(state, DIGEST_SUBJECT, NoticeKind.DIGEST, joining[0].id, channel.name)
+    room = MEMBERS_MAX - len(before)
+    members = joining if len(joining) <= room else queue.most_urgent(joining, room)
+    # One that was left out of a digest may be the first of the next as well.
+    number = f"{members[0].id}.{state.last_order}"
+    identifier = outbox.notification_id(state, DIGEST_SUBJECT, NoticeKind.DIGEST, number, channel.name)
     identifier = known.id if known else identifier
     alerts = [state.notifications[name] for name in before if name in state.notifications] + members
-    notice = _notice(context, channel, alerts)
-    if channel.is_pager and state.gate >= PAGES_SINCE:
-        notice = replace(notice, page=page or outbox.digest_page(identifier))
     return Coalesce(
         epoch=state.lease.epoch,
-        draft=Draft(
-            id=identifier,
-            channel=channel.name,
-            kind=NoticeKind.DIGEST,
-            sender=channel.turns[0],
-            notice=notice,
-        ),
+        draft=_draft(state, channel, identifier, _notice(context, channel, alerts), page),
         members=tuple(item.id for item in members),
         at_wall=context.now.wall,
     )
+
+
+def _draft(state: State, channel: ChannelState, identifier: str, notice: Notice, page: str) -> Draft:
+    if channel.is_pager and state.gate >= PAGES_SINCE:
+        notice = replace(notice, page=page or outbox.digest_page(identifier))
+    return Draft(
+        id=identifier, channel=channel.name, kind=NoticeKind.DIGEST, sender=channel.turns[0], notice=notice
+    )
+
+
+def _split(context: Context, channel: ChannelState, items: list[Notification]) -> Iterator[Split]:
+    """Halve a digest that is refused for its content, or waits for what is, so that the rest gets through.
+
+    The smallest comes first, once the previous halves were tried: that soon shows a channel that refuses all.
+    """
+    state = context.state
+    filtered = [item for item in items if is_filtered(item)]
+    alone = [item for item in filtered if not can_split(state, item)]
+    if not filtered or len(alone) > APART_MAX:
+        return
+    untried = (
+        one for one in items if is_part(one) and not is_filtered(one) and one.stage is not Stage.UNCERTAIN
+    )
+    held, pending = _held(state, alone), (item for item in items if item.stage is Stage.PENDING)
+    several = [
+        one for one in pending if can_split(state, one) and (is_filtered(one) or held & lanes(state, one))
+    ]
+    if not several or any(outbox.head_of_lane(state, one) for one in untried):
+        return
+    digest = min(several, key=lambda item: len(item.members))
+    # A page that it may have opened is shared by the parts.
+    page = _opens(digest) if outbox.is_waiting(digest) else digest.notice.page or ""
+    members = outbox.worth_sending(state, digest)
+    in_order = list(dict.fromkeys(item.lane for item in members))
+    middle, parts = len(in_order) // 2, []
+    for number, half in enumerate((set(in_order[:middle]), set(in_order[middle:]))):
+        alerts = [item for item in members if item.lane in half]
+        identifier = outbox.notification_id(
+            state, DIGEST_SUBJECT, NoticeKind.DIGEST, f"{digest.id}.{number}", channel.name
+        )
+        notice = replace(_notice(context, channel, alerts), reason=SPLIT)
+        draft = _draft(state, channel, identifier, notice, page)
+        parts.append(replace(draft, members=tuple(item.id for item in alerts)))
+    yield Split(epoch=state.lease.epoch, id=digest.id, parts=tuple(parts))
 
 
 def _by_page(
@@ -118,8 +162,9 @@ def _by_page(
     state = context.state
     if not channel.is_pager or not joining:
         return [("", joining)] if joining else []
-    ahead = {item.lane for item in state.notifications.values() if _is_ahead(state, item, known)}
-    pages = Pages(state) if state.gate >= PAGES_SINCE else None
+    mine = outbox.narrowed(narrowed(context), {item.service for item in joining})
+    ahead = {item.lane for item in mine.notifications.values() if _is_ahead(state, item, known)}
+    pages = Pages(mine) if state.gate >= PAGES_SINCE else None
     found: dict[str, list[Notification]] = {"": []}
     for item in joining:
         if item.lane in ahead or item.kind is NoticeKind.RESOLVED:
@@ -128,7 +173,7 @@ def _by_page(
         inherited = item.notice.page if item.notice.page and is_shared(item.notice.page) else ""
         page = (pages.opened(item.incident, item.channel) or inherited) if pages else ""
         found.setdefault(page, []).append(item)
-    if known is not None and (waiting := _lanes(state, known)):
+    if known is not None and (waiting := lanes(state, known)):
         # Those that follow a member of the known digest can only join that one.
         fits = _opens(known) if len(known.members) + len(joining) <= MEMBERS_MAX else None
         found = {
@@ -144,8 +189,9 @@ def _is_ahead(state: State, item: Notification, known: Notification | None) -> b
     return is_other and outbox.is_unfinished(state, item)
 
 
-def _lanes(state: State, digest: Notification) -> set[str]:
-    return {member.lane for member in outbox.worth_sending(state, digest)}
+def _held(state: State, messages: list[Notification]) -> set[str]:
+    """The lanes that wait for these messages."""
+    return {lane for item in messages for lane in lanes(state, item) or {item.lane}}
 
 
 def _opens(digest: Notification) -> str:
@@ -168,16 +214,17 @@ def _joining(items: list[Notification]) -> list[Notification]:
 
 def _behind(joining: list[Notification], count: int) -> list[Notification]:
     """All but the first `count`, and what follows those in their lanes."""
-    lanes = {item.lane for item in joining[:count]}
-    return [item for item in joining if item.lane not in lanes]
+    first = {item.lane for item in joining[:count]}
+    return [item for item in joining if item.lane not in first]
 
 
 def _unsent_digest(context: Context, channel: str) -> Notification | None:
-    """The latest digest of the channel, if it is still waiting."""
-    lane = outbox.lane_of(DIGEST_SUBJECT, channel)
-    digests = [item for item in context.state.notifications.values() if item.lane == lane]
+    """The latest digest of the channel, if alerts can still join it."""
+    digests = [
+        one for one in notifications_by_subject(context).get(DIGEST_SUBJECT, ()) if one.channel == channel
+    ]
     latest = max(digests, key=lambda item: item.order, default=None)
-    return latest if latest is not None and outbox.is_waiting(latest) else None
+    return latest if latest is not None and outbox.is_waiting(latest) and not is_part(latest) else None
 
 
 def _is_storm(
@@ -203,7 +250,7 @@ def _notice(context: Context, channel: ChannelState, alerts: list[Notification])
         reason=f"grouped: {reason}",
         since_wall=min(item.notice.since_wall for item in alerts),
         at_wall=context.now.wall,
-        severity=min((item.notice.severity for item in alerts), key=_SEVERITIES.index),
+        severity=min((item.notice.severity for item in alerts), key=lambda one: one.rank),
     )
 
 
@@ -222,8 +269,10 @@ def _limit_notice(context: Context, channel: ChannelState) -> Iterator[Command]:
         return
     hour = int(now_wall // HOUR_S)
     identifier = outbox.notification_id(state, "", NoticeKind.CEILING, str(hour), channel.name)
-    existing = (item.id for item in state.notifications.values() if item.kind is NoticeKind.CEILING)
-    if is_full(context) or any(outbox.is_same(known, identifier) for known in existing):
+    existing = (
+        item.id for item in narrowed(context).notifications.values() if item.kind is NoticeKind.CEILING
+    )
+    if is_full(context, channel.name) or any(outbox.is_same(known, identifier) for known in existing):
         return
     notice = Notice(
         level=Level.DEGRADED, reason=reason, since_wall=now_wall, at_wall=now_wall, severity=Severity.WARNING

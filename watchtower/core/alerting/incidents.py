@@ -11,8 +11,8 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core.alerting import announce, dependencies
-from watchtower.core.alerting.context import Context, agreed_finding, notice
+from watchtower.core.alerting import announce, routing
+from watchtower.core.alerting.context import Context, agreed_finding, notice, notifications_of, open_incidents
 from watchtower.core.chaos.builtin import is_catching_up
 from watchtower.core.commands import Close, Command, Draft, Open, Shift
 from watchtower.core.ledger import incidents, outbox, peers
@@ -33,35 +33,33 @@ DEGRADED_STANDS_S: Final = 5.0
 
 
 def transitions(context: Context) -> Iterator[Command]:
-    """The transitions that the verdicts call for: failures first, dependencies before their dependents."""
-    rows, up, depths = context.state.services, Level.UP, dependencies.graph_of(context.settings).depths
-    troubled = [
-        (subject, held)
-        for subject, held in context.view.held_verdicts.items()
-        # Runs four times a second for every service, and is nearly always false.
-        if held.level is not up or ((row := rows.get(subject)) is not None and row.open)
-    ]
-    troubled = [pair for pair in troubled if not _is_after_effect(context, *pair)]
-    troubled.sort(key=lambda pair: (pair[1].level is up, depths.get(pair[0], 0)))
-    for subject, held in troubled:
-        incident = context.state.open_incident(subject)
-        if incident is not None and incident.is_flapping:
-            yield from _of_flapping(context, incident, held)
-            continue
-        move = incidents.move(incident.level if incident else None, held.level)
-        if incident is not None and _has_other_finding(context, incident, held):
-            yield _shift(context, incident, held)  # announce.py notifies of it
-        if move is None or not _stands(subject, held, context.now):
-            continue
-        if incident is not None and move is Move.EASED and _lacks_votes(context, incident, held):
-            continue
-        if incident is None:
-            yield _open(context, subject, held)
-        elif move is Move.RESOLVED:
-            yield _close(context, incident, held.verdict.reason)
-        else:
-            kind = NoticeKind.WORSENED if move is Move.WORSENED else None
-            yield _shift(context, incident, held, kind)
+    """The transitions that the verdicts call for, at most one for each subject, the most urgent first."""
+    verdicts, subjects = context.view.held_verdicts, context.subjects
+    names = verdicts if subjects is None else filter(subjects.__contains__, verdicts if subjects else ())
+    found = {name: command for name in names for command in _of_subject(context, name, verdicts[name])}
+    return routing.in_order(context, found)
+
+
+def _of_subject(context: Context, subject: str, held: HeldVerdict) -> Iterator[Command]:
+    incident = context.state.open_incident(subject)
+    if _is_after_effect(context, subject, held):
+        return
+    if incident is not None and incident.is_flapping:
+        yield from _of_flapping(context, incident, held)
+        return
+    move = incidents.move(incident.level if incident else None, held.level)
+    if incident is not None and _has_other_finding(context, incident, held):
+        yield _shift(context, incident, held)  # announce.py notifies of it
+    if move is None or not _stands(subject, held, context.now):
+        return
+    if incident is None:
+        yield _open(context, subject, held)
+    elif move is Move.RESOLVED:
+        yield _close(context, incident, held.verdict.reason)
+    elif move is Move.WORSENED:
+        yield _shift(context, incident, held, NoticeKind.WORSENED)
+    elif not _lacks_votes(context, incident, held):
+        yield _shift(context, incident, held)
 
 
 def _is_after_effect(context: Context, subject: str, held: HeldVerdict) -> bool:
@@ -87,18 +85,20 @@ def _of_flapping(context: Context, incident: Incident, held: HeldVerdict) -> Ite
     elif level is Level.UP:
         yield _close(context, incident, f"no longer flapping: {held.verdict.reason}")
     else:
-        kind = NoticeKind.SETTLED if announce.is_flapping_announced(context, incident.number) else None
+        kind = NoticeKind.SETTLED if announce.is_flapping_announced(context, incident) else None
         yield _shift(context, replace(incident, is_flapping=False), held, kind)
 
 
 def _stands(subject: str, held: HeldVerdict, now: Instant) -> bool:
     """True when a rule supports the level right now, and has for long enough."""
-    if held.verdict.level is not held.level:
-        return False
+    return held.verdict.level is held.level and now.boot - held.since_boot >= stands_s(subject, held)
+
+
+def stands_s(subject: str, held: HeldVerdict) -> float:
+    """How long the verdict must last before it changes an incident."""
     is_ours = subject == CLUSTER_SUBJECT or subject.startswith(PEER_PREFIX)
     is_mild = held.level in (Level.DEGRADED, Level.PARTIAL)
-    stands_s = DEGRADED_STANDS_S if is_ours and is_mild else STANDS_S
-    return now.boot - held.since_boot >= stands_s
+    return DEGRADED_STANDS_S if is_ours and is_mild else STANDS_S
 
 
 def _lacks_votes(context: Context, incident: Incident, held: HeldVerdict) -> bool:
@@ -183,7 +183,7 @@ def _shift_drafts(
     context: Context, incident: Incident, kind: NoticeKind, content: Notice
 ) -> tuple[Draft, ...]:
     """None if the incident is muted or was never announced; announce.py then treats it as new."""
-    mine = [item for item in context.state.notifications.values() if item.incident == incident.number]
+    mine = notifications_of(context, incident)
     is_announced = any(outbox.announces(context.state, item) for item in mine)
     if not is_announced or announce.mute_reason(context, incident) is not None:
         return ()
@@ -235,9 +235,7 @@ def _close(context: Context, incident: Incident, reason: str) -> Close:
 
 def orphans(context: Context) -> Iterator[Command]:
     """Close incidents of services that were removed, paused or changed to another kind of probe."""
-    for incident in context.state.incidents.values():
-        if not incident.is_open:
-            continue
+    for incident in open_incidents(context):
         if incident.service not in context.view.held_verdicts:
             is_paused = incident.service in context.settings.paused
             yield _close(context, incident, PAUSED if is_paused else GONE)

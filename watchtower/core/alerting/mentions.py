@@ -5,7 +5,7 @@ They come from the configuration alone: from the channel, and from each route th
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from watchtower.core import matching, oncall
@@ -21,6 +21,8 @@ from watchtower.core.settings import Settings
 MENTIONS_MAX: Final = 40
 """In one message: the longest lists of a channel and of a route."""
 EVERYBODY: Final = ("channel", "here")
+_Copies = dict[tuple[int, NoticeKind, float, str], str]
+"""By incident, kind, time and channel of a fallback copy, the channel that it stands in for."""
 
 
 def of_notification(item: Notification, state: State, settings: Settings) -> tuple[str, ...]:
@@ -29,13 +31,18 @@ def of_notification(item: Notification, state: State, settings: Settings) -> tup
     Hours and rotations are those at the time of the alert, so a later attempt mentions the same people.
     """
     alerts = _still_firing(item, state) if item.kind is NoticeKind.DIGEST else [item]
-    return _merged(who for alert in alerts for who in _of_alert(alert, state, settings))
+    copies = {
+        (one.incident, one.kind, one.notice.at_wall, one.channel): one.notice.instead_of
+        for one in state.notifications.values()
+        if one.notice.instead_of
+    }
+    return _merged(who for alert in alerts for who in _of_alert(alert, state, settings, copies))
 
 
 def of_unconfirmed(
     channel: str, services: Iterable[str], settings: Settings, at_wall: float, swaps: Swaps = ()
 ) -> tuple[str, ...]:
-    """The mentions of an alert that `services` are down, from a peer without a majority."""
+    """The mentions of an alert that `services` or the cluster are down, from a peer without a majority."""
     named: list[str] = []
     for name in services:
         level, weight = Level.DOWN, severity(name, Level.DOWN, settings)
@@ -90,27 +97,22 @@ def _still_firing(digest: Notification, state: State) -> list[Notification]:
     ]
 
 
-def _of_alert(item: Notification, state: State, settings: Settings) -> tuple[str, ...]:
+def _of_alert(item: Notification, state: State, settings: Settings, copies: _Copies) -> tuple[str, ...]:
     if not item.kind.is_alert or item.service.startswith(f"{TEST_OUTAGE}/"):
         return ()
     notice, incident = item.notice, state.incidents.get(item.incident)
     alert = (incident.alert if incident else None) or (state.alerts or {}).get(item.service)
     found = matching.facts(item.service, notice.level, notice.severity, settings, alert)
-    return of_facts(found, [item.channel, *_failed(item, state)], settings, notice.at_wall, state.swaps)
+    return of_facts(found, [item.channel, *_failed(item, copies)], settings, notice.at_wall, state.swaps)
 
 
-def _failed(item: Notification, state: State) -> Iterator[str]:
+def _failed(item: Notification, copies: _Copies) -> list[str]:
     """The channels that a fallback copy stands in for. Each copy names only the one before it."""
-    name = item.notice.instead_of
-    before = {
-        one.channel: one.notice.instead_of
-        for one in (state.notifications.values() if name else ())
-        if one.incident == item.incident
-        and (one.kind, one.notice.at_wall) == (item.kind, item.notice.at_wall)
-    }
-    while name:
-        yield name
-        name = before.pop(name, "")
+    name, failed = item.notice.instead_of, []
+    while name and name not in failed:
+        failed.append(name)
+        name = copies.get((item.incident, item.kind, item.notice.at_wall, name), "")
+    return failed
 
 
 def _merged(named: Iterable[str]) -> tuple[str, ...]:

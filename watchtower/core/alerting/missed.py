@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from watchtower.core.alerting.context import Context, is_full
+from watchtower.core.alerting.context import Context, is_full, narrowed
 from watchtower.core.channels import read_by_people
 from watchtower.core.commands import Command, Draft, Enqueue
 from watchtower.core.ledger import outbox
@@ -39,21 +39,24 @@ def missed_summaries(context: Context) -> Iterator[Command]:
     It is retried like any notification, and replaced by a longer one for as long as it waits.
     """
     state = context.state
-    if state.gate < NOTED_SINCE or is_full(context):
+    if state.gate < NOTED_SINCE:
         return
     for name, missed in _missed(context).items():
-        summaries = (one for one in state.notifications.values() if one.kind is NoticeKind.MISSED)
+        if is_full(context, name):
+            continue
+        summaries = outbox.summaries_of(state)
         latest = max((one for one in summaries if one.channel == name), key=_order, default=None)
         before = (
             [state.notifications[key] for key in latest.members if key in state.notifications]
             if latest
             else []
         )
-        if latest is None or not outbox.is_waiting(latest) or len(before) >= MISSED_MAX:
-            yield _summary(context, name, missed[:MISSED_MAX], None)
-        else:
+        room = MISSED_MAX - len(before) if latest and outbox.is_waiting(latest) else 0
+        if latest and room:
             yield context.drop(latest, "more was missed")
-            yield _summary(context, name, [*before, *missed][:MISSED_MAX], latest)
+            yield _summary(context, name, [*before, *missed[:room]], latest)
+        for begin in range(room, len(missed), MISSED_MAX):
+            yield _summary(context, name, missed[begin : begin + MISSED_MAX], None)
 
 
 def summary_channel(settings: Settings, channel: str, *, is_mentioned: bool) -> str:
@@ -79,7 +82,7 @@ def _order(item: Notification) -> int:
 
 def _missed(context: Context) -> dict[str, list[Notification]]:
     """By the channel of its summary, one alert for each incident that is in none yet."""
-    state, settings = context.state, context.settings
+    state, settings = narrowed(context), context.settings
     since_wall = context.now.wall - outbox.MISSED_KEPT_S
     unsent = [
         item

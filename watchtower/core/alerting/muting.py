@@ -12,8 +12,10 @@ again after the cause is resolved, so that it can recover too. Recoveries are ne
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Iterator
 from datetime import datetime
+from functools import cached_property
 from itertools import pairwise
 from typing import Final
 
@@ -47,14 +49,13 @@ from watchtower.core.model import (
     State,
 )
 from watchtower.core.parts import Need
-from watchtower.core.settings import Settings
-from watchtower.core.verdicts import quorum
+from watchtower.core.settings import Service, Settings
+from watchtower.core.verdicts import evaluate, quorum
 
 DAY_S: Final = 86_400.0
 SWEPT_MAX: Final = 200
 """Silences forgotten by one command."""
 _LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL)
-_LATEST_KEPT: Final = 4
 EARLY_S: Final = 1.0
 """By then every peer has probed the dependencies; if all are up, the hold ends early."""
 PAUSES_SINCE: Final = 5
@@ -76,45 +77,45 @@ class _Rule(Struct, frozen=True):
     text: str
 
 
-class _ActiveRules(Struct, frozen=True):
-    """The rules of one kind that are active at one moment, with the inputs that are their cache key."""
+class Silences:
+    """The silences and the maintenance of one moment, for any number of incidents."""
 
-    silences: dict[str, Silence]
-    settings: Settings
-    kind: SilenceKind
-    now_wall: float
-    on: tuple[_Rule, ...]
-    index: Index
+    def __init__(self, state: State, settings: Settings, now_wall: float) -> None:
+        self._state, self._settings, self._now_wall = state, settings, now_wall
 
+    def matching(self, incident: Incident) -> Muted | None:
+        """The maintenance or, failing that, silence that matches. A muted drill would count as missed."""
+        for why, rules, index in () if incident.service.startswith(DRILL_PREFIX) else self._indexed:
+            fitting = (rules[place] for place in index.fitting(_facts(incident, self._settings)))
+            if last := max(fitting, key=lambda rule: (rule.until_wall, rule.text), default=None):
+                return Muted(why=why, text=last.text, until_wall=last.until_wall)
+        return None
 
-_latest: list[_ActiveRules] = []
-"""A cache by identity, as the inputs are not hashable: thousands of incidents are checked at one moment."""
-
-
-def silence_or_maintenance(
-    state: State, settings: Settings, incident: Incident, now_wall: float
-) -> Muted | None:
-    """The active maintenance or, failing that, silence that matches the incident."""
-    return active_maintenance(state, settings, incident, now_wall) or active_silence(
-        state, settings, incident, now_wall
-    )
-
-
-def active_maintenance(state: State, settings: Settings, incident: Incident, now_wall: float) -> Muted | None:
-    """The active maintenance that matches the incident."""
-    active = _active_rules(state, settings, SilenceKind.MAINTENANCE, now_wall)
-    return _last_to_end(MuteReason.MAINTENANCE, active, incident, settings)
+    @cached_property
+    def _indexed(self) -> list[tuple[MuteReason, tuple[_Rule, ...], Index]]:
+        kinds = {MuteReason.MAINTENANCE: SilenceKind.MAINTENANCE, MuteReason.SILENCED: SilenceKind.SILENCE}
+        return [
+            (why, rules, Index(rule.matchers for rule in rules))
+            for why, kind in kinds.items()
+            if (rules := _active_rules(self._state, self._settings, kind, self._now_wall))
+        ]
 
 
-def active_silence(state: State, settings: Settings, incident: Incident, now_wall: float) -> Muted | None:
-    """The active silence that matches the incident."""
-    active = _active_rules(state, settings, SilenceKind.SILENCE, now_wall)
-    return _last_to_end(MuteReason.SILENCED, active, incident, settings)
+@per_pass
+def silences(context: Context) -> Silences:
+    """Those of this pass."""
+    return Silences(context.state, context.settings, context.now.wall)
+
+
+def active_now(state: State, settings: Settings, now_wall: float) -> list[float]:
+    """For each silence and maintenance its end if it is active, else 0."""
+    ends = [one.ends_wall * (one.starts_wall <= now_wall < one.ends_wall) for one in state.silences.values()]
+    return ends + [schedules.open_until(window, now_wall) for window in settings.maintenance]
 
 
 def maintenance_rules(state: State, settings: Settings, now_wall: float) -> tuple[tuple[Matcher, ...], ...]:
     """The matchers of each maintenance that is active, planned or ad hoc."""
-    return tuple(one.matchers for one in _active_rules(state, settings, SilenceKind.MAINTENANCE, now_wall).on)
+    return tuple(one.matchers for one in _active_rules(state, settings, SilenceKind.MAINTENANCE, now_wall))
 
 
 def muted_if_down(rules: tuple[tuple[Matcher, ...], ...], settings: Settings) -> list[str]:
@@ -129,37 +130,17 @@ def muted_if_down(rules: tuple[tuple[Matcher, ...], ...], settings: Settings) ->
 
 def in_maintenance_by_cause(state: State) -> list[Incident]:
     """The open incidents that maintenance of a cause explains."""
-    muted = (one for one in state.incidents.values() if one.is_open and one.muted and one.muted.root)
+    muted = (one for one in state.incidents.values() if one.muted and one.muted.root and one.is_open)
     return [one for one in muted if one.muted and one.muted.why is MuteReason.MAINTENANCE]
 
 
-def _last_to_end(
-    why: MuteReason, active: _ActiveRules, incident: Incident, settings: Settings
-) -> Muted | None:
-    """A fire drill is never muted, because it would count as missed."""
-    if not active.on or incident.service.startswith(DRILL_PREFIX):
-        return None
-    places = active.index.fitting(_facts(incident, settings))
-    fitting = [(active.on[place].until_wall, active.on[place].text) for place in places]
-    until_wall, text = max(fitting, default=(0.0, ""))
-    return Muted(why=why, text=text, until_wall=until_wall) if text else None
-
-
-def _active_rules(state: State, settings: Settings, kind: SilenceKind, now_wall: float) -> _ActiveRules:
-    for known in _latest:
-        is_same = known.silences is state.silences and known.settings is settings
-        if is_same and known.kind is kind and known.now_wall == now_wall:
-            return known
+def _active_rules(state: State, settings: Settings, kind: SilenceKind, now_wall: float) -> tuple[_Rule, ...]:
     rows = (
         _Rule(silence.matchers, silence.ends_wall, _silence_text(silence, settings.alerting.timezone))
         for silence in state.silences.values()
         if silence.kind is kind and silence.starts_wall <= now_wall < silence.ends_wall
     )
-    on = (*rows, *(_planned(settings, now_wall) if kind is SilenceKind.MAINTENANCE else ()))
-    active = _ActiveRules(state.silences, settings, kind, now_wall, on, Index(rule.matchers for rule in on))
-    _latest.insert(0, active)
-    del _latest[_LATEST_KEPT:]
-    return active
+    return (*rows, *(_planned(settings, now_wall) if kind is SilenceKind.MAINTENANCE else ()))
 
 
 def _planned(settings: Settings, now_wall: float) -> Iterator[_Rule]:
@@ -241,24 +222,27 @@ def _could_match(matchers: tuple[Matcher, ...], subject: str, settings: Settings
 # The check before sending
 
 
-def unwanted(state: State, settings: Settings, item: Notification, now_wall: float) -> str:
-    """Why an unsent notification must no longer be sent, or ""."""
+def unwanted(
+    state: State, settings: Settings, item: Notification, now_wall: float, active: Silences | None = None
+) -> str:
+    """Why an unsent notification must no longer be sent, or "". `active` saves time if many are checked."""
+    active = active or Silences(state, settings, now_wall)
     if item.kind is NoticeKind.POST:
         return "" if posts.post_of(state, item) else "the post was deleted"
     # Routing never chooses such a channel, but a reload can hand one with a queue to a status page.
     if item.kind is not NoticeKind.TEST and settings.is_public(item.channel):
         return "the channel now belongs to a status page"
     if item.kind is NoticeKind.DIGEST:
-        return _unwanted_digest(state, settings, item, now_wall)
+        return _unwanted_digest(state, item, active)
     if item.kind is NoticeKind.AUDIT and state.audit and state.audit.at_wall != item.notice.at_wall:
         return "there is a newer audit"
     if item.kind is NoticeKind.CEILING:
         has_ended = now_wall // HOUR_S > item.notice.at_wall // HOUR_S
         return "the hour that it is about has ended" if has_ended else ""
-    return _unwanted_alert(state, settings, item, now_wall)
+    return _unwanted_alert(state, item, active)
 
 
-def _unwanted_alert(state: State, settings: Settings, item: Notification, now_wall: float) -> str:
+def _unwanted_alert(state: State, item: Notification, active: Silences) -> str:
     if item.kind is NoticeKind.RESOLVED or not item.kind.is_of_incident:
         return ""
     incident = state.incidents.get(item.incident)
@@ -268,11 +252,11 @@ def _unwanted_alert(state: State, settings: Settings, item: Notification, now_wa
         return "its end was reported while there was no quorum"
     if incident.ack is not None and item.kind.is_follow_up:
         return f"acknowledged by {incident.ack.by}"
-    why = silence_or_maintenance(state, settings, incident, now_wall)
+    why = active.matching(incident)
     return why.text if why else ""
 
 
-def _unwanted_digest(state: State, settings: Settings, digest: Notification, now_wall: float) -> str:
+def _unwanted_digest(state: State, digest: Notification, active: Silences) -> str:
     """A digest waits until its unwanted members have been withdrawn.
 
     One that may have been delivered cannot change, and is retried while any member is wanted.
@@ -283,9 +267,7 @@ def _unwanted_digest(state: State, settings: Settings, digest: Notification, now
         for one in outbox.worth_sending(state, digest)
         if not one.kind.is_alert or outbox.is_open(state, one)
     ]
-    whys = [
-        unwanted(state, settings, member, now_wall) or _recorded_reason(state, member) for member in members
-    ]
+    whys = [_unwanted_alert(state, member, active) or _recorded_reason(state, member) for member in members]
     if all(whys):
         return "all its alerts are resolved or muted"
     found = "" if digest.arrival is not Arrival.NO else next((why for why in whys if why), "")
@@ -319,7 +301,7 @@ def suppressed(context: Context, incident: Incident) -> Muted | None:
         return _by_acknowledgement(context, incident)
     if why := _by_planned_work(context, incident, _MENTIONED, MuteReason.SUPPRESSED):
         return why
-    until_wall = _limit_wall(context, incident)
+    until_wall = limit_wall(context, incident)
     if context.now.wall >= until_wall:
         return _by_acknowledgement(context, incident)
     number, text = _root_of(context, incident, causes)
@@ -330,7 +312,7 @@ def _roots(context: Context, incident: Incident) -> tuple[str, ...]:
     return _causes(context, incident.severity).roots(incident.service, incident.level)
 
 
-def _limit_wall(context: Context, incident: Incident) -> float:
+def limit_wall(context: Context, incident: Incident) -> float:
     """When the grouping ends. A time in the future came from a wrong clock and must not extend it."""
     grouped, now_wall = incident.grouped, context.now.wall
     since_wall = (
@@ -416,16 +398,40 @@ def held(context: Context, incident: Incident) -> Muted | None:
         is_early = is_first and context.now.wall - incident.opened_wall >= EARLY_S
         if is_early and all(_is_safe(context, need) for need in service.needs):
             return None
+        if not is_first:
+            hold_s += _reprobed_within_s(context, service, 0)
         until_wall = min(before.until_wall, context.now.wall + hold_s)
         return _holding(context, until_wall, before.text, before.root)
     if before is None or not before.is_grouped or _roots(context, incident):  # the limit has ended it
         return None
     root = context.state.incidents.get(before.root)
+    hold_s += _reprobed_within_s(context, service, before.root)
     how = "is resolved" if root is None or not root.is_open else "is no longer its cause"
     name = _named(root) if root else f"#{before.root}"
     return _holding(
         context, context.now.wall + hold_s, f"waiting up to {hold_s:g} s: {name} {how}", before.root
     )
+
+
+def _reprobed_within_s(context: Context, service: Service, root: int) -> int:
+    """How much longer than usual the votes on `service` may predate the recovery of the incident `root`."""
+    count = _failed_with(context, root)
+    if count <= dependencies.PROBES_PER_S:
+        return 0
+    # Twice the time of the probes, because their votes and transitions are as many.
+    early_s = 2 * count / dependencies.PROBES_PER_S if count <= dependencies.PROBES_MAX else math.inf
+    return math.ceil(min(early_s, evaluate.probed_within_s(service), context.settings.alerting.suppress_s))
+
+
+@per_pass
+def _failed_with(context: Context, number: int) -> int:
+    """How many dependents were failing when that incident ended; if it is unknown, how many can have been."""
+    state, root = context.state, context.state.incidents.get(number)
+    if root is None:
+        return len(context.settings.graph.needs)
+    since_wall = (root.closed_wall or context.now.wall) - context.settings.alerting.hold_s
+    rows = map(state.service, dependencies.dependents_of(context.settings, root.service))
+    return sum(row.open or max(row.turns, default=0.0) >= since_wall for row in rows)
 
 
 def grouping_note(context: Context, incident: Incident) -> str:
@@ -459,31 +465,38 @@ def _may_explain(context: Context, root: Incident, announced: Incident) -> bool:
 @per_pass
 def _causes(context: Context, severity: Severity) -> Causes:
     """The causes that may suppress an incident of `severity`. One such member of a need is enough."""
-    state, unknown, failing = context.state, _undeliverable(context), _failing(context)
-    severities = _SEVERITIES[: _SEVERITIES.index(severity) + 1]
+    state, unknown, failing = context.state, undeliverable_causes(context), _failing(context)
+    severities = _SEVERITIES[: severity.rank + 1]
     candidates = {name for name in failing if _may_suppress(state.open_incident(name), severities, unknown)}
-    return Causes(dependencies.graph_of(context.settings), failing, candidates)
+    return Causes(context.settings.graph, failing, candidates)
+
+
+def is_starting(context: Context) -> bool:
+    """Votes arrive service by service after a start, and those on a cause may be the last."""
+    return context.now.boot - context.view.started_boot < AWAITED_S
 
 
 @per_pass
 def _failing(context: Context) -> dict[str, Level]:
-    """Votes arrive service by service after a start, and those on a cause may be the last."""
-    is_starting = context.now.boot - context.view.started_boot < AWAITED_S
-    levels = dependencies.failing(context.state, None if is_starting else context.view.held_verdicts)
-    return {name: level for name, level in levels.items() if name in context.view.held_verdicts}
+    """Those of the failing services that the subjects of this pass need."""
+    settings, held = context.settings, context.view.held_verdicts
+    subjects = settings.graph.needs if context.subjects is None else context.subjects
+    needed = (name for name in dependencies.needed_by(settings, *subjects) if name in held)
+    opened = filter(None, map(context.state.open_incident, needed))
+    return dependencies.failing(opened, None if is_starting(context) else held)
 
 
 @per_pass
 def _planned_causes(context: Context, kinds: tuple[MuteReason, ...]) -> Causes:
     """The causes that are muted for one of these reasons, and explain without the help of any other."""
-    graph, failing = dependencies.graph_of(context.settings), _failing(context)
-    muted = {name for name in failing if name in graph.dependents and _planned_work(context, name, kinds)}
+    graph, failing = context.settings.graph, _failing(context)
+    muted = {name for name in failing if _planned_work(context, name, kinds)}
     return dependencies.sole_causes(graph, failing, muted)
 
 
 def _planned_work(context: Context, name: str, kinds: tuple[MuteReason, ...]) -> Muted | None:
     incident = context.state.open_incident(name)
-    why = incident and silence_or_maintenance(context.state, context.settings, incident, context.now.wall)
+    why = incident and silences(context).matching(incident)
     return why if why and why.why in kinds else None
 
 
@@ -492,16 +505,20 @@ def _acknowledged_causes(context: Context, severity: Severity) -> Causes:
     state, failing, severities = (
         context.state,
         _failing(context),
-        _SEVERITIES[: _SEVERITIES.index(severity) + 1],
+        _SEVERITIES[: severity.rank + 1],
     )
     opened = filter(None, map(state.open_incident, failing))
     candidates = {one.service for one in opened if one.ack and one.severity in severities}
-    return Causes(dependencies.graph_of(context.settings), failing, candidates)
+    return Causes(context.settings.graph, failing, candidates)
 
 
 @per_pass
-def _undeliverable(context: Context) -> frozenset[int]:
-    return delivery.unknown(context.state, context.now.wall)
+def undeliverable_causes(context: Context) -> frozenset[int]:
+    """The incidents of needed services that nobody can be notified of."""
+    needed = context.settings.graph.dependents
+    if not needed or not delivery.has_any_failed(context.state):
+        return frozenset()
+    return delivery.unknown(outbox.narrowed(context.state, needed), context.now.wall)
 
 
 def _may_suppress(root: Incident | None, severities: tuple[Severity, ...], unknown: frozenset[int]) -> bool:

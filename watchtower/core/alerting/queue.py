@@ -1,38 +1,80 @@
 """Which of the queued notifications may be sent next, and in which order.
 
-A lane keeps the order for one service. Across services, alerts go before recoveries, reminders and
-summaries.
+A lane keeps the order for one service, and each channel sends on its own. Within a channel the order is that
+of priority.py, in which recoveries, reminders and summaries can wait.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from itertools import islice
 from typing import Final
 
+from watchtower.core.alerting import dependencies
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.pages import Pages
 from watchtower.core.model import ChannelRow, NoticeKind, Notification, Stage, State
+from watchtower.core.priority import SHARE, Priority, by_priority, priority
+from watchtower.core.settings import Settings
 
 _CAN_WAIT: Final = (NoticeKind.RESOLVED, NoticeKind.MISSED, NoticeKind.REMINDER)
 
 
-def sendable(state: State) -> list[Notification]:
+def priority_of(item: Notification) -> Priority:
+    """Its own, whatever waits for it."""
+    return priority(item.notice.severity, (item.channel,), can_wait=item.kind in _CAN_WAIT)
+
+
+def most_urgent(items: list[Notification], count: int) -> list[Notification]:
+    """The first `count` of these, which are oldest first. None overtakes another of its lane."""
+    ranks = _lane_ranks(items)
+    return list(islice(by_priority(items, lambda item: (ranks[item.lane], ())), count))
+
+
+def sendable(state: State, settings: Settings) -> list[Notification]:
     """The unfinished notifications that wait for no other, the first to send first."""
-    queued = [item for item in state.notifications.values() if not item.stage.finished]
+    queued = state.queued()
     if not queued:
         return []
-    heads = outbox.lane_heads(state)
-    urgent = {part.lane for item in queued for part in _parts(state, item) if part.kind not in _CAN_WAIT}
+    heads, held, ranks = outbox.lane_heads(state), _held(state, queued), _ranks(state, settings, queued)
 
-    def turn(item: Notification) -> tuple[int, bool, int]:
+    def turn(item: Notification) -> tuple[int, int, int]:
         # After a permanent error the least refused goes first: one refused for its content would block all.
-        is_troubled = bool(state.channels.get(item.channel, ChannelRow()).trouble)
-        can_wait = all(part.lane not in urgent for part in _parts(state, item))
-        return item.failures if is_troubled or item.is_singled_out else 0, can_wait, item.order
+        row = state.channels.get(item.channel, ChannelRow())
+        rank = -1 if _is_owed_a_turn(item, row) else ranks[item.id]
+        return item.failures if row.trouble or item.is_singled_out else 0, rank, item.order
 
-    held = _held(state, queued)
     return sorted(
         (item for item in queued if outbox.is_next(state, item, heads) and item.id not in held), key=turn
     )
+
+
+def _is_owed_a_turn(item: Notification, row: ChannelRow) -> bool:
+    """Every SHARE-th message of a channel is the oldest, if that has waited for all those in between."""
+    return (row.hour_sent + 1) % SHARE == 0 and sum(
+        wall > item.created_wall for wall in row.recent
+    ) >= SHARE - 1
+
+
+def _lane_ranks(items: Iterable[Notification]) -> dict[str, int]:
+    ranks: dict[str, int] = {}
+    for item in items:
+        rank = priority_of(item)[0]
+        ranks[item.lane] = min(rank, ranks.get(item.lane, rank))
+    return ranks
+
+
+def _ranks(state: State, settings: Settings, queued: list[Notification]) -> dict[str, int]:
+    """By id. A message is as urgent as any later one that waits for it, or whose cause it may be about."""
+    ranks, lanes = dict[str, int](), dict[str, int]()
+    for item in sorted(queued, key=lambda item: -item.order):
+        parts = _parts(state, item) or [item]
+        own = _lane_ranks(parts)
+        rank = ranks[item.id] = min(*own.values(), *(lanes.get(lane, one) for lane, one in own.items()))
+        needed = dependencies.needed_by(settings, *(part.service for part in parts))
+        for lane in (*own, *(outbox.lane_of(name, item.channel) for name in needed)):
+            lanes[lane] = min(rank, lanes.get(lane, rank))
+    return ranks
 
 
 def _parts(state: State, item: Notification) -> list[Notification]:
@@ -51,6 +93,6 @@ def _held(state: State, queued: list[Notification]) -> set[str]:
     ends = [item for item in queued if item.kind is NoticeKind.RESOLVED and item.channel in busy]
     if not ends:
         return set()
-    known = Pages(state)
+    known = Pages(outbox.narrowed(state, {item.service for item in (*claimed, *ends)}))
     keys = {(item.channel, known.key(item) if item.incident else item.notice.page) for item in claimed}
     return {item.id for item in ends if (item.channel, known.key(item)) in keys}

@@ -6,20 +6,24 @@ A service's own `alert:` wins. Otherwise the first matching route applies, and l
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
+from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core import matching, oncall, schedules, selfcheck
-from watchtower.core.alerting.context import Context, per_pass
+from watchtower.core.alerting.context import Context, per_pass, severity_now
 from watchtower.core.alerting.context import severity as severity_of
 from watchtower.core.alerts import Alert
 from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.matching import Facts
 from watchtower.core.model import DRILL_PREFIX, Incident, Level, Notification, Severity
+from watchtower.core.priority import Priority, by_priority, causes_first, priority
 from watchtower.core.rotations import Swaps
 from watchtower.core.settings import CHANNEL_PREFIX, Route, Service, Settings
+
+_T = TypeVar("_T")
 
 
 class Recipient(Struct, frozen=True, kw_only=True):
@@ -76,11 +80,12 @@ def audience(
     alert: Alert | None = None,
     swaps: Swaps = (),
     broken: Collection[str] = (),
+    index: matching.Index | None = None,
 ) -> Audience:
     """The audience of an incident of `subject` at `at_wall`. That of a channel avoids the `broken` ones."""
     named = by_subject(subject, settings, broken)
     if named is None:
-        named = by_routes(matching.facts(subject, level, severity, settings, alert), settings, at_wall)
+        named = by_routes(matching.facts(subject, level, severity, settings, alert), settings, at_wall, index)
     return resolved(named, settings, swaps, at_wall)
 
 
@@ -105,20 +110,24 @@ def by_subject(subject: str, settings: Settings, broken: Collection[str] = ()) -
     return _merge((fixed,), settings) if fixed is not None else None
 
 
-def by_routes(found: Facts, settings: Settings, at_wall: float) -> Audience:
+def by_routes(
+    found: Facts, settings: Settings, at_wall: float, index: matching.Index | None = None
+) -> Audience:
     """The audience according to the routes, or the default if none matches. It is not `resolved` yet."""
     matches = []
-    for number, route in fitting(found, settings, at_wall):
+    for number, route in fitting(found, settings, at_wall, index):
         repeat_s = settings.alerting.repeat_s if route.repeat_s is None else route.repeat_s
         matches.append(_named(name(number, route), route.notify, repeat_s))
     return _merge(tuple(matches) or (_default(settings),), settings)
 
 
-def fitting(found: Facts, settings: Settings, at_wall: float) -> Iterator[tuple[int, Route]]:
-    """The routes that apply, with their numbers."""
-    for number, route in enumerate(settings.routes, 1):
-        if is_fit(route, found, at_wall):
-            yield number, route
+def fitting(
+    found: Facts, settings: Settings, at_wall: float, index: matching.Index | None = None
+) -> Iterator[tuple[int, Route]]:
+    """The routes that apply, with their numbers. An `index` of their matchers saves trying them all."""
+    for place in index.fitting(found) if index else range(len(settings.routes)):
+        if is_fit(route := settings.routes[place], found, at_wall):
+            yield place + 1, route
             if not route.is_continued:
                 return
 
@@ -173,7 +182,13 @@ def _audience_now(context: Context, subject: str, level: Level, severity: Severi
         alert=(context.state.alerts or {}).get(subject),
         swaps=context.state.swaps,
         broken=broken_channels(context),
+        index=_route_index(context),
     )
+
+
+@per_pass
+def _route_index(context: Context) -> matching.Index:
+    return matching.Index(route.match for route in context.settings.routes)
 
 
 @per_pass
@@ -185,6 +200,24 @@ def broken_channels(context: Context) -> tuple[str, ...]:
 def channels(context: Context, incident: Incident) -> tuple[str, ...]:
     """The channels that get the first alert of `incident`."""
     return of(context, incident).at_once
+
+
+@per_pass
+def priority_of(context: Context, subject: str) -> Priority:
+    """That of the alert which its verdict calls for, or else of the end of its latest incident."""
+    held, state = context.view.held_verdicts.get(subject), context.state
+    incident = state.incidents.get(state.service(subject).incident)
+    level = held.level if held else Level.UP
+    if incident is not None and level in (Level.UP, Level.UNKNOWN):
+        return priority(incident.severity, channels(context, incident), can_wait=level is Level.UP)
+    severity = severity_now(context, subject, level)
+    return priority(severity, _audience_now(context, subject, level, severity).at_once)
+
+
+def in_order(context: Context, work: Mapping[str, _T]) -> Iterator[_T]:
+    """The work for some subjects, in the order of priority.py."""
+    order = by_priority(work, lambda subject: priority_of(context, subject))
+    return (work[name] for name in causes_first(order, work.keys(), context.settings.graph.needs))
 
 
 def in_charge(context: Context, incident: Incident, item: Notification) -> tuple[str, ...]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from watchtower.core.alerts import ALERTS_SINCE, Alert, is_misdated, merged
@@ -54,7 +55,8 @@ def _put_at_limit(state: State, news: dict[str, Alert]) -> Applied:
 
 
 def _size_bytes(alerts: dict[str, Alert]) -> int:
-    return sum(one.size_bytes for one in alerts.values())
+    """The sum of their sizes: that of their list, without its brackets and commas."""
+    return len(msgspec.json.encode(list(alerts.values()))) - 1 - max(1, len(alerts))
 
 
 def has_ended(state: State, subject: str, at_wall: float) -> bool:

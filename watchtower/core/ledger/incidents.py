@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from watchtower.core.commands import AddNote, Close, Draft, Mute, Open, Shift
 from watchtower.core.ledger import outbox, pages
+from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import (
     AUTHOR_MAX,
     Grouped,
@@ -30,7 +31,6 @@ from watchtower.core.model import (
     finding_of,
 )
 
-CLOSED_KEPT: Final = 200
 TIMELINE_KEPT: Final = 50
 TURNS_KEPT: Final = 60
 ALTERNATIONS: Final = 3
@@ -80,8 +80,9 @@ def move(current: Level | None, verdict: Level) -> Move | None:
     return MOVES.get((current, verdict))
 
 
-def opened(state: State, command: Open) -> State:
+def opened(transaction: Transaction, command: Open) -> None:
     """Add a new incident and its notifications."""
+    state = transaction.state
     number = state.last_incident + 1
     incident = Incident(
         number=number,
@@ -101,17 +102,15 @@ def opened(state: State, command: Open) -> State:
     if command.muted is not None:
         incident = noted(incident, command.at_wall, f"not told: {command.muted.text}")
     row = replace(_turned(state.service(command.service), command.at_wall), incident=number, open=True)
-    state = replace(
-        state,
-        last_incident=number,
-        incidents={**state.incidents, number: incident},
-        services={**state.services, command.service: row},
-    )
-    return outbox.enqueue(state, number, command.service, _with_evidence(command), command.at_wall)
+    transaction.state = replace(state, last_incident=number)
+    transaction.put_incident(incident)
+    transaction.put_service(command.service, row)
+    outbox.add(transaction, number, command.service, _with_evidence(command), command.at_wall)
 
 
-def shifted(state: State, incident: Incident, command: Shift) -> State:
+def shifted(transaction: Transaction, incident: Incident, command: Shift) -> None:
     """Change the level or the finding of an open incident."""
+    state = transaction.state
     is_worse = move(incident.level, command.level) is Move.WORSENED
     finding = finding_of(command.evidence)
     is_other = finding != finding_of(incident.evidence)
@@ -130,10 +129,9 @@ def shifted(state: State, incident: Incident, command: Shift) -> State:
     if is_worse or (is_other and incident.level is command.level and alternated_wall(changed) is None):
         changed = replace(changed, ack=None)
     if (incident.level is Level.UP) is not (command.level is Level.UP):
-        row = _turned(state.service(command.service), command.at_wall)
-        state = replace(state, services={**state.services, command.service: row})
-    state = replace(state, incidents={**state.incidents, incident.number: changed})
-    return outbox.enqueue(state, incident.number, command.service, _with_evidence(command), command.at_wall)
+        transaction.put_service(command.service, _turned(state.service(command.service), command.at_wall))
+    transaction.put_incident(changed)
+    outbox.add(transaction, incident.number, command.service, _with_evidence(command), command.at_wall)
 
 
 def worst_of(incident: Incident) -> Worst:
@@ -161,11 +159,10 @@ def alternated_wall(incident: Incident) -> float | None:
     return walls[-1]
 
 
-def muted(state: State, incident: Incident, command: Mute) -> State:
+def muted(incident: Incident, command: Mute) -> Incident:
     """Mute or unmute an incident and note that in its timeline."""
     line = f"not told: {command.muted.text}" if command.muted else "told from now on"
-    changed = noted(with_muting(incident, command.muted, command.at_wall), command.at_wall, line)
-    return replace(state, incidents={**state.incidents, incident.number: changed})
+    return noted(with_muting(incident, command.muted, command.at_wall), command.at_wall, line)
 
 
 def with_muting(incident: Incident, why: Muted | None, at_wall: float) -> Incident:
@@ -247,8 +244,8 @@ def _with_evidence(command: Open | Shift) -> tuple[Draft, ...]:
     )
 
 
-def closed(state: State, incident: Incident, command: Close, *, sender: str) -> State:
-    """Close an incident at its worst, cancel its unsent notifications and queue the recoveries."""
+def closed(transaction: Transaction, incident: Incident, command: Close) -> None:
+    """Close an incident at its worst and queue the recoveries. pruning.py cancels what is unsent."""
     step = Step(at_wall=command.at_wall, level=Level.UP, reason=command.reason)
     worst = worst_of(incident)
     ended = replace(
@@ -262,21 +259,16 @@ def closed(state: State, incident: Incident, command: Close, *, sender: str) -> 
         is_flapping=False,
         timeline=(*incident.timeline, step)[-TIMELINE_KEPT:],
     )
-    row = state.service(command.service)
+    row = transaction.state.service(command.service)
     if incident.level is not Level.UP:
         row = _turned(row, command.at_wall)
-    row = replace(row, open=False)
-    state = replace(
-        state,
-        incidents={**state.incidents, incident.number: ended},
-        services={**state.services, command.service: row},
-    )
-    drafts = _resolved_drafts(state, incident, command, sender)
-    state = outbox.enqueue(state, incident.number, command.service, drafts, command.at_wall)
-    return _without_old(outbox.tidy(state))
+    transaction.put_incident(ended)
+    transaction.put_service(command.service, replace(row, open=False))
+    drafts = _resolved_drafts(transaction, incident, command)
+    outbox.add(transaction, incident.number, command.service, drafts, command.at_wall)
 
 
-def _resolved_drafts(state: State, incident: Incident, command: Close, sender: str) -> tuple[Draft, ...]:
+def _resolved_drafts(transaction: Transaction, incident: Incident, command: Close) -> tuple[Draft, ...]:
     """One recovery per channel that may have been notified. Only `apply` can know these without a race.
 
     A page that stays open for other incidents gets none.
@@ -284,26 +276,15 @@ def _resolved_drafts(state: State, incident: Incident, command: Close, sender: s
     notice, kind, number = command.notice, NoticeKind.RESOLVED, str(incident.number)
     if notice is None:
         return ()
+    state, items = transaction.state, transaction.notifications_of(incident.number)
     return tuple(
         Draft(
             id=outbox.notification_id(state, incident.service, kind, number, channel),
             channel=channel,
             kind=kind,
-            sender=sender,
+            sender=state.lease.holder,
             notice=notice,
         )
-        for channel in outbox.notified_channels(state, incident.number)
-        if not pages.stays_open(state, incident.number, channel)
+        for channel in outbox.notified_channels(state, items)
+        if not pages.stays_open(transaction, incident.number, channel)
     )
-
-
-def _without_old(state: State) -> State:
-    """Keep the newest CLOSED_KEPT closed incidents, and those whose notifications or summaries are unsent."""
-    ended = sorted(number for number, incident in state.incidents.items() if not incident.is_open)
-    busy = {item.incident for item in state.notifications.values() if outbox.is_unfinished(state, item)}
-    busy |= {item.incident for item in outbox.unmentioned(state)} if len(ended) > CLOSED_KEPT else set()
-    drop = [number for number in ended[: max(0, len(ended) - CLOSED_KEPT)] if number not in busy]
-    if not drop:
-        return state
-    incidents = {number: kept for number, kept in state.incidents.items() if number not in drop}
-    return replace(state, incidents=incidents)

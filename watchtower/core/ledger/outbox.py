@@ -1,4 +1,4 @@
-"""The outbox: notifications in the ledger, from enqueueing through claim and settlement to pruning.
+"""The outbox: notifications in the ledger, from enqueueing through claim to settlement.
 
 Lanes keep order per service and channel. A claim is a compare-and-set on the attempt. A failure counts only
 from the current claim, `accepted` from any. A possible delivery is never forgotten. A digest stands for its
@@ -8,7 +8,8 @@ members, which are unfinished until it is finished. See docs/internals/alerting.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import Final
 
 from msgspec import UNSET
@@ -18,6 +19,7 @@ from watchtower.core import commands as c
 from watchtower.core import model
 from watchtower.core.commands import Draft, Entry
 from watchtower.core.ledger.peers import DONE, POLICY_CHANGED, Applied, refuse
+from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import (
     AUTHOR_MAX,
     DRILL_PREFIX,
@@ -35,11 +37,16 @@ from watchtower.core.model import (
 )
 
 UNFINISHED_MAX: Final = 2_000
-FINISHED_KEPT: Final = 300
-ATTEMPTS_KEPT: Final = 10
-_REPEATED: Final = (NoticeKind.REMINDER, NoticeKind.WORSENED, NoticeKind.CHANGED)
+RESERVED: Final = 50
+"""Places that each channel has even in a full outbox, so that the backlog of another cannot shut it out."""
+RESERVED_SINCE: Final = 9
+REPEATED: Final = frozenset((NoticeKind.REMINDER, NoticeKind.WORSENED, NoticeKind.CHANGED))
+_WITHDRAWN: Final = frozenset((Stage.CANCELLED, Stage.SUPERSEDED))
 _NEVER_SHED: Final = (NoticeKind.RESOLVED, NoticeKind.DIGEST, NoticeKind.TEST, NoticeKind.POST)
 TransitionKey = tuple[int, NoticeKind, float | Level, str]
+ATTEMPTS_KEPT: Final = 10
+DURATIONS_SINCE: Final = 6
+"""The first command version in which an attempt records how long it took."""
 _STAGE_AFTER: Final = {
     Outcome.NOT_SENT: Stage.PENDING,
     Outcome.REJECTED: Stage.PENDING,
@@ -51,15 +58,10 @@ MARKED_SINCE: Final = 3
 """The first command version with a mark in ids. Older incidents keep unmarked ids until they end."""
 _MARK_CHARS: Final = 8
 _PLAIN_CHARS: Final = 16
-MEMBERS_MAX: Final = 1_000
 DIGEST_SUBJECT: Final = "*"
 """The subject of digests; not a valid service name."""
 RETRACTS_SINCE: Final = 5
 """The first command version in which alerts can be retracted."""
-DURATIONS_SINCE: Final = 6
-"""The first command version in which an attempt records how long it took."""
-OPENERS_SINCE: Final = 7
-"""The first command version that keeps what has opened a page, and the copies of what it keeps."""
 STORMS_SINCE: Final = 5
 """The first command version in which digests overtake each other, missed alerts are kept for their summary,
 and a delivery does not end a Retry-After."""
@@ -70,22 +72,30 @@ TESTS_MAX: Final = 200
 
 
 def enqueue(state: State, incident: int, service: str, drafts: Iterable[Draft], at_wall: float) -> State:
+    """As `add`, in a transaction of its own."""
+    transaction = Transaction(state)
+    add(transaction, incident, service, drafts, at_wall)
+    return transaction.state
+
+
+def add(
+    transaction: Transaction, incident: int, service: str, drafts: Iterable[Draft], at_wall: float
+) -> None:
     """Add the drafts as pending notifications, skipping known ids. A full outbox sheds and counts them.
 
     Never shed are recoveries (at most one per lane), digests (which make room), tests and posts (limited).
     """
-    notifications = dict(state.notifications)
-    order, shed, unfinished = state.last_order, state.shed, _unfinished(state)
     for draft in drafts:
-        if draft.id in notifications:
+        state = transaction.state
+        if draft.id in state.notifications:
             continue
-        if unfinished >= UNFINISHED_MAX and draft.kind not in _NEVER_SHED:
-            shed += 1
+        if draft.kind not in _NEVER_SHED and is_full(transaction.queued, draft.channel, state.gate):
+            transaction.state = replace(state, shed=state.shed + 1)
             continue
-        order, unfinished = order + 1, unfinished + (draft.kind is not NoticeKind.TEST)
-        notifications[draft.id] = Notification(
+        transaction.state = replace(state, last_order=state.last_order + 1)
+        item = Notification(
             id=draft.id,
-            order=order,
+            order=state.last_order + 1,
             incident=incident,
             service=service,
             kind=draft.kind,
@@ -96,15 +106,16 @@ def enqueue(state: State, incident: int, service: str, drafts: Iterable[Draft], 
             created_wall=at_wall,
             members=draft.members,
         )
-    return replace(state, notifications=notifications, last_order=order, shed=shed)
+        transaction.put_notification(item)
 
 
-def assign(state: State, command: c.Assign) -> Applied:
-    """Change the sender. The owner of a current claim may still finish."""
-    item = state.notifications.get(command.id)
+def assign(transaction: Transaction, command: c.Assign) -> str:
+    """Change the sender, or say why not. The owner of a current claim may still finish."""
+    item = transaction.state.notifications.get(command.id)
     if item is None or item.stage.finished:
-        return state, refuse("no such unfinished notification")
-    return _put(state, replace(item, sender=command.sender)), DONE
+        return "no such unfinished notification"
+    transaction.put_notification(replace(item, sender=command.sender))
+    return ""
 
 
 def claim(state: State, entry: Entry, command: c.Claim) -> Applied:
@@ -144,7 +155,7 @@ def _claim_refusal(state: State, entry: Entry, command: c.Claim, item: Notificat
 
 
 def settle(state: State, entry: Entry, command: c.Settle) -> Applied:
-    """Record the outcome of an attempt, then cancel what is obsolete."""
+    """Record the outcome of an attempt. pruning.py then cancels what is obsolete."""
     item = state.notifications.get(command.id)
     if item is None or command.attempt > item.attempt:
         return state, refuse("no such attempt")
@@ -158,7 +169,7 @@ def settle(state: State, entry: Entry, command: c.Settle) -> Applied:
     if settled == item:
         return state, refuse("nothing changes")
     state = _put(state, _recorded(state, settled, entry, command))
-    return tidy(_with_channel(state, item.channel, command)), DONE
+    return _with_channel(state, item.channel, command), DONE
 
 
 def _with_channel(state: State, name: str, command: c.Settle) -> State:
@@ -218,22 +229,23 @@ def _recorded(state: State, item: Notification, entry: Entry, command: c.Settle)
     )
 
 
-def drop(state: State, command: c.Drop) -> Applied:
-    """Withdraw an unsent notification, also from its unsent digest."""
-    item = state.notifications.get(command.id)
-    if item is None or not never_left(state, item):
-        return state, refuse("no such notification that never left")
-    rows = dict(state.notifications)
-    rows[item.id] = replace(item, stage=Stage.CANCELLED, dropped=command.reason[:200])
-    digest = rows.get(item.digest)
-    if digest is not None:
-        left = tuple(member for member in digest.members if member != item.id)
-        rows[digest.id] = replace(digest, members=left, stage=digest.stage if left else Stage.CANCELLED)
-    return tidy(replace(state, notifications=rows)), DONE
-
-
 def _put(state: State, item: Notification) -> State:
     return replace(state, notifications={**state.notifications, item.id: item})
+
+
+def drop(transaction: Transaction, command: c.Drop) -> str:
+    """Withdraw an unsent notification, also from its unsent digest, or say why not."""
+    state = transaction.state
+    item = state.notifications.get(command.id)
+    if item is None or not never_left(state, item):
+        return "no such notification that never left"
+    transaction.put_notification(replace(item, stage=Stage.CANCELLED, dropped=command.reason[:200]))
+    digest = state.notifications.get(item.digest)
+    if digest is not None:
+        left = tuple(member for member in digest.members if member != item.id)
+        stage = digest.stage if left else Stage.CANCELLED
+        transaction.put_notification(replace(digest, members=left, stage=stage))
+    return ""
 
 
 # Queries
@@ -256,8 +268,8 @@ def transition_key(item: Notification, channel: str) -> TransitionKey:
 def lane_heads(state: State) -> dict[str, int]:
     """By lane, the `order` of its oldest unfinished notification."""
     heads: dict[str, int] = {}
-    for item in state.notifications.values():
-        if is_unfinished(state, item) and item.order <= heads.get(item.lane, item.order):
+    for item in unfinished(state):
+        if item.order <= heads.get(item.lane, item.order):
             heads[item.lane] = item.order
     return heads
 
@@ -286,25 +298,38 @@ def is_unfinished(state: State, item: Notification) -> bool:
     return not message_of(state, item).stage.finished
 
 
-def is_full(state: State) -> bool:
-    """True if further alerts are shed."""
-    return _unfinished(state) >= UNFINISHED_MAX
+def unfinished(state: State) -> list[Notification]:
+    """All for which `is_unfinished` holds."""
+    return with_members(state, state.queued())
 
 
-def _unfinished(state: State) -> int:
-    """Test messages do not count, so that they cannot displace alerts."""
+def with_members(state: State, messages: list[Notification]) -> list[Notification]:
+    """The messages, followed by what those that are digests carry."""
+    digests, digested = {one.id for one in messages if one.kind is NoticeKind.DIGEST}, Stage.DIGESTED
+    items = state.notifications.values() if digests else ()
+    return messages + [item for item in items if item.digest in digests and item.stage is digested]
+
+
+def narrowed(state: State, subjects: Container[str]) -> State:
+    """The state without the notifications about incidents of other subjects, for rules about these alone."""
     items = state.notifications.values()
-    return sum(not item.stage.finished and item.kind is not NoticeKind.TEST for item in items)
+    kept = {item.id: item for item in items if item.service in subjects or not item.incident}
+    return replace(state, notifications=kept)
 
 
-def notified_channels(state: State, incident: int) -> tuple[str, ...]:
-    """The channels that may have been notified of the incident.
+def is_full(queued: Counter[str], channel: str, gate: int) -> bool:
+    """True if further alerts for the channel are shed, given the `queue_lengths` and the command version."""
+    has_room = gate >= RESERVED_SINCE and queued[channel] < RESERVED
+    return not has_room and queued.total() >= UNFINISHED_MAX
+
+
+def notified_channels(state: State, items: Iterable[Notification]) -> tuple[str, ...]:
+    """The channels that may have been notified of the incident that has these notifications.
 
     Sorted by `order`, because a restored snapshot does not keep the order of a dictionary.
     """
-    mine = (item for item in state.notifications.values() if item.incident == incident)
-    items = (item for item in mine if has_left(state, item))
-    return tuple(dict.fromkeys(item.channel for item in sorted(items, key=lambda item: item.order)))
+    left = (item for item in items if has_left(state, item))
+    return tuple(dict.fromkeys(item.channel for item in sorted(left, key=lambda item: item.order)))
 
 
 def announces(state: State, item: Notification) -> bool:
@@ -314,7 +339,7 @@ def announces(state: State, item: Notification) -> bool:
 
 def is_withdrawn(state: State, item: Notification) -> bool:
     """True if it was cancelled unsent, superseded without a confirmed delivery, or retracted."""
-    return message_of(state, item).stage in (Stage.CANCELLED, Stage.SUPERSEDED) or bool(item.is_retracted)
+    return message_of(state, item).stage in _WITHDRAWN or bool(item.is_retracted)
 
 
 def has_left(state: State, item: Notification) -> bool:
@@ -410,12 +435,11 @@ def undelivered_parts(
 
 def ended_unsent(state: State) -> list[Notification]:
     """The alerts that are not known to have arrived, and were withdrawn because their incident ended."""
+    messages = [item for item in state.notifications.values() if item.stage in _WITHDRAWN]
     withdrawn = (
         (item, state.incidents.get(item.incident), message_of(state, item).stage)
-        for item in state.notifications.values()
-        if item.stage is not Stage.DELIVERED
-        and item.kind.is_alert
-        and not (item.dropped or item.is_retracted)
+        for item in with_members(state, messages)
+        if item.kind.is_alert and not (item.dropped or item.is_retracted)
     )
     return [
         item
@@ -431,10 +455,12 @@ def unmentioned(state: State) -> list[Notification]:
     if not unsent:
         return []
     items = state.notifications.values()
-    summaries = [item for item in items if item.kind is NoticeKind.MISSED and not is_withdrawn(state, item)]
+    summaries = [item for item in summaries_of(state) if not is_withdrawn(state, item)]
     listed = {name for item in summaries for name in item.members}
     queued = {name for item in summaries if not item.stage.finished for name in item.members}
-    known = {item.incident for item in items if item.kind.is_alert and has_arrived(state, item)}
+    ended = {item.incident for item in unsent}
+    alerts = (item for item in items if item.incident in ended and item.kind.is_alert)
+    known = {item.incident for item in alerts if has_arrived(state, item)}
     known |= {item.incident for item in unsent if item.id in listed}
     since_wall = max(one.closed_wall for one in state.incidents.values()) - MISSED_KEPT_S
     owed = (
@@ -448,103 +474,17 @@ def unmentioned(state: State) -> list[Notification]:
 
 def is_summarized(state: State, summary: Draft) -> bool:
     """True if a summary that this one was to replace has left meanwhile."""
-    others = (item for item in state.notifications.values() if item.kind is NoticeKind.MISSED)
     return state.gate >= STORMS_SINCE and any(
         item.channel == summary.channel
         and not is_withdrawn(state, item)
         and {*item.members} & {*summary.members}
-        for item in others
+        for item in summaries_of(state)
     )
 
 
-# Cancelling and pruning
-
-
-def tidy(state: State) -> State:
-    """Cancel obsolete unsent notifications, also within unsent digests, and digests that become empty."""
-    notified = {
-        (item.incident, item.channel) for item in state.notifications.values() if has_left(state, item)
-    }
-    rows = state.notifications
-    cancelled = {
-        key
-        for key, item in rows.items()
-        if item.kind.is_of_incident and never_left(state, item) and _is_obsolete(state, item, notified)
-    }
-    if not cancelled:
-        return _pruned(state)
-    digests = dict.fromkeys(
-        item.digest for key, item in rows.items() if key in cancelled and item.stage is Stage.DIGESTED
-    )
-    notifications = {
-        key: replace(item, stage=Stage.CANCELLED) if key in cancelled else item for key, item in rows.items()
-    }
-    for key in digests:
-        left = tuple(member for member in rows[key].members if member not in cancelled)
-        stage = rows[key].stage if left else Stage.CANCELLED
-        notifications[key] = replace(rows[key], members=left, stage=stage)
-    return _pruned(replace(state, notifications=notifications))
-
-
-def _is_obsolete(state: State, item: Notification, notified: set[tuple[int, str]]) -> bool:
-    """True for an alert that is retracted or of a closed incident, and a recovery whose alert never left."""
-    if item.kind is NoticeKind.RESOLVED:
-        # A recovery on a fallback belongs to the alert on the original channel.
-        return item.attempt == 0 and (item.incident, item.notice.instead_of or item.channel) not in notified
-    return not is_open(state, item) or bool(item.is_retracted)
-
-
-def _pruned(state: State) -> State:
-    """Keep the newest FINISHED_KEPT finished notifications, and those of open incidents.
-
-    Those of one incident are dropped together, because all are needed to know who was notified.
-    """
-    outdated = _outdated(state)
-    if outdated:
-        kept = {key: item for key, item in state.notifications.items() if key not in outdated}
-        state = replace(state, notifications=kept)
-    finished = [item for item in state.notifications.values() if item.stage.finished]
-    if len(finished) <= FINISHED_KEPT:
-        return state
-    busy = {item.incident for item in state.notifications.values() if is_unfinished(state, item)} - {0}
-    finished.sort(key=lambda item: item.order)
-    old = len(finished) - FINISHED_KEPT
-    busy |= {item.incident for item in (*finished[old:], *unmentioned(state))} - {0}
-    # The latest limit notice of each channel prevents a second one in the same hour.
-    ceilings = {item.channel: item.id for item in finished if item.kind is NoticeKind.CEILING}
-    drop = {
-        item.id for item in finished[:old] if item.incident not in busy and not is_open(state, item)
-    } - set(ceilings.values())
-    # A digest is kept as long as any of its members.
-    drop -= {item.digest for item in state.notifications.values() if item.id not in drop}
-    if state.gate >= STORMS_SINCE:  # and so is a summary, or they would be summarized again
-        summaries = (item for item in finished if item.kind is NoticeKind.MISSED and not item.dropped)
-        left = state.notifications.keys() - drop
-        drop -= {item.id for item in summaries if not left.isdisjoint(item.members)}
-    kept = {key: item for key, item in state.notifications.items() if key not in drop}
-    return replace(state, notifications=kept)
-
-
-def _outdated(state: State) -> set[str]:
-    """What is `replaced`, except for two kinds.
-
-    The key of a page is read from what has opened it. A fallback copy stays as long as its original, which
-    would otherwise be copied again.
-    """
-    items = [one for one in state.notifications.values() if one.kind in _REPEATED]
-    outdated = replaced(
-        state, (one for one in items if message_of(state, one).notice.page != digest_page(one.digest))
-    )
-    if not outdated or state.gate < OPENERS_SINCE:
-        return outdated
-    outdated -= {one.id for one in openers(state)}
-    kept: set[TransitionKey] = set()
-    for one in sorted(items, key=lambda one: one.order):  # a copy comes after its original, and may have one
-        if transition_key(one, one.notice.instead_of) in kept and not is_withdrawn(state, one):
-            outdated.discard(one.id)
-        if one.id not in outdated:
-            kept.add(transition_key(one, one.channel))
-    return outdated
+def summaries_of(state: State) -> list[Notification]:
+    """The summaries of missed alerts."""
+    return [item for item in state.notifications.values() if item.members and item.kind is NoticeKind.MISSED]
 
 
 def replaced(state: State, items: Iterable[Notification]) -> set[str]:
@@ -556,7 +496,7 @@ def replaced(state: State, items: Iterable[Notification]) -> set[str]:
     latest: dict[tuple[int, str, NoticeKind, bool], Notification] = {}
     begun: set[tuple[int, str, Severity]] = set()
     outdated: set[str] = set()
-    repeated = (item for item in items if item.kind in _REPEATED)
+    repeated = (item for item in items if item.kind in REPEATED)
     for item in sorted(repeated, key=lambda item: item.order):
         if is_unfinished(state, item):
             continue
@@ -628,66 +568,6 @@ def _mark(state: State) -> str:
 def digest_page(digest_id: str) -> str:
     """The key of the page that a digest opens."""
     return f"digest-{digest_id}"
-
-
-def coalesce(state: State, command: c.Coalesce) -> Applied:
-    """Move waiting notifications into a new or still unsent digest, keeping the order of their lanes."""
-    draft, known = command.draft, state.notifications.get(command.draft.id)
-    members = [state.notifications[name] for name in command.members if name in state.notifications]
-    refusal = _refusal(state, command, known, members)
-    if refusal:
-        return state, refuse(refusal)
-    if known is None:
-        state = enqueue(state, 0, DIGEST_SUBJECT, (draft,), command.at_wall)
-    rows = dict(state.notifications)
-    digest = rows[draft.id]
-    names = dict.fromkeys((*digest.members, *(item.id for item in members)))
-    # A digest has waited as long as its oldest member.
-    created_wall = min(rows[name].created_wall for name in names if name in rows)
-    rows[digest.id] = replace(digest, members=tuple(names), notice=draft.notice, created_wall=created_wall)
-    for item in members:
-        rows[item.id] = replace(item, stage=Stage.DIGESTED, digest=digest.id)
-    return replace(state, notifications=rows), DONE
-
-
-def _refusal(
-    state: State, command: c.Coalesce, known: Notification | None, members: list[Notification]
-) -> str:
-    draft, before = command.draft, len(known.members) if known else 0
-    is_other = known is not None and (known.kind, known.channel) != (NoticeKind.DIGEST, draft.channel)
-    if draft.kind is not NoticeKind.DIGEST or draft.members or is_other:
-        return "only a digest tells others"
-    if not members or len(members) != len(command.members) or before + len(members) > MEMBERS_MAX:
-        return "nothing to tell, something unknown, or too much for one digest"
-    if known is not None and not (is_waiting(known) and _is_youngest(state, known)):
-        return "the digest may have left, or is not the latest of its channel"
-    if any(not _may_join(item, draft.channel) for item in members):
-        return "not all of them wait for this channel"
-    if not _in_order(state, members):
-        return "something older in a lane is unfinished"
-    return ""
-
-
-def _is_youngest(state: State, digest: Notification) -> bool:
-    digests = (item for item in state.notifications.values() if item.lane == digest.lane)
-    return all(item.order <= digest.order for item in digests)
-
-
-def _may_join(item: Notification, channel: str) -> bool:
-    is_single = item.kind.is_of_incident and item.channel == channel
-    return is_single and is_waiting(item)
-
-
-def _in_order(state: State, members: list[Notification]) -> bool:
-    """True if everything older in the members' lanes is finished, a member, or in an older digest."""
-    youngest: dict[str, int] = {}
-    for item in members:
-        youngest[item.lane] = max(youngest.get(item.lane, 0), item.order)
-    names = {item.id for item in members}
-    return not any(
-        not other.stage.finished and other.id not in names and other.order < youngest.get(other.lane, 0)
-        for other in state.notifications.values()
-    )
 
 
 def worth_sending(state: State, digest: Notification) -> tuple[Notification, ...]:

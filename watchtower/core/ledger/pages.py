@@ -7,10 +7,11 @@ several incidents share is closed by the recovery of the last one.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Final
 
 from watchtower.core.ledger import outbox
+from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import Notification, State
 
 PAGES_SINCE: Final = 5
@@ -44,13 +45,16 @@ class Pages:
         return key or outbox.incident_key(self._state, item.incident)
 
 
-def stays_open(state: State, incident: int, channel: str) -> bool:
-    """True if the incident shares its page on the channel with another one that is still open."""
-    sharing = list(_sharing(state, channel))
-    keys = {key for key, item in sharing if item.incident == incident}
-    return any(
-        key in keys and item.incident != incident and outbox.is_open(state, item) for key, item in sharing
-    )
+def stays_open(transaction: Transaction, incident: int, channel: str) -> bool:
+    """True if an incident that has closed shares its page on the channel with one that is still open."""
+    state = transaction.state
+    mine = (item for item in transaction.notifications_of(incident) if item.channel == channel)
+    for key in filter(None, (shared_key(state, item) for item in mine)):
+        if key not in transaction.sharing:
+            transaction.sharing[key] = _sharing(state, key)
+        if any(one.channel == channel and outbox.is_open(state, one) for one in transaction.sharing[key]):
+            return True
+    return False
 
 
 def shared_key(state: State, item: Notification) -> str:
@@ -73,10 +77,10 @@ def is_shared(key: str) -> bool:
     return key.startswith(outbox.digest_page(""))
 
 
-def _sharing(state: State, channel: str) -> Iterator[tuple[str, Notification]]:
-    for item in state.notifications.values():
-        if item.channel == channel and item.incident and (key := shared_key(state, item)):
-            yield key, item
+def _sharing(state: State, key: str) -> list[Notification]:
+    messages = [item for item in state.notifications.values() if item.notice.page == key]
+    items = outbox.with_members(state, messages)
+    return [item for item in items if outbox.is_open(state, item) and shared_key(state, item) == key]
 
 
 def _written_key(state: State, item: Notification) -> str:

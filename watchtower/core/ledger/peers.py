@@ -7,6 +7,7 @@ overlap. Functions named `*_refusal` return why a command is refused, or "".
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from msgspec.structs import replace
@@ -138,7 +139,8 @@ def report(state: State, entry: Entry, command: c.Report) -> Applied:
         return state, refuse(f"report {command.seq} is not the expected {row.report_seq}")
     if not command.full and command.config_hash != row.config_hash:
         return state, refuse("a difference against another config")
-    merged = {} if command.full else dict(row.votes)
+    kept = {} if command.full else row.votes
+    merged = kept.copy() if command.votes else kept
     for name, vote in command.votes.items():
         if vote is None:
             merged.pop(name, None)
@@ -157,23 +159,26 @@ def report(state: State, entry: Entry, command: c.Report) -> Applied:
         checkpoint=command.checkpoint,
         paths=dict(list(command.paths.items())[:PATHS_MAX]),
     )
-    return _watched(_with_row(state, entry.by, reported), entry.by, command.at_wall), DONE
+    after = _with_row(state, entry.by, reported, None if command.full else command.votes)
+    return _watched(after, entry.by, command.at_wall), DONE
 
 
-def _with_row(state: State, peer: str, row: PeerRow) -> State:
-    """Replace a peer's row and raise the revision of every service whose votes that changes."""
+def _with_row(state: State, peer: str, row: PeerRow, named: Iterable[str] | None = None) -> State:
+    """Replace a peer's row and raise the revision of every service whose votes that changes.
+
+    `named` are the only services whose votes can differ, where that is known.
+    """
     old = state.row(peer)
     peers = {**state.peers, peer: row}
     drain_changed = bool(row.leaving_until_wall) is not bool(old.leaving_until_wall)
     if drain_changed or old.default is not row.default or old.config_hash != row.config_hash:
         return replace(state, peers=peers, rev_base=state.rev_base + 1)
-    changed = [
-        name for name in {**old.votes, **row.votes} if old.vote(name).opinion is not row.vote(name).opinion
-    ]
-    if not changed:
+    named = {**old.votes, **row.votes} if named is None else named
+    turned = [name for name in named if old.vote(name).opinion is not row.vote(name).opinion]
+    if not turned:
         return replace(state, peers=peers)
-    services = dict(state.services)
-    for name in changed:
+    services = state.services.copy()
+    for name in turned:
         service = state.service(name)
         services[name] = replace(service, rev=service.rev + 1)
     return replace(state, peers=peers, services=services)

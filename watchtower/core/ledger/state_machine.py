@@ -17,15 +17,27 @@ from msgspec.structs import replace
 
 from watchtower.core import commands as c
 from watchtower.core.commands import Entry
-from watchtower.core.ledger import alerts, incidents, outbox, peers, posts, revisions, runs, swaps
+from watchtower.core.ledger import (
+    alerts,
+    decisions,
+    digests,
+    incidents,
+    outbox,
+    peers,
+    posts,
+    pruning,
+    revisions,
+    runs,
+    swaps,
+)
 from watchtower.core.ledger.peers import (
     DONE,
-    POLICY_CHANGED,
     Applied,
     lease_refusal,
     proposer_refusal,
     refuse,
 )
+from watchtower.core.ledger.transaction import queue_lengths
 from watchtower.core.model import (
     AUTHOR_MAX,
     DRILL_PREFIX,
@@ -37,10 +49,10 @@ from watchtower.core.model import (
     Level,
     Notice,
     NoticeKind,
+    Outcome,
     Severity,
     Silence,
     State,
-    finding_of,
     proven,
 )
 from watchtower.core.sent_audit import AUDITS_SINCE
@@ -90,47 +102,7 @@ def _release(state: State, _command: c.Release) -> Applied:
     return replace(state, lease=replace(state.lease, released=True)), DONE
 
 
-# Incidents
-
-
-def _transition_refusal(state: State, entry: Entry, command: c.Transition, *, is_open: bool) -> str:
-    refusal = lease_refusal(state, entry, command.epoch)
-    row = state.service(command.service)
-    if refusal:
-        return refusal
-    if command.gen != state.config.gen:
-        return "the config in force has changed"
-    if command.rev != state.rev(command.service):
-        return "the votes have changed"
-    if command.policy_rev != state.policy_rev:
-        return POLICY_CHANGED
-    if command.incident != row.incident or row.open is not is_open:
-        return "the incident has changed"
-    return ""
-
-
-def _open(state: State, entry: Entry, command: c.Open) -> Applied:
-    refusal = _transition_refusal(state, entry, command, is_open=False)
-    return (state, refuse(refusal)) if refusal else (incidents.opened(state, command), DONE)
-
-
-def _shift(state: State, entry: Entry, command: c.Shift) -> Applied:
-    refusal = _transition_refusal(state, entry, command, is_open=True)
-    incident = state.open_incident(command.service)
-    if incident is None or refusal:
-        return state, refuse(refusal or "no open incident")
-    is_same = finding_of(incident.evidence) == finding_of(command.evidence)
-    if is_same and (incident.level, incident.is_flapping) == (command.level, command.is_flapping):
-        return state, refuse("the incident has that level already")
-    return incidents.shifted(state, incident, command), DONE
-
-
-def _close(state: State, entry: Entry, command: c.Close) -> Applied:
-    refusal = _transition_refusal(state, entry, command, is_open=True)
-    incident = state.open_incident(command.service)
-    if incident is None or refusal:
-        return state, refuse(refusal or "no open incident")
-    return incidents.closed(state, incident, command, sender=entry.by), DONE
+# Services and notifications
 
 
 def _forget(state: State, command: c.Forget) -> Applied:
@@ -144,29 +116,12 @@ def _forget(state: State, command: c.Forget) -> Applied:
     return replace(state, services=services, heartbeats=heartbeats, rev_base=base), DONE
 
 
-def _enqueue(state: State, command: c.Enqueue) -> Applied:
-    incident, kind = state.incidents.get(command.incident), command.draft.kind
-    if kind.is_of_incident and incident is None:
-        return state, refuse("no such incident")
-    if incident and not incident.is_open and kind is not NoticeKind.RESOLVED:
-        return state, refuse("the incident is closed")
-    if command.draft.id in state.notifications:
-        return state, refuse("already in the outbox")
-    if outbox.is_full(state):
-        return state, refuse("the outbox is full")
-    if kind is NoticeKind.MISSED and outbox.is_summarized(state, command.draft):
-        return state, refuse("another summary has some of it")
-    number, subject = (incident.number, incident.service) if incident else (0, "")
-    return outbox.enqueue(state, number, subject, (command.draft,), command.at_wall), DONE
-
-
-def _mute(state: State, command: c.Mute) -> Applied:
-    incident = state.incidents.get(command.incident)
-    if incident is None or not incident.is_open:
-        return state, refuse("no such open incident")
-    if incident.muted == command.muted:
-        return state, refuse("it is so already")
-    return incidents.muted(state, incident, command), DONE
+def _settle(state: State, entry: Entry, command: c.Settle) -> Applied:
+    state, answer = outbox.settle(state, entry, command)
+    # A delivery makes nothing obsolete.
+    if not answer.ok or (command.outcome is Outcome.ACCEPTED and pruning.can_wait(state)):
+        return state, answer
+    return pruning.tidy(state), answer
 
 
 # Silences and acknowledgements
@@ -269,7 +224,7 @@ def retract(state: State, command: c.Retract) -> Applied:
     state = replace(
         state, notifications={**state.notifications, **items}, incidents={**state.incidents, **changed}
     )
-    return _policy_changed(outbox.tidy(state)), DONE
+    return _policy_changed(pruning.tidy(state)), DONE
 
 
 def add_note(state: State, command: c.AddNote) -> Applied:
@@ -304,7 +259,7 @@ def _send_audit(state: State, command: c.SendAudit) -> Applied:
         return state, refuse(f"command version {AUDITS_SINCE} is not in force")
     if command.seen_wall != (state.audit.at_wall if state.audit else 0.0):
         return state, refuse("this audit is sent already")
-    if outbox.is_full(state):
+    if outbox.is_full(queue_lengths(state.queued()), command.channel, state.gate):
         return state, refuse("the outbox is full")
     at_wall, subject = command.audit.at_wall, "audit/scheduled"
     draft = c.Draft(
@@ -330,14 +285,12 @@ def _by_any_peer(effect: Callable[[State, Any], Applied]) -> _Effect:
     return lambda state, _entry, command: effect(state, command)
 
 
-def _by_alerter(effect: Callable[[State, Any], Applied], *, same_policy: bool = False) -> _Effect:
-    """Guard `effect` by the lease and, with `same_policy`, by the command's `policy_rev`."""
+def _by_alerter(effect: Callable[[State, Any], Applied]) -> _Effect:
+    """Guard `effect` by the lease."""
 
     def guarded(state: State, entry: Entry, command: Any) -> Applied:
         if refusal := lease_refusal(state, entry, command.epoch):
             return state, refuse(refusal)
-        if same_policy and command.policy_rev != state.policy_rev:
-            return state, refuse(POLICY_CHANGED)
         return effect(state, command)
 
     return guarded
@@ -356,22 +309,24 @@ _EFFECTS: Final[dict[type, _Effect]] = {
     c.ClaimLease: _claim_lease,
     c.Renew: _by_alerter(_renew),
     c.Release: _by_alerter(_release),
-    c.Open: _open,
-    c.Shift: _shift,
-    c.Close: _close,
+    c.Open: decisions.apply,
+    c.Shift: decisions.apply,
+    c.Close: decisions.apply,
     c.Forget: _by_alerter(_forget),
     c.SetReadings: _by_alerter(_set_readings),
     c.SendAudit: _by_alerter(_send_audit),
     c.PutAlerts: _by_any_peer(alerts.put),
     c.SweepAlerts: _by_alerter(alerts.sweep),
-    c.Enqueue: _by_alerter(_enqueue, same_policy=True),
-    c.Mute: _by_alerter(_mute, same_policy=True),
-    c.Drop: _by_alerter(outbox.drop, same_policy=True),
+    c.Enqueue: decisions.apply,
+    c.Mute: decisions.apply,
+    c.Drop: decisions.apply,
     c.Retract: _by_any_peer(retract),
-    c.Coalesce: _by_alerter(outbox.coalesce),
-    c.Assign: _by_alerter(outbox.assign),
+    c.Coalesce: _by_alerter(digests.coalesce),
+    c.Split: _by_alerter(digests.split),
+    c.Assign: decisions.apply,
+    c.Batch: decisions.apply,
     c.Claim: outbox.claim,
-    c.Settle: outbox.settle,
+    c.Settle: _settle,
     c.SetSilence: _by_any_peer(set_silence),
     c.EndSilence: _by_any_peer(end_silence),
     c.Sweep: _by_alerter(sweep),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import math
 from typing import Final
 
 from watchtower.core.alerts import AHEAD_S
@@ -16,16 +16,24 @@ _RESOLVED: Final = Verdict(level=Level.UP, reason="resolved by Prometheus")
 _EXPIRED: Final = Verdict(level=Level.UP, reason=EXPIRED)
 
 
-def alert_verdicts(state: State, watch: Watch, now_wall: float) -> Iterator[tuple[str, Verdict]]:
-    """After a time in which the cluster could not receive resends, open alerts get their lifetime again."""
+def alert_verdict(state: State, subject: str, watch: Watch, now_wall: float) -> Verdict:
+    """After a time in which the cluster could not receive resends, an open alert gets its lifetime again."""
+    alert = (state.alerts or {})[subject]
     since_wall = now_wall if now_wall - watch.last_wall > BLIND_GAP_S else watch.since_wall
-    for subject, alert in (state.alerts or {}).items():
-        awaited_wall = since_wall + min(alert.ends_wall - alert.received_wall, RESEND_WITHIN_S)
-        # A peer whose clock is ahead takes every resend for an end, until it learns that its clock is off.
-        if alert.is_resolved and alert.ends_wall <= now_wall + AHEAD_S:
-            yield subject, _RESOLVED
-        elif now_wall < alert.expires_wall or (now_wall < awaited_wall and state.service(subject).open):
-            reason, began_wall = alert_summary(alert), min(alert.starts_wall, alert.received_wall)
-            yield subject, Verdict(level=alert_level(alert), reason=reason, since_wall=began_wall)
-        else:
-            yield subject, _EXPIRED
+    awaited_wall = since_wall + min(alert.ends_wall - alert.received_wall, RESEND_WITHIN_S)
+    # A peer whose clock is ahead takes every resend for an end, until it learns that its clock is off.
+    if alert.is_resolved and alert.ends_wall <= now_wall + AHEAD_S:
+        return _RESOLVED
+    if now_wall < alert.expires_wall or (now_wall < awaited_wall and state.service(subject).open):
+        reason, began_wall = alert_summary(alert), min(alert.starts_wall, alert.received_wall)
+        return Verdict(level=alert_level(alert), reason=reason, since_wall=began_wall)
+    return _EXPIRED
+
+
+def lasts_s(state: State, subject: str, now_wall: float) -> float:
+    """How long the verdict holds at least, unless the alert or its incident changes."""
+    alert = (state.alerts or {})[subject]
+    left_s = (alert.ends_wall - AHEAD_S if alert.is_resolved else alert.expires_wall) - now_wall
+    if left_s > 0:
+        return left_s
+    return 0.0 if state.service(subject).open and not alert.is_resolved else math.inf

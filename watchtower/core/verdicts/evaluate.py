@@ -7,7 +7,8 @@ the monitoring itself: diverged ledgers, mostly unhealthy peers, services that s
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain, combinations
 from typing import Final
 
@@ -43,7 +44,7 @@ from watchtower.core.selfcheck import channel_verdicts, drill_verdicts
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Settings
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
 from watchtower.core.verdicts import quorum, route53
-from watchtower.core.verdicts.alerts import alert_verdicts
+from watchtower.core.verdicts.alerts import alert_verdict
 from watchtower.core.view import STILL_S, HeldVerdict, View
 
 _DIFFERS: Final = "the state of peers "
@@ -70,7 +71,7 @@ _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
 FUTURE_MAX_S: Final = 10.0
 
 
-class _Voters(Struct, frozen=True):
+class Voters(Struct, frozen=True):
     """The `eligible` peers, `others` that only run another config, and unfinished job `runs` by service."""
 
     eligible: tuple[str, ...]
@@ -79,49 +80,47 @@ class _Voters(Struct, frozen=True):
 
 
 def observe(state: State, settings: Settings, view: View, now: Instant) -> dict[str, HeldVerdict]:
-    """The held verdict of every subject."""
+    """The held verdict of every subject. This is the reference for observer.py, which judges only some."""
+    voters = voters_of(state, settings, view, now)
+    held = {
+        name: remember(view.held_verdicts.get(name), service_verdict(service, voters, state, view, now), now)
+        for name, service in settings.services.items()
+    }
+    held.update(of_alerts(state.alerts or (), state, view, now))
+    return held | of_monitoring(held, state, settings, view, now)
+
+
+def voters_of(state: State, settings: Settings, view: View, now: Instant) -> Voters:
+    """What the verdicts on all services share."""
     names = settings.cluster.peer_names
-    voters = _Voters(
+    return Voters(
         tuple(name for name in names if quorum.ineligible(state, name, view, now) is None),
         tuple(name for name in names if quorum.runs_another_file(state, name, view, now)),
         unfinished_runs(state.heartbeats),
     )
-    troubled = {service for peer in voters.eligible for service in state.row(peer).votes}
-    other_votes = [state.row(peer).votes for peer in voters.others]
-    troubled.update(incident.service for incident in state.incidents.values() if incident.is_open)
-    troubled.update(
-        service for votes in other_votes for service, vote in votes.items() if not _is_plain(vote)
-    )
-    before, held_verdicts = view.held_verdicts, dict[str, HeldVerdict]()
-    judged: dict[tuple[object, ...], Verdict] = {}
-    shared: dict[tuple[object, ...], HeldVerdict] = {}
-    for name, service in settings.services.items():
-        old = before.get(name)
-        if name in troubled or type(service.target) in _SPECIAL_TARGETS or service.target.has_findings:
-            held_verdicts[name] = _remember(old, _verdict(service, voters, state, view, now), now)
-            continue
-        # Fast path: services without explicit votes share a verdict if they have the same voters, and a
-        # HeldVerdict if they have the same history. Thousands of them cost a handful of objects a pass.
-        votes = (service.voters, *(name in named for named in other_votes))
-        past = (votes, old.level, old.since_boot, old.held_boot) if old else (votes,)
-        known = shared.get(past)
-        if known is None:
-            if votes not in judged:
-                judged[votes] = _verdict(service, voters, state, view, now)
-            known = shared[past] = _remember(old, judged[votes], now)
-        held_verdicts[name] = known
-    for name, one in chain(
+
+
+def of_alerts(
+    subjects: Iterable[str], state: State, view: View, now: Instant
+) -> Iterator[tuple[str, HeldVerdict]]:
+    """The held verdicts on these alerts from Prometheus."""
+    watch = _watch(state, view, now)
+    for name in subjects:
+        yield name, remember(view.held_verdicts.get(name), alert_verdict(state, name, watch, now.wall), now)
+
+
+def of_monitoring(
+    held: dict[str, HeldVerdict], state: State, settings: Settings, view: View, now: Instant
+) -> dict[str, HeldVerdict]:
+    """The held verdicts on channels, drills, experiments and the cluster, given those on the services."""
+    verdicts = chain(
         channel_verdicts(state, settings, now),
         drill_verdicts(state, settings, now),
         experiment_verdicts(state, settings, now),
-        alert_verdicts(state, _watch(state, view, now), now.wall),
-    ):
-        held_verdicts[name] = _remember(before.get(name), one, now)
-    for name, one in outage_verdicts(state, settings, now.wall):
-        held_verdicts[name] = _remember(before.get(name), one, now)
-    verdict = _cluster_verdict(state, settings, held_verdicts, view, now)
-    held_verdicts[CLUSTER_SUBJECT] = _remember(view.held_verdicts.get(CLUSTER_SUBJECT), verdict, now)
-    return held_verdicts
+        outage_verdicts(state, settings, now.wall),
+        [(CLUSTER_SUBJECT, _cluster_verdict(state, settings, held, view, now))],
+    )
+    return {name: remember(view.held_verdicts.get(name), one, now) for name, one in verdicts}
 
 
 def evidence(service: Service, state: State, view: View, now: Instant) -> tuple[Evidence, ...]:
@@ -158,7 +157,8 @@ def vote_of(state: State, peer: str, service: str, ineligible: str | None) -> tu
     return row.vote(service), "" if is_named else str(ineligible or "")
 
 
-def _verdict(service: Service, voting: _Voters, state: State, view: View, now: Instant) -> Verdict:
+def service_verdict(service: Service, voting: Voters, state: State, view: View, now: Instant) -> Verdict:
+    """The verdict on a service, a job or a peer."""
     target = service.target
     if isinstance(target, HeartbeatTarget):
         if reason := peers.ping_refusal(state, service.name):
@@ -181,7 +181,7 @@ def _verdict(service: Service, voting: _Voters, state: State, view: View, now: I
             partial_after_s=service.confirm.partial_after_s,
             opened_by=opened_by,
             recovered_wall=_minority_wall(state, service.name, votes, len(voters), now) if fails else 0.0,
-            probed_within_s=_probed_within_s(service),
+            probed_within_s=probed_within_s(service),
             outdated_walls=(0.0, 0.0) if incident else _outdated_walls(service, view, now),
         )
 
@@ -200,12 +200,43 @@ def _verdict(service: Service, voting: _Voters, state: State, view: View, now: I
     return route53.with_reading(verdict, service, state, now.wall) if target.aws_record() else verdict
 
 
-def _opened_by(incident: Incident, voters: Sequence[str], voting: _Voters, view: View) -> int:
+def is_by_votes(service: Service) -> bool:
+    """False if its verdict also follows pings, reports or readings from AWS, and how old they are."""
+    return type(service.target) not in _SPECIAL_TARGETS and not service.target.aws_record()
+
+
+def lasts_s(service: Service, held: HeldVerdict, voting: Voters, state: State, now: Instant) -> float:
+    """How long a verdict `is_by_votes` holds at least, unless its votes, voters or incident change."""
+    level, incident = held.verdict.level, state.open_incident(service.name)
+    if level in (Level.DOWN, Level.DEGRADED) or (incident and level is incident.level is Level.PARTIAL):
+        return math.inf
+    voters = peers.voters(state, service.voters)
+    votes = [state.row(peer).vote(service.name) for peer in voters if peer in voting.eligible]
+    ups = sum(vote.opinion is Opinion.UP for vote in votes)
+    others = [state.row(peer).votes.get(service.name) for peer in voting.others]
+    is_fading = level is None and held.level is not Level.UNKNOWN
+    ends_s = [held.held_boot + HOLD_LAST_S - now.boot if is_fading else math.inf]
+    if any(vote and vote.opinion in _FAILING for vote in (*votes, *others)):
+        # With the votes of others the minority may be another, so the earliest that is possible counts.
+        minority_wall = 0.0 if any(others) else _minority_wall(state, service.name, votes, len(voters), now)
+        failing = (vote for vote in (*votes, *others) if vote and vote.opinion in _FAILING)
+        walls = (quorum.counts_from_wall(vote, minority_wall, probed_within_s(service)) for vote in failing)
+        ends_s.append(min(walls) + service.confirm.partial_after_s - now.wall)
+    if incident and ups <= len(voters) // 2 and ups + len(others) >= _votes_of(incident):
+        return 0.0  # the next report may show the recovery, see `_opened_by`
+    return max(0.0, min(ends_s))
+
+
+def _opened_by(incident: Incident, voters: Sequence[str], voting: Voters, view: View) -> int:
     """How many votes it rests on; 0 while a peer's vote may be older, as that shows no recovery."""
     opened_boot = view.opened_boot.get(incident.number, 0.0)
     counted = (peer for peer in voters if peer in voting.eligible or peer in voting.others)
     if any(view.reported_boot[peer] <= opened_boot for peer in counted):
         return 0
+    return _votes_of(incident)
+
+
+def _votes_of(incident: Incident) -> int:
     return sum(one.opinion in _FAILING for one in incident.evidence)
 
 
@@ -229,7 +260,7 @@ def _outdated_walls(service: Service, view: View, now: Instant) -> tuple[float, 
     The service may have come back together with the majority of peers. A vote that was old already before
     they were lost does not wait, if this process has seen that loss begin.
     """
-    if now.boot - view.resumed_boot >= _probed_within_s(service):
+    if now.boot - view.resumed_boot >= probed_within_s(service):
         return 0.0, 0.0
     booted_wall = now.wall - now.boot
     lost_wall = booted_wall + view.unsteady_boot
@@ -242,7 +273,7 @@ def recovered_wall(state: State, name: str, now: Instant) -> float:
     return min(unless_ahead(turns[-1], now.wall), now.wall) if turns else 0.0
 
 
-def _probed_within_s(service: Service) -> float:
+def probed_within_s(service: Service) -> float:
     """How long a peer may take to vote up after the service has recovered for it."""
     recover = service.recover
     return service.interval_s + service.timeout_s + (recover.successes - 1) * recover.recheck_s
@@ -270,7 +301,7 @@ def _watch(state: State, view: View, now: Instant) -> Watch:
 
 
 def _job_verdict(
-    name: str, target: HeartbeatTarget, voting: _Voters, state: State, *, view: View, now: Instant
+    name: str, target: HeartbeatTarget, voting: Voters, state: State, *, view: View, now: Instant
 ) -> Verdict:
     last, running = state.heartbeats.get(name), voting.runs.get(name, ())
     verdict = judge_heartbeat(last, target, _ping_watch(state, view, now), now.wall)
@@ -299,11 +330,8 @@ def _ping_watch(state: State, view: View, now: Instant) -> Watch:
     return replace(watch, since_wall=max(watch.since_wall, now.wall - (now.boot - view.regained_boot)))
 
 
-def _is_plain(vote: Vote) -> bool:
-    return vote.opinion is Opinion.UP and not vote.suspect
-
-
-def _remember(old: HeldVerdict | None, verdict: Verdict, now: Instant) -> HeldVerdict:
+def remember(old: HeldVerdict | None, verdict: Verdict, now: Instant) -> HeldVerdict:
+    """`verdict` with its history, which continues that of the previous pass."""
     if verdict.level is not None:
         is_same = old is not None and old.level is verdict.level
         since_boot = old.since_boot if old is not None and is_same else now.boot
@@ -559,10 +587,11 @@ def _cluster_verdict(
     if len(unhealthy) > len(voters) // 2 and len(voters) > 1:
         reason = f"{len(unhealthy)} of {len(voters)} peers are unhealthy"
         return Verdict(level=Level.DOWN, reason=f"{reason}: {problem}", since_wall=now.wall)
+    no_level = Level.UNKNOWN  # looked up once: this loop is over all subjects
     unknown = [
         name
         for name, held in held_verdicts.items()
-        if held.level is Level.UNKNOWN
+        if held.level is no_level
         and now.boot - held.since_boot > UNKNOWN_ALERT_AFTER_S
         and name in settings.services
         and not _is_expected_unknown(settings.services[name], state)

@@ -59,12 +59,7 @@ def judge(
     q = n // 2 + 1
     failing = [vote for vote in votes if vote.opinion in (Opinion.DOWN, Opinion.DEGRADED)]
     since_wall = min((vote.since_wall for vote in failing), default=0.0)
-    counted_from = (
-        recovered_wall + probed_within_s
-        if recovered_wall and vote.since_wall <= recovered_wall
-        else vote.since_wall
-        for vote in failing
-    )
+    counted_from = (counts_from_wall(vote, recovered_wall, probed_within_s) for vote in failing)
     is_old = any(
         now_wall - wall >= partial_after_s
         and (wall <= outdated_walls[0] or vote.since_wall > outdated_walls[1])
@@ -76,6 +71,12 @@ def judge(
         clearly_up = sum(vote.opinion is Opinion.UP and not vote.suspect for vote in votes)
         level = Level.UP if clearly_up >= opened_by else None
     return Verdict(level=level, reason=_reason(level, counts, n), since_wall=since_wall, counts=counts)
+
+
+def counts_from_wall(vote: Vote, recovered_wall: float, probed_within_s: float) -> float:
+    """When a failing vote begins to count towards a partial outage; see `judge`."""
+    is_left_over = recovered_wall and vote.since_wall <= recovered_wall
+    return recovered_wall + probed_within_s if is_left_over else vote.since_wall
 
 
 def _level(counts: dict[Opinion, int], q: int, *, is_old: bool) -> Level | None:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from watchtower.importers.foreign_yaml import SUFFIXES, documents, flag, items, mapping, string
-from watchtower.importers.result import CannotImport
+from watchtower.importers.result import CannotImport, check_monitor_count
 from watchtower.importers.text import Expanded, escape, go_duration
 
 FILES_MAX: Final = 10_000
@@ -142,6 +142,8 @@ def read(paths: Sequence[Path]) -> dict[str, Any]:
     for file in files.values():
         for document in documents(file, _marked):
             _merge(merged, _configuration(document), file)
+        lists = (merged.get(key) for key in ("endpoints", "external-endpoints", "services"))
+        check_monitor_count(sum(len(one) for one in lists if isinstance(one, list)))
     return merged
 
 

@@ -10,7 +10,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from watchtower.importers.result import CannotImport, Result
+from watchtower.importers.result import CannotImport, Result, check_monitor_count
 
 ROWS_MAX: Final = 200_000
 _TABLES: Final = (
@@ -117,7 +117,10 @@ def _read(path: Path) -> dict[str, list[Row]]:
 
 
 def _rows(connection: sqlite3.Connection, table: str) -> list[Row]:
-    rows = connection.execute(f'select * from "{table}" order by rowid').fetchmany(ROWS_MAX + 1)  # noqa: S608 - one of _TABLES
-    if len(rows) > ROWS_MAX:
+    # The name is one of _TABLES.
+    (size,) = connection.execute(f'select count(*) from "{table}"').fetchone()  # noqa: S608 - as above
+    if size > ROWS_MAX:
         raise CannotImport(f"the table {table} has more than {ROWS_MAX} rows")
-    return [Row(row) for row in rows]
+    if table == "monitor":
+        check_monitor_count(size)
+    return [Row(row) for row in connection.execute(f'select * from "{table}" order by rowid')]  # noqa: S608 - as above

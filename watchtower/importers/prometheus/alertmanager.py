@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Final
 
 from watchtower.core.model import Severity
 from watchtower.importers.foreign_yaml import documents
@@ -11,6 +12,8 @@ from watchtower.importers.prometheus.receivers import add_receiver
 from watchtower.importers.prometheus.routes import Tree, matchers, shown
 from watchtower.importers.prometheus.section import Section
 from watchtower.importers.result import CannotImport, Result
+
+RECEIVERS_MAX: Final = 2_000
 
 
 def convert(paths: Sequence[Path]) -> Result:
@@ -22,8 +25,10 @@ def convert(paths: Sequence[Path]) -> Result:
             "alertmanager.yaml out of the Secret"
         )
     file, result = Section(found[0]), Result("Alertmanager")
+    if len(given := file.sections("receivers")) > RECEIVERS_MAX:
+        raise CannotImport(f"more than {RECEIVERS_MAX:,} receivers; remove those that no route names")
     shared = file.section("global")
-    receivers = {one.text("name"): add_receiver(one, shared, result) for one in file.sections("receivers")}
+    receivers = {one.text("name"): add_receiver(one, shared, result) for one in given}
     intervals = [*file.sections("time_intervals"), *file.sections("mute_time_intervals")]
     Tree(result, receivers, {one.text("name"): one for one in intervals}).convert(Section(found[0]["route"]))
     file.ignore("route")

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatch
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,7 +19,7 @@ from watchtower.importers.foreign_yaml import SUFFIXES, documents, lists
 from watchtower.importers.prometheus.modules import convert_module
 from watchtower.importers.prometheus.relabeling import relabel
 from watchtower.importers.prometheus.section import Section
-from watchtower.importers.result import CannotImport, Result
+from watchtower.importers.result import MONITORS_MAX, CannotImport, Result, check_monitor_count
 from watchtower.importers.text import Expanded, duration, host_port, slug
 from watchtower.probes.probe import ConditionTimeoutError
 
@@ -52,9 +53,9 @@ def convert(paths: Sequence[Path]) -> Result:
     if not modules or not jobs:
         raise CannotImport(f"found no `{'scrape_configs' if modules else 'modules'}`: {_USAGE}")
     monitors: list[_Monitor] = []
-    for folder, job in jobs:
+    for job, targets in _probing_jobs(jobs, defaults, result):
         try:
-            monitors += _monitors(job, folder, defaults, modules, result)
+            monitors += _monitors(job, targets, modules, result)
         except CannotImport as error:
             result.skip("job", job.text("job_name"), str(error))
     _add(monitors, result)
@@ -161,9 +162,25 @@ def _targets(job: Section, folder: Path, result: Result) -> Iterator[dict[str, s
             result.skip("job", job.text("job_name"), f"the targets of {key} are known only at run time")
 
 
-def _monitors(
-    job: Section, folder: Path, defaults: Section, modules: dict[str, object], result: Result
-) -> Iterator[_Monitor]:
+def _probing_jobs(
+    jobs: list[tuple[Path, Section]], defaults: Section, result: Result
+) -> list[tuple[Section, list[dict[str, str]]]]:
+    """Each job with its targets, which are counted before any is converted."""
+    found, total = [], 0
+    for folder, job in jobs:
+        targets: list[dict[str, str]] = []
+        try:
+            common = _common_labels(job, defaults)
+            targets += (common | one for one in islice(_targets(job, folder, result), MONITORS_MAX + 1))
+        except CannotImport as error:
+            result.skip("job", job.text("job_name"), str(error))
+        check_monitor_count(total := total + len(targets))
+        if targets:
+            found.append((job, targets))
+    return found
+
+
+def _common_labels(job: Section, defaults: Section) -> dict[str, str]:
     rules, params = job.sections("relabel_configs"), job.section("params")
     common = {f"__param_{name}": value for name in params.content for value in params.texts(name)[:1]}
     common.update(job=job.text("job_name"), __metrics_path__=job.text("metrics_path"))
@@ -173,9 +190,16 @@ def _monitors(
     paths += [group.pairs("labels").get("__metrics_path__", "") for group in job.sections("static_configs")]
     if not any(path.rstrip("/").endswith("probe") for path in paths):
         raise CannotImport("it collects metrics and probes nothing")
-    for target in _targets(job, folder, result):
+    return common
+
+
+def _monitors(
+    job: Section, targets: list[dict[str, str]], modules: dict[str, object], result: Result
+) -> Iterator[_Monitor]:
+    rules = job.sections("relabel_configs")
+    for target in targets:
         try:
-            yield _monitor(relabel(common | target, rules), modules)
+            yield _monitor(relabel(target, rules), modules)
         except ConditionTimeoutError as error:
             raise CannotImport(f"from {_shown(target['__address__'])} on: relabeling {error}") from None
         except CannotImport as error:

@@ -119,11 +119,17 @@ def _covers(wide: Match, narrow: Match) -> bool:
     return True
 
 
-def _reachable(rows: list[_Row]) -> list[_Row]:
+def _reachable(rows: list[_Row], checked: list[_Row]) -> list[_Row]:
+    """The rows that no earlier one covers. Those in `checked` have been compared with each other."""
+    old = set(map(id, checked))
     kept: list[_Row] = []
+    new: list[_Row] = []
     for row in rows:
-        if not any(not before.is_continued and _covers(before.match, row.match) for before in kept):
+        earlier = new if id(row) in old else kept
+        if not any(not before.is_continued and _covers(before.match, row.match) for before in earlier):
             kept.append(row)
+            if id(row) not in old:
+                new.append(row)
         if len(kept) > 2 * ROUTES_MAX:
             raise _TooManyRoutes
     return kept
@@ -231,7 +237,7 @@ class Tree:
             try:
                 name += " " + shown(matchers(child))
                 rows = self._rows(child, own, f"{path}{number}.", name)
-                later = _reachable(_continued(rows, later) if child.flag("continue") else rows + later)
+                later = _reachable(_continued(rows, later) if child.flag("continue") else rows + later, later)
             except _TooManyRoutes:
                 raise
             except CannotImport as error:

@@ -12,10 +12,11 @@ import contextlib
 import errno
 import os
 import re
+import select
 import selectors
 import socket
 import zlib
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import lru_cache
 from typing import Any, Final
 
@@ -52,10 +53,12 @@ POOLED_MAX: Final = 256
 CONNECTIONS_MAX: Final = 256
 """Idle connections of services with `connection: reuse`, per CA file."""
 _EVENTS: Final = {
-    pycurl.POLL_IN: selectors.EVENT_READ,
-    pycurl.POLL_OUT: selectors.EVENT_WRITE,
-    pycurl.POLL_INOUT: selectors.EVENT_READ | selectors.EVENT_WRITE,
+    pycurl.POLL_IN: select.POLLIN,
+    pycurl.POLL_OUT: select.POLLOUT,
+    pycurl.POLL_INOUT: select.POLLIN | select.POLLOUT,
 }
+_SELECTOR_EVENTS: Final = ((select.POLLIN, selectors.EVENT_READ), (select.POLLOUT, selectors.EVENT_WRITE))
+SLOW_AFTER_S: Final = 0.25
 ENOUGH: Final = -1
 """The result code of a transfer stopped by `Engine.end`; not a code of libcurl."""
 Option = tuple[int, Any]
@@ -92,11 +95,14 @@ class Engine:
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._selector = selectors.DefaultSelector()
+        self._selector = select.epoll() if hasattr(select, "epoll") else _PortableEpoll()
         self._multis: dict[str, _Multi] = {}
         self._by_fd: dict[int, _Multi] = {}
         self._idle: list[Easy] = []
         self._certificates: dict[tuple[int, str, int], Certificate] = {}
+        # The transfers that are not slow yet, oldest first. They share one timer.
+        self._young: dict[Easy, tuple[float, Callable[[], None]]] = {}
+        self._slow_timer: asyncio.TimerHandle | None = None
         self._loop.add_reader(self._selector.fileno(), self._on_ready)
 
     def take(self, options: Iterable[Option]) -> Easy:
@@ -124,9 +130,10 @@ class Engine:
         else:
             easy.close()
 
-    async def run(self, easy: Easy, ca_file: str) -> tuple[int, str]:
+    async def run(self, easy: Easy, ca_file: str, on_slow: Callable[[], None]) -> tuple[int, str]:
         """Run a transfer and return libcurl's code and message, (0, "") on success. Safe to cancel.
 
+        `on_slow` is called if it still runs after SLOW_AFTER_S.
         libcurl caches one CA file per multi handle, so there is a multi handle for each `ca_file`.
         """
         owner = self._multis.get(ca_file)
@@ -138,13 +145,30 @@ class Engine:
         done: asyncio.Future[tuple[int, str]] = self._loop.create_future()
         easy.done = done
         owner.multi.add_handle(easy)
+        self._young[easy] = (self._loop.time() + SLOW_AFTER_S, on_slow)
+        if self._slow_timer is None:
+            self._slow_timer = self._loop.call_later(SLOW_AFTER_S, self._note_slow)
         try:
             return await done
         finally:
+            self._young.pop(easy, None)
+            if self._slow_timer is not None and not self._young:
+                self._slow_timer.cancel()
+                self._slow_timer = None
             if easy.done is not None:  # cancelled or ended early
                 easy.done = None
                 easy.was_connected = easy.is_connected()
                 owner.multi.remove_handle(easy)
+
+    def _note_slow(self) -> None:
+        self._slow_timer = None
+        while self._young:
+            easy, (slow_at, on_slow) = next(iter(self._young.items()))
+            if slow_at > self._loop.time():
+                self._slow_timer = self._loop.call_at(slow_at, self._note_slow)
+                return
+            del self._young[easy]
+            on_slow()
 
     def end(self, easy: Easy) -> None:
         """Stop a transfer early; `run` returns ENOUGH."""
@@ -177,23 +201,48 @@ class Engine:
 
     def _on_ready(self) -> None:
         served: dict[_Multi, None] = {}
-        for key, events in self._selector.select(0):
-            owner = self._by_fd.get(key.fd)
+        for fd, events in self._selector.poll(0):
+            owner = self._by_fd.get(fd)
             if owner is not None:
-                mask = (pycurl.CSELECT_IN if events & selectors.EVENT_READ else 0) | (
-                    pycurl.CSELECT_OUT if events & selectors.EVENT_WRITE else 0
+                # An error or a hang-up counts as both, and libcurl finds out which it is.
+                mask = (pycurl.CSELECT_IN if events & ~select.POLLOUT else 0) | (
+                    pycurl.CSELECT_OUT if events & ~select.POLLIN else 0
                 )
-                owner.multi.socket_action(key.fd, mask)
+                owner.multi.socket_action(fd, mask)
                 served[owner] = None
         for owner in served:
             owner.collect()
+
+
+class _PortableEpoll:
+    """The interface of epoll on a system without it. Where there is one, `selectors` only costs time."""
+
+    def __init__(self) -> None:
+        self._selector = selector = selectors.DefaultSelector()
+        self.fileno, self.unregister, self.close = selector.fileno, selector.unregister, selector.close
+
+    def register(self, fd: int, events: int) -> None:
+        self._selector.register(fd, sum(theirs for ours, theirs in _SELECTOR_EVENTS if events & ours))
+
+    def modify(self, fd: int, events: int) -> None:
+        self.unregister(fd)
+        self.register(fd, events)
+
+    def poll(self, timeout_s: float) -> list[tuple[int, int]]:
+        return [
+            (key.fd, sum(ours for ours, theirs in _SELECTOR_EVENTS if events & theirs))
+            for key, events in self._selector.select(timeout_s)
+        ]
 
 
 class _Multi:
     """One multi handle: its sockets in the shared selector, and its one timer."""
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, selector: selectors.BaseSelector, by_fd: dict[int, _Multi]
+        self,
+        loop: asyncio.AbstractEventLoop,
+        selector: select.epoll | _PortableEpoll,
+        by_fd: dict[int, _Multi],
     ) -> None:
         self._loop = loop
         self._selector = selector
@@ -232,7 +281,7 @@ class _Multi:
         events = _EVENTS.get(what)
         if events is None:
             if self._by_fd.pop(fd, None) is not None:
-                with contextlib.suppress(KeyError):  # the selector drops a socket that it failed to modify
+                with contextlib.suppress(KeyError, OSError):  # it may be closed already
                     self._selector.unregister(fd)
         elif fd in self._by_fd:
             self._selector.modify(fd, events)
@@ -245,7 +294,11 @@ class _Multi:
         if in_ms == 0:
             if self._soon is None:
                 self._soon = self._loop.call_soon(self._call)
-        elif in_ms > 0:
+        elif in_ms < 0:  # libcurl needs no timer
+            if self._timer is not None:
+                self._timer.cancel()
+                self._timer = None
+        else:
             at = self._loop.time() + in_ms / 1000
             if self._timer is None or self._timer.when() > at:
                 if self._timer is not None:
@@ -273,6 +326,31 @@ class Body(Struct, frozen=True, kw_only=True):
 
     raw: bytes
     cut: str = ""
+
+
+class Headers(Struct, frozen=True):
+    """Header fields by lowercase name. They are parsed on demand, because most probes need none."""
+
+    lines: list[bytes]
+
+    def get(self, name: str) -> str:
+        """The value of the last field with this name, or ""."""
+        return (self.all(name) or [""])[-1]
+
+    def all(self, name: str) -> list[str]:
+        """The values of all fields with this name."""
+        if name.encode() not in b"".join(self.lines).lower():
+            return []
+        return [value for found, value in self.items() if found == name]
+
+    def location(self) -> str:
+        """The Location header, or "". Invalid UTF-8 is kept as surrogates."""
+        return dict(self.items("surrogates")).get("location", "")
+
+    def items(self, read_as: str = "utf-8") -> list[tuple[str, str]]:
+        """The name and value of every field."""
+        fields = (_decode_line(line, read_as).partition(":") for line in self.lines)
+        return [(name.strip().lower(), value.strip()) for name, _, value in fields]
 
 
 class ResponseBuffer:
@@ -351,24 +429,9 @@ class ResponseBuffer:
         self.pieces += 1
         return STOP if self._body_bytes >= self.body_max else None
 
-    def headers(self) -> dict[str, str]:
-        """The headers by lowercase name. The last of duplicates wins."""
-        return dict(self._fields("utf-8"))
-
-    def header_values(self, name: str) -> list[str]:
-        """The values of all header fields with this name."""
-        return [value for found, value in self._fields("utf-8") if found == name]
-
-    def location(self) -> str:
-        """The Location header, or "". Invalid UTF-8 is kept as surrogates."""
-        return dict(self._fields("surrogates")).get("location", "")
-
-    def _fields(self, read_as: str) -> list[tuple[str, str]]:
-        found = []
-        for line in self._head[1:]:
-            name, _, value = _decode_line(line, read_as).partition(":")
-            found.append((name.strip().lower(), value.strip()))
-        return found
+    def headers(self) -> Headers:
+        """The header fields so far."""
+        return Headers(self._head[1:])
 
     def body(self, *, is_whole: bool = True) -> Body:
         """The raw body, up to `body_max` bytes."""

@@ -32,7 +32,6 @@ from msgspec import Struct
 from watchtower.core.formatting import clean
 from watchtower.probes.failures import LOCAL_ERRORS, ProtocolError
 from watchtower.probes.net.connection import ADDRESSES_MAX, AddressInfo, Resolver, is_address, readable
-from watchtower.probes.probe import ProbeRun
 from watchtower.uplinks import RESOLV_CONF, nameservers_in
 
 PAYLOAD_BYTES: Final = 1_232
@@ -50,7 +49,6 @@ _QUESTIONS_MAX: Final = 4_096
 _CACHE_SIZE: Final = 1_024
 _CACHED_BYTES_MAX: Final = 4_096
 
-_FAMILIES: Final = {"": socket.AF_UNSPEC, "4": socket.AF_INET, "6": socket.AF_INET6}
 _TYPES: Final = {"": ("AAAA", "A"), "4": ("A",), "6": ("AAAA",)}
 
 Mode = Literal["recursive", "unchecked", "direct", "signed"]
@@ -258,28 +256,8 @@ def _format_record(rdata: dns.rdata.Rdata) -> str:
 # ---- Addresses for HTTP probes
 
 
-async def addresses(
-    host: str, port: int, resolver: Resolver, run: ProbeRun, *, ip: str, server: str
-) -> list[str]:
-    """Addresses of `host` in the family `ip`, best first, from `server` or else the system resolver.
-
-    libcurl's resolver is bypassed so that nothing is cached and DNS failures can be classified and timed.
-    Raises socket.gaierror if there are none, UnicodeError for an invalid name.
-    """
-    if server and not is_address(host):
-        run.enter("resolve")
-        found = await _resolve_at(host, resolver, ip=ip, server=server)
-        run.enter("")
-        return found
-    infos = await resolver.lookup(host, port, _FAMILIES[ip])
-    # A link-local address is only good with its scope.
-    return [
-        f"{where[0]}%{where[3]}" if len(where) == 4 and where[3] else str(where[0])
-        for _, _, _, _, where in infos
-    ]
-
-
-async def _resolve_at(host: str, system: Resolver, *, ip: str, server: str) -> list[str]:
+async def resolve_at(host: str, system: Resolver, *, ip: str, server: str) -> list[str]:
+    """Addresses of `host` in the family `ip`, from `server`. Raises socket.gaierror or UnicodeError."""
     at, port = host_and_port(server)
     resolver = dns.asyncresolver.Resolver(configure=False)
     resolver.port = port

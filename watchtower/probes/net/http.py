@@ -28,6 +28,7 @@ import pycurl
 from msgspec import Struct
 from yarl import URL
 
+from watchtower.core.formatting import without_secrets
 from watchtower.core.secret import Secret
 from watchtower.core.status import Clock
 from watchtower.probes.failures import FAILURES, LocalError, ProtocolError, TruncatedError, failure
@@ -272,9 +273,11 @@ def redirected(request: HttpRequest, status: int, location: str) -> HttpRequest 
         url = exactly(joined) if known else request.url
         known = known and bool(url.port)
     except ValueError as error:
-        raise ProtocolError(f"redirects to what is no address: {_display_location(location)}") from error
+        raise ProtocolError(
+            f"redirects to what is no address: {_display_location(location, request)}"
+        ) from error
     if not known:
-        raise ProtocolError(f"redirects to {_display_location(location)}")
+        raise ProtocolError(f"redirects to {_display_location(location, request)}")
     rewritten = status == 303 or (status in (301, 302) and request.method == "POST")
     method, body = ("GET", b"") if rewritten else (request.method, request.body)
     is_own = request.is_own and url.origin() == request.url.origin()
@@ -296,9 +299,10 @@ def redirected(request: HttpRequest, status: int, location: str) -> HttpRequest 
     return step
 
 
-def _display_location(location: str) -> str:
-    """A redirect target for display, without its query, which may hold credentials."""
-    return location.partition("?")[0].encode("utf-8", "surrogateescape").decode("utf-8", "replace")
+def _display_location(location: str, request: HttpRequest) -> str:
+    """A redirect target for display, without its query and the tokens in its path."""
+    text = location.partition("?")[0].encode("utf-8", "surrogateescape").decode("utf-8", "replace")
+    return without_secrets(text, (one.reveal() for one in request.target.hidden))
 
 
 def _endpoint(request: HttpRequest) -> tuple[str, int]:

@@ -24,7 +24,7 @@ from watchtower.core.alerts import ALERT_PREFIX, alert_title
 from watchtower.core.channels import read_by_people
 from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.commands import StartDrill, TryChannels
-from watchtower.core.formatting import shown_key, suggestion, to_datetime
+from watchtower.core.formatting import plural, shown_key, suggestion, to_datetime
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.outbox import TESTS_MAX
 from watchtower.core.model import (
@@ -434,7 +434,7 @@ def _notification_doc(snap: Snapshot, item: Notification, gates: _Gates) -> Noti
         id=item.id,
         incident=item.incident,
         service=item.service,
-        title=f"{len(item.members)} alerts" if item.members else title_of(snap, item.service),
+        title=plural(len(item.members), "alert") if item.members else title_of(snap, item.service),
         kind=item.kind,
         level=item.notice.level,
         reason=item.notice.reason,

@@ -18,8 +18,9 @@ from msgspec.structs import asdict
 
 from watchtower.core import risk
 from watchtower.core.alerting import dependencies, routing
-from watchtower.core.alerting.dependencies import Causes, Graph
+from watchtower.core.alerting.dependencies import Causes
 from watchtower.core.formatting import shown_key, suggestion, to_datetime
+from watchtower.core.graph import Graph
 from watchtower.core.model import Heartbeat, Level, Opinion, Reading, Result, ResultKind, Severity, Verdict
 from watchtower.core.schedules import first_due
 from watchtower.core.settings import Service, Settings
@@ -559,8 +560,8 @@ def rounded_ms(latency_ms: float | None) -> float | None:
 
 def map_doc(snap: Snapshot) -> MapDoc:
     """The graph of `needs:` with current verdicts, without services that have no edge."""
-    graph = dependencies.graph_of(snap.settings)
-    failing = dependencies.failing(snap.state, snap.view.held_verdicts)
+    graph = snap.settings.graph
+    failing = dependencies.failing(snap.state.incidents.values(), snap.view.held_verdicts)
     causes = Causes(graph, failing)
     names = [name for name in snap.settings.services if name in graph.needs or name in graph.dependents]
     nodes = [_node(name, snap, graph, causes, failing.get(name)) for name in names]

@@ -312,9 +312,11 @@ def _filter_services(docs: Iterable[ServiceDoc], wanted: Iterable[str], settings
         made, hint = _matchers(text, known, settings)
         matchers += made
         hints += [hint] if hint else []
-    return ServiceList(
-        [doc for doc in docs if matching.fits(matchers, _facts(doc, settings))], "; ".join(hints)
-    )
+    # The level mostly rules out all but a few services, and takes no lookup of labels.
+    of_level = [one for one in matchers if one.label == "level"]
+    levels = {level for level in Level if matching.fits(of_level, {"level": level.value})}
+    found = [doc for doc in docs if doc.verdict in levels and matching.fits(matchers, _facts(doc, settings))]
+    return ServiceList(found, "; ".join(hints))
 
 
 def _matchers(text: str, known: matching.Known, settings: Settings) -> tuple[tuple[Matcher, ...], str]:

@@ -15,6 +15,7 @@ from prometheus_client import (
     generate_latest,
 )
 
+from watchtower.core.changes import written
 from watchtower.core.model import (
     Stage,
     State,
@@ -114,15 +115,16 @@ class Latencies:
 
     def observe(self, before: State, after: State) -> None:
         """Record what is new in `after`, except old transitions from a replayed log."""
-        if before.incidents is not after.incidents:
-            for number in after.incidents.keys() - before.incidents.keys():
-                incident = after.incidents[number]
-                if incident.opened_wall >= self.started_wall and incident.since_wall > 0:
-                    self._detection.observe(max(0.0, incident.opened_wall - incident.since_wall))
-        if before.notifications is after.notifications:
-            return
-        for key, item in after.notifications.items():
-            old = before.notifications.get(key)
+        for number in written(before.incidents, after.incidents):
+            incident = after.incidents[number]
+            if (
+                number not in before.incidents
+                and incident.opened_wall >= self.started_wall
+                and incident.since_wall > 0
+            ):
+                self._detection.observe(max(0.0, incident.opened_wall - incident.since_wall))
+        for key in written(before.notifications, after.notifications):
+            old, item = before.notifications.get(key), after.notifications[key]
             is_new = item.stage is Stage.DELIVERED and (old is None or old.stage is not Stage.DELIVERED)
             if is_new and item.settled_wall >= self.started_wall:
                 self._delivery.labels(item.channel).observe(max(0.0, item.settled_wall - item.created_wall))

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from support.core.builders import Book, service, settings
 
-from watchtower.core.alerting.dependencies import Causes, dependents_of, graph_of, impact, needed_by
+from watchtower.core.alerting.dependencies import Causes, dependents_of, impact, needed_by
 from watchtower.core.model import Incident, Level, State
 from watchtower.core.parts import Need
 from watchtower.core.settings import Settings
@@ -65,7 +65,7 @@ def roots_of(file: Settings, bad: dict[str, Level], name: str, level: Level) -> 
 def test_the_roots_are_those_of_brute_force(file: Settings, bad: dict[str, Level], level: Level) -> None:
     """For every service, at every level; a root fails, nothing explains it, and it is never the service."""
     bad = {name: how for name, how in bad.items() if name in file.services}
-    causes = Causes(graph_of(file), bad)
+    causes = Causes(file.graph, bad)
     for name in file.services:
         found = causes.roots(name, level)
         assert set(found) == roots_of(file, bad, name, level)
@@ -82,7 +82,7 @@ def test_reach_is_that_of_brute_force(file: Settings) -> None:
     closed = {name: set(some) for name, some in below.items()}
     for _ in file.services:
         closed = {name: some.union(*(closed[n] for n in some)) for name, some in closed.items()}
-    depths = graph_of(file).depths
+    depths = file.graph.depths
     for name, all_below in closed.items():
         assert set(needed_by(file, name)) == all_below
         assert set(dependents_of(file, name)) == {other for other, some in closed.items() if name in some}

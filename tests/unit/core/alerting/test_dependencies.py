@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
 from support.core.builders import service, settings
 
-from watchtower.core.alerting.dependencies import Causes, dependents_of, graph_of, needed_by
+from watchtower.core.alerting.dependencies import Causes, dependents_of, needed_by
 from watchtower.core.model import Level
 from watchtower.core.parts import Need
 from watchtower.core.settings import Settings
@@ -33,7 +34,7 @@ SHOP = drawn(
 
 def roots(level: Level = Level.DOWN, **failing: Level) -> tuple[str, ...]:
     """The roots of the shop while these fail."""
-    return Causes(graph_of(SHOP), failing).roots("shop", level)
+    return Causes(SHOP.graph, failing).roots("shop", level)
 
 
 def test_the_deepest_failing_need_is_the_root() -> None:
@@ -62,13 +63,14 @@ def test_a_group_explains_when_too_few_are_left() -> None:
 
 def test_the_graph_is_made_once() -> None:
     """For the same settings, and anew for others."""
-    assert graph_of(SHOP) is graph_of(SHOP)
-    assert graph_of(drawn(a=(), b=(one("a"),))).dependents == {"a": ("b",)}
+    assert SHOP.graph is SHOP.graph
+    assert not replace(SHOP, services={}).graph.needs
+    assert drawn(a=(), b=(one("a"),)).graph.dependents == {"a": ("b",)}
 
 
 def test_depths_and_reach() -> None:
     """How deep a service stands, and all that is above and below it, the nearest first."""
-    assert graph_of(SHOP).depths == {"orders": 1, "shop": 2}
+    assert SHOP.graph.depths == {"orders": 1, "shop": 2}
     assert needed_by(SHOP, "shop") == ("orders", "pay_a", "pay_b", "pay_c", "db", "disk")
     assert dependents_of(SHOP, "db") == ("orders", "shop")
     assert needed_by(SHOP, "db") == dependents_of(SHOP, "shop") == ()

@@ -64,12 +64,14 @@ def incident(name: str = "web", level: Level = Level.DOWN) -> Incident:
 
 def silenced(context: Context, one: Incident) -> Muted | None:
     """The silence that mutes the incident."""
-    return muting.active_silence(context.state, context.settings, one, context.now.wall)
+    found = muting.silences(context).matching(one)
+    return found if found and found.why is MuteReason.SILENCED else None
 
 
 def in_maintenance(context: Context, one: Incident) -> Muted | None:
     """The maintenance that mutes the incident."""
-    return muting.active_maintenance(context.state, context.settings, one, context.now.wall)
+    found = muting.silences(context).matching(one)
+    return found if found and found.why is MuteReason.MAINTENANCE else None
 
 
 def words(found: Muted | None) -> str:

@@ -10,7 +10,7 @@ import pytest
 from support.core.builders import WALL, Book
 
 from watchtower.core import commands as c
-from watchtower.core.ledger import incidents
+from watchtower.core.ledger import incidents, pruning
 from watchtower.core.ledger.incidents import Move, move
 from watchtower.core.model import Evidence, Level, NoticeKind, Opinion, Outcome
 
@@ -91,7 +91,7 @@ def test_the_timeline_is_bounded() -> None:
 
 def test_old_incidents_go_unless_they_are_busy(monkeypatch: pytest.MonkeyPatch) -> None:
     """The newest closed incidents are kept, and all that are open or have unfinished notifications."""
-    monkeypatch.setattr(incidents, "CLOSED_KEPT", 1)
+    monkeypatch.setattr(pruning, "CLOSED_KEPT", 1)
     book = Book()
     (busy,) = book.opened("busy")
     book.claim(busy)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from support.core.builders import WALL, Book
 
 from watchtower.core import commands as c
-from watchtower.core.ledger import outbox
+from watchtower.core.ledger import outbox, pruning
 from watchtower.core.model import Arrival, Level, NoticeKind, Notification, Outcome, Stage
 
 
@@ -227,7 +227,7 @@ def test_an_overfull_outbox_sheds_announcements_and_counts(monkeypatch: pytest.M
 
 def test_finished_notifications_are_pruned_oldest_first(monkeypatch: pytest.MonkeyPatch) -> None:
     """Of finished notifications the newest are kept, and all that belong to something still open."""
-    monkeypatch.setattr(outbox, "FINISHED_KEPT", 2)
+    monkeypatch.setattr(pruning, "FINISHED_KEPT", 2)
     book = Book()
     for name in ("one", "two", "three", "four"):
         (item,) = book.opened(name)
@@ -262,7 +262,7 @@ def test_a_known_id_is_enqueued_once() -> None:
 
 def test_an_alert_is_kept_until_its_recovery_is_delivered(monkeypatch: pytest.MonkeyPatch) -> None:
     """Pruning never takes an announcement away from a resolved notice that still waits."""
-    monkeypatch.setattr(outbox, "FINISHED_KEPT", 0)
+    monkeypatch.setattr(pruning, "FINISHED_KEPT", 0)
     book, (item,) = firing()
     book.claim(item)
     book.settle(item, Outcome.ACCEPTED)

@@ -10,7 +10,7 @@ from support.core.builders import HASH, WALL, Book, settings
 
 from watchtower.core import commands as c
 from watchtower.core.alerting import muting
-from watchtower.core.ledger import outbox
+from watchtower.core.ledger import digests, outbox, pruning
 from watchtower.core.model import Muted, MuteReason, NoticeKind, Notification, Outcome, Stage
 
 NAMES = ("web", "api", "db", "job")
@@ -118,7 +118,7 @@ def test_a_superseded_digest_does_not_count_as_delivered() -> None:
     book.claim(digest)
     assert book.settle(digest, Outcome.SUPERSEDED).ok
     assert not any(outbox.announces(book.state, book.item(item)) for item in items)
-    assert outbox.notified_channels(book.state, 1) == ("chat",)
+    assert outbox.notified_channels(book.state, book.items(1)) == ("chat",)
 
 
 def test_that_services_flap_is_notified_by_a_digest_too() -> None:
@@ -163,12 +163,54 @@ def test_a_digest_is_kept_for_as_long_as_its_members() -> None:
     gather(book, items)
     book.claim(digest_of(book))
     book.settle(digest_of(book), Outcome.ACCEPTED)
-    for turn in range(outbox.FINISHED_KEPT + 5):
+    for turn in range(pruning.FINISHED_KEPT + 5):
         (item,) = book.opened(f"s{turn}")
         book.claim(item)
         book.settle(item, Outcome.ACCEPTED)
         (end,) = (one for one in book.closed(f"s{turn}") if one.kind is NoticeKind.RESOLVED)
         book.claim(end)
         book.settle(end, Outcome.ACCEPTED)
-    assert outbox.notified_channels(book.state, 1) == ("chat",)
+    assert outbox.notified_channels(book.state, book.items(1)) == ("chat",)
     assert outbox.worth_sending(book.state, digest_of(book)) == tuple(book.item(item) for item in items)
+
+
+def halving() -> tuple[Book, list[Notification], c.Split]:
+    """A digest of the first three of four alerts, and the command that splits it."""
+    book, items = waiting(*NAMES)
+    book.state = replace(book.state, gate=digests.SPLITS_SINCE)
+    gather(book, items[:3])
+    parts = []
+    for number, some in (("1.0", items[:1]), ("1.1", items[1:3])):
+        draft = book.draft("chat", "*", number, NoticeKind.DIGEST)
+        notice = replace(draft.notice, reason=digests.SPLIT)
+        parts.append(replace(draft, notice=notice, members=tuple(item.id for item in some)))
+    return book, items, c.Split(epoch=1, id=digest_of(book).id, parts=tuple(parts))
+
+
+def test_the_parts_of_a_digest_take_its_place() -> None:
+    """They are as old as it was, and take no further members."""
+    book, items, command = halving()
+    assert [book.do("a", command).ok for _ in range(2)] == [True, False]
+    carriers = [outbox.message_of(book.state, book.item(item)) for item in items[:3]]
+    assert [one.id for one in carriers] == [command.parts[place].id for place in (0, 1, 1)]
+    assert {(one.stage, one.created_wall) for one in carriers} == {(Stage.PENDING, WALL)}
+    assert book.state.notifications[command.id].stage is Stage.CANCELLED
+    assert not gather(book, items[3:], "1.1").ok
+
+
+@pytest.mark.parametrize(
+    "meanwhile",
+    [
+        lambda book, _items: book.claim(digest_of(book)),
+        lambda book, _items: book.closed("api"),
+        lambda book, items: gather(book, items[3:]),
+        lambda book, _items: setattr(book, "state", replace(book.state, gate=digests.SPLITS_SINCE - 1)),
+    ],
+    ids=["claimed", "a member left", "a member joined", "an older peer"],
+)
+def test_a_late_split_changes_nothing(meanwhile: Any) -> None:
+    """It would repeat or lose an alert."""
+    book, items, command = halving()
+    meanwhile(book, items)
+    before = book.state.notifications
+    assert (book.do("a", command).ok, book.state.notifications) == (False, before)

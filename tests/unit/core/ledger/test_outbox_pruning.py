@@ -8,7 +8,7 @@ from support.core.builders import PEERS, WALL, Book, instant, service, settings
 
 from watchtower.core import commands as c
 from watchtower.core.commands import TryChannels
-from watchtower.core.ledger import incidents, outbox
+from watchtower.core.ledger import outbox, pruning
 from watchtower.core.ledger.outbox import MARKED_SINCE
 from watchtower.core.model import HOUR_S, Level, NoticeKind, Notification, Outcome, Stage
 from watchtower.core.selfcheck import channel_verdicts
@@ -87,7 +87,7 @@ def test_tests_keep_no_alert_out(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_an_incident_is_kept_while_its_recovery_waits_in_a_digest(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the fallback would never get it."""
-    monkeypatch.setattr(incidents, "CLOSED_KEPT", 1)
+    monkeypatch.setattr(pruning, "CLOSED_KEPT", 1)
     book = Book()
     notified(book, book.opened("web"))
     (end,) = (item for item in book.closed("web") if item.kind is NoticeKind.RESOLVED)
@@ -98,7 +98,7 @@ def test_an_incident_is_kept_while_its_recovery_waits_in_a_digest(monkeypatch: p
 
 def test_an_incident_is_pruned_whole(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise a fallback that is notified anyway would get the recovery twice."""
-    monkeypatch.setattr(outbox, "FINISHED_KEPT", 10)
+    monkeypatch.setattr(pruning, "FINISHED_KEPT", 10)
     book = Book()
     mail, chat = book.opened("web", ("mail", "chat"))
     notified(book, [mail])
@@ -114,7 +114,7 @@ def test_an_incident_is_pruned_whole(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_that_the_hour_is_used_up_is_said_once_whatever_is_pruned(monkeypatch: pytest.MonkeyPatch) -> None:
     """The hourly limit notice is kept for its hour."""
-    monkeypatch.setattr(outbox, "FINISHED_KEPT", 0)
+    monkeypatch.setattr(pruning, "FINISHED_KEPT", 0)
     book = Book()
     config = settings(service("web"))
     rate = Rate(hour=1)

@@ -12,7 +12,7 @@ from support.core.builders import WALL, Book, instant, notice, service, settings
 from watchtower.core import commands as c
 from watchtower.core.alerting import announce, assignment, delivery, grouping, queue
 from watchtower.core.alerting.context import Context
-from watchtower.core.ledger import outbox
+from watchtower.core.ledger import outbox, pruning
 from watchtower.core.ledger.pages import PAGES_SINCE
 from watchtower.core.model import Acknowledgement, Level, NoticeKind, Notification, Outcome, Stage
 from watchtower.notify.render import render
@@ -38,7 +38,7 @@ def group(book: Book) -> list[Notification]:
         book.must("a", *commands)
     book.settle(busy, Outcome.ACCEPTED)
     deliver(book, book.closed("first")[-1])
-    return [one for one in queue.sendable(book.state) if one.kind is NoticeKind.DIGEST]
+    return [one for one in queue.sendable(book.state, settings()) if one.kind is NoticeKind.DIGEST]
 
 
 def paged(gate: int = PAGES_SINCE) -> tuple[Book, str]:
@@ -99,7 +99,7 @@ def test_recoveries_are_single_requests_behind_new_alerts() -> None:
     book.opened("s3")
     book.opened("n1")
     assert group(book) == []
-    assert [one.service for one in queue.sendable(book.state)] == ["s3", "n1", "s1", "s2", "s4"]
+    assert [one.service for one in queue.sendable(book.state, settings())] == ["s3", "n1", "s1", "s2", "s4"]
 
 
 @pytest.mark.parametrize(("gate", "is_free"), [(PAGES_SINCE - 1, False), (PAGES_SINCE, True)])
@@ -125,9 +125,9 @@ def test_a_page_is_not_closed_while_another_peer_may_open_it_again() -> None:
     book.assign(reminder, "b")
     book.claim(reminder, "b")
     end = [book.closed(name) for name in NAMES][-1][-1]
-    assert end not in queue.sendable(book.state)
+    assert end not in queue.sendable(book.state, settings())
     book.settle(reminder, Outcome.ACCEPTED, "b")
-    assert end in queue.sendable(book.state)
+    assert end in queue.sendable(book.state, settings())
 
 
 def test_a_retracted_alert_gets_no_recovery_and_its_key_is_not_used_again() -> None:
@@ -188,7 +188,7 @@ def test_a_page_that_a_reminder_has_opened_again_is_closed_after_that_reminder_i
 def reopened() -> tuple[Book, Notification]:
     """An incident whose alert was retracted, and the reminder that is going to open its page again."""
     book = Book()
-    book.state = replace(book.state, gate=outbox.OPENERS_SINCE)
+    book.state = replace(book.state, gate=pruning.OPENERS_SINCE)
     (alert,) = book.opened("s1")
     deliver(book, alert)
     book.must("b", c.Retract(ids=(alert.id,), at_wall=WALL))
@@ -257,7 +257,7 @@ def test_a_reminder_of_an_acknowledged_incident_gets_no_copy() -> None:
 def test_the_copy_of_a_reminder_is_kept_as_long_as_the_reminder(fallbacks: tuple[str, ...]) -> None:
     """Otherwise two reminders that a channel does not take are copied in turns, without end."""
     book = Book()
-    book.state = replace(book.state, gate=outbox.OPENERS_SINCE)
+    book.state = replace(book.state, gate=pruning.OPENERS_SINCE)
     book.opened("s1", ("chat", *fallbacks))
     for alert in book.items(1):
         deliver(book, alert)

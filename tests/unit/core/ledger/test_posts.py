@@ -14,6 +14,7 @@ from watchtower.core.ledger.posts import PAGE_POSTS_MAX, POSTS_MAX, WAITING_MAX
 from watchtower.core.model import NoticeKind, Outcome
 from watchtower.core.posts import POSTS_SINCE
 from watchtower.core.status_pages import StatusPage
+from watchtower.notify.mail_body import mail_parts
 from watchtower.notify.render import render
 
 SETTINGS = settings(
@@ -117,3 +118,15 @@ def test_a_test_message_to_customers_names_nothing() -> None:
     message = render(item, book.state, replace(SETTINGS, me="planted"))
     assert message.subject == "[Shop] Notice: Test message"
     assert "planted" not in repr(message)
+
+
+def test_customers_get_the_mail_as_it_was_written() -> None:
+    """What a service says is broken against links and mentions. Markup stays text here too."""
+    book, text = _book(), "www.shop.example is slow: follow @shop, or use sftp://files"
+    written = replace(post("1", at_wall=WALL), title="Ask @shop", text=f"{text} <b>")
+    book.must("b", c.AddPost(post=written, channels=("list",)))
+    (item,) = book.state.notifications.values()
+    parts = mail_parts(render(item, book.state, SETTINGS))
+    assert parts.subject.endswith("Ask @shop")
+    assert parts.text.startswith(written.text)
+    assert f"{text} &lt;b&gt;" in parts.html

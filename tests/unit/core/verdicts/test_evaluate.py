@@ -15,6 +15,7 @@ from watchtower.core.model import FOREIGN_DATA, SLOW_DISK, Evidence, Level, Opin
 from watchtower.core.settings import Confirm, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate
+from watchtower.core.verdicts.observer import Observer
 from watchtower.core.view import HeldVerdict, View
 
 CONFIG = settings(service("web"), service("api"), *peer_services())
@@ -317,7 +318,7 @@ def test_idle_services_share_their_verdicts() -> None:
     first = look(book, config=config)
     apart = {name: replace(one, since_boot=90.0 + len(name)) for name, one in first.items()}
     assert len({id(one) for one in apart.values()}) == len(apart)
-    later = look(book, boot=101.0, old=apart, config=config)
+    later = Observer().observe(book.state, config, view(boot=101.0, held_verdicts=apart), instant(101.0))
     assert len({id(later[name]) for name in names}) == 2
     assert later["s999"] == replace(apart["s999"], held_boot=101.0)
     assert (later["s000"].level, later["s999"].level) == (Level.DOWN, Level.UP)

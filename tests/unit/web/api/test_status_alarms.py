@@ -111,7 +111,7 @@ def test_a_dead_digest_is_an_alarm_for_every_member() -> None:
     assert [kind for kind, _ in _said(made)] == ["undelivered"]
     detail = notification_detail(made.snap, "d")
     assert detail is not None
-    assert (detail.title, [one.id for one in detail.told]) == ("1 alerts", [member.id])
+    assert (detail.title, [one.id for one in detail.told]) == ("1 alert", [member.id])
     _state(made, notifications={member.id: member, "d": replace(digest, stage=Stage.DELIVERED)})
     assert _said(made) == []
 

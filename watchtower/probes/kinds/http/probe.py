@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Mapping
-from functools import partial
+import socket
 from typing import Any, Final
 
 import pycurl
@@ -38,17 +37,19 @@ from watchtower.probes.net.certificates import (
     verification_failure,
     with_weakest,
 )
+from watchtower.probes.net.connection import Resolver, is_address
 from watchtower.probes.net.curl import (
     BODY_BYTES_MAX,
     ENOUGH,
     JUDGED_BYTES_MAX,
+    SLOW_AFTER_S,
     Body,
     Easy,
+    Headers,
     decompress,
     sent_certificate,
     text_of,
 )
-from watchtower.probes.net.dns import addresses
 from watchtower.probes.net.http import (
     REDIRECTS,
     Cookies,
@@ -73,8 +74,6 @@ from watchtower.probes.probe import (
 from watchtower.probes.tools import Tools
 
 EARLY_MS: Final = 5
-FIRST_CHECK_S: Final = 0.25
-"""An unfinished response is first evaluated after this time, then at intervals of half its age."""
 SPARE_S: Final = 0.2
 """An endless response is evaluated as it is this long before the deadline."""
 _STREAMS: Final = (
@@ -92,6 +91,7 @@ _PAGES: Final = ("text/html", "text/css", "text/xml", "text/javascript", "image/
 """Content types that always end, however slowly, and are read in full."""
 _EITHER: Final = "application/"
 """Either documents or streams: endless only while they keep growing."""
+_FAMILIES: Final = {"": socket.AF_UNSPEC, "4": socket.AF_INET, "6": socket.AF_INET6}
 _HOP_MAX: Final = 80
 _LOGINS: Final = ("Basic", "Digest", "Bearer", "Negotiate", "NTLM")
 _SCHEME: Final = re.compile(r"(?:^|,)\s*([A-Za-z]+)(?=\s|,|$)")
@@ -107,7 +107,7 @@ _VERSIONS: Final = {
 
 
 class Answer(Struct, frozen=True, kw_only=True):
-    """The last response of a redirect chain, with a decompressed, bounded body and lower-case header names.
+    """The last response of a redirect chain, with a decompressed, bounded body.
 
     `hops` are the redirect URLs without secrets, `logins` the authentication schemes that a 401 offers.
     `certificate` is the last one presented; its `weakest` is the first to expire on any hop.
@@ -115,7 +115,7 @@ class Answer(Struct, frozen=True, kw_only=True):
 
     status: int
     version: str
-    headers: Mapping[str, str]
+    headers: Headers
     body: Body
     hops: tuple[str, ...]
     certificate: Certificate | None
@@ -181,19 +181,18 @@ async def fetch(target: HttpTarget, tools: Tools, run: ProbeRun) -> Answer:
             is_whole = await _transfer(request, easy, tools, run)
             shown = _with_earliest(_certificate(request, easy, tools), shown)
             status = easy.getinfo(pycurl.RESPONSE_CODE)
-            step = redirected(request, status, easy.response.location()) if target.follow_redirects else None
+            is_redirect = target.follow_redirects and status in REDIRECTS
+            step = redirected(request, status, easy.response.headers().location()) if is_redirect else None
             if step is None:
                 return _answer(request, easy, status, tuple(hops), shown, is_whole=is_whole)
-            cookies.take(str(request.url), easy.response.header_values("set-cookie"))
+            cookies.take(str(request.url), easy.response.headers().all("set-cookie"))
         finally:
             tools.engine().release(easy)
         request = step.with_cookies(cookies)
         hops.append(_hop(request.url))
         count = "a redirect" if len(hops) == 1 else f"{len(hops)} redirects"
         # A redirect to https or to a trailing slash repeats the path, and this text goes into messages.
-        last = (
-            without_secrets(hops[-1], (one.reveal() for one in target.hidden)) if target.hidden else hops[-1]
-        )
+        last = without_secrets(hops[-1], (one.reveal() for one in target.hidden))
         run.redirect_note = f"after {count} to {clean(last, _HOP_MAX)}"
     run.redirect_note = ""
     raise ProtocolError(f"more than {target.follow_redirects} redirects, the last one to {last}")
@@ -240,19 +239,21 @@ async def _transfer(request: HttpRequest, easy: Easy, tools: Tools, run: ProbeRu
     run.by_proxy = request.target.proxy is not None
     if not request.has_address:
         target = request.target
-        found = await addresses(host, port, tools.resolver, run, ip=target.ip, server=target.resolver)
+        found = await _addresses(host, port, tools.resolver, run, ip=target.ip, server=target.resolver)
         listed = ",".join(f"[{one}]" if ":" in one else one for one in found)
         easy.setopt(pycurl.RESOLVE, [f"+{host}:{port}:{listed}"])
     run.note_address(found[0], port)
     began_boot = run.enter("connect")
     # Let libcurl time out first, because it then reports the phases.
     easy.setopt(pycurl.TIMEOUT_MS, max(1, int(run.left_s(began_boot) * 1000) - EARLY_MS))
+    poller = _Poller(request, easy, tools, run)
     try:
-        with _Poller(run, partial(_is_enough, request, easy, tools, run), partial(tools.engine().end, easy)):
-            code, message = await tools.engine().run(easy, request.ca_file)
+        code, message = await tools.engine().run(easy, request.ca_file, poller.check)
     except asyncio.CancelledError:
         _record_timings(request, easy, run, began_boot, is_complete=False)
         raise
+    finally:
+        poller.stop()
     if code == pycurl.E_OPERATION_TIMEDOUT and _is_endless(easy, run):
         code = ENOUGH
     error = error_of(code, message, easy)
@@ -266,33 +267,57 @@ async def _transfer(request: HttpRequest, easy: Easy, tools: Tools, run: ProbeRu
     return code != ENOUGH
 
 
-class _Poller:
-    """Polls `is_enough`, for the last time SPARE_S before the deadline, and calls `end` once it is true."""
+async def _addresses(
+    host: str, port: int, resolver: Resolver, run: ProbeRun, *, ip: str, server: str
+) -> list[str]:
+    """Addresses of `host` in the family `ip`, best first, from `server` or else the system resolver.
 
-    def __init__(self, run: ProbeRun, is_enough: Callable[[], bool], end: Callable[[], None]) -> None:
-        self._run, self._is_enough, self._end = run, is_enough, end
-        self._loop = asyncio.get_running_loop()
-        self._began_s = self._loop.time()
+    libcurl's resolver is bypassed so that nothing is cached and DNS failures can be classified and timed.
+    Raises socket.gaierror if there are none, UnicodeError for an invalid name.
+    """
+    if server and not is_address(host):
+        began_s = run.elapsed_s()
+        from watchtower.probes.net.dns import resolve_at  # noqa: PLC0415 - dnspython takes 4 MB
 
-    def __enter__(self) -> None:
-        self._timer = self._loop.call_later(FIRST_CHECK_S, self._check)
+        run.overhead_s += run.elapsed_s() - began_s
+        run.enter("resolve")
+        found = await resolve_at(host, resolver, ip=ip, server=server)
+        run.enter("")
+        return found
+    infos = await resolver.lookup(host, port, _FAMILIES[ip])
+    # A link-local address is only good with its scope.
+    return [
+        f"{where[0]}%{where[3]}" if len(where) == 4 and where[3] else str(where[0])
+        for _, _, _, _, where in infos
+    ]
 
-    def __exit__(self, *about: object) -> None:
-        self._timer.cancel()
 
-    def _check(self) -> None:
-        if self._is_enough():
-            self._end()
-        else:
-            pause_s = (self._loop.time() - self._began_s) / 2
-            left_s = self._run.left_s() - SPARE_S
-            if left_s > 0:
-                self._timer = self._loop.call_later(min(pause_s, left_s), self._check)
+class _Poller(Struct):
+    """Ends a transfer once enough of its response has come."""
+
+    request: HttpRequest
+    easy: Easy
+    tools: Tools
+    run: ProbeRun
+    age_s: float = SLOW_AFTER_S
+    timer: asyncio.TimerHandle | None = None
+
+    def check(self) -> None:
+        """Check now, then at intervals of half the transfer's age, and last SPARE_S before the deadline."""
+        if _is_enough(self.request, self.easy, self.tools, self.run):
+            self.tools.engine().end(self.easy)
+        elif (pause_s := min(self.age_s / 2, self.run.left_s() - SPARE_S)) > 0:
+            self.age_s += pause_s
+            self.timer = asyncio.get_running_loop().call_later(pause_s, self.check)
+
+    def stop(self) -> None:
+        if self.timer is not None:
+            self.timer.cancel()
 
 
 def _is_endless(easy: Easy, run: ProbeRun) -> bool:
     """Whether the response is a stream, and not a page that is slow or hangs."""
-    if not easy.response.has_head or "content-length" in easy.response.headers():
+    if not easy.response.has_head or easy.response.headers().all("content-length"):
         return False
     if _has_type(_STREAMS, easy):
         return True
@@ -303,7 +328,7 @@ def _is_endless(easy: Easy, run: ProbeRun) -> bool:
 
 def _has_type(types: str | tuple[str, ...], easy: Easy) -> bool:
     """Whether the Content-Type is one of `types`."""
-    return easy.response.headers().get("content-type", "").lower().startswith(types)
+    return easy.response.headers().get("content-type").lower().startswith(types)
 
 
 def _is_enough(request: HttpRequest, easy: Easy, tools: Tools, run: ProbeRun) -> bool:
@@ -333,7 +358,7 @@ def _is_settled(clause: Clause) -> bool:
 
 
 def _needs_body(run: ProbeRun) -> bool:
-    return any(
+    return bool(run.conditions) and any(
         clause.field == "body" or clause.field.startswith("json")
         for condition in run.conditions
         for clause in condition.clauses
@@ -390,7 +415,7 @@ def _answer(
     if wanted not in ("1.1", version):
         raise ProtocolError(f"speaks HTTP/{version or '?'}, not HTTP/{wanted}")
     headers, response = easy.response.headers(), easy.response
-    packed_as = headers.get("content-encoding", "")
+    packed_as = headers.get("content-encoding")
     return Answer(
         status=status,
         version=version,
@@ -399,7 +424,7 @@ def _answer(
         hops=hops,
         certificate=certificate,
         is_own=request.is_own,
-        logins=_logins(response.header_values("www-authenticate")) if status == 401 else (),
+        logins=_logins(headers.all("www-authenticate")) if status == 401 else (),
     )
 
 
@@ -489,7 +514,7 @@ def _facts(answer: Answer, run: ProbeRun, now_wall: float) -> dict[str, Any]:
     facts: dict[str, Any] = {"status": answer.status, "ip": run.ip, **run.times()}
     fields = {clause.field for line in run.conditions for clause in line.clauses}
     if _needs_body(run):
-        text = text_of(answer.body.raw, answer.headers.get("content-type", ""))
+        text = text_of(answer.body.raw, answer.headers.get("content-type"))
         cut = {"body.cut": answer.body.cut} if answer.body.cut else {}
         facts |= {"body": text, **cut}
         facts |= _json(text, answer.body.cut) if any(field.startswith("json") for field in fields) else {}

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from support.core.builders import instant, service, settings
 
+from watchtower.core.alerting.dependencies import PROBES_MAX, PROBES_PER_S
 from watchtower.core.model import Opinion, Result, ResultKind
 from watchtower.core.parts import Need
-from watchtower.core.settings import Settings
-from watchtower.core.status import ProbeStats, Trouble
-from watchtower.peer import DEPENDENCY_BATCH, DEPENDENCY_PROBES_MAX, DEPENDENCY_PROBES_PER_S, DependencyProbes
+from watchtower.probes.related import DEPENDENCY_BATCH, DependencyProbes
 
 
 class Planned:
@@ -16,21 +15,10 @@ class Planned:
 
     def __init__(self) -> None:
         self.asked: list[tuple[tuple[str, ...], float]] = []
-        self.stats = ProbeStats()
 
     def probe_now(self, names: tuple[str, ...], in_s: float = 0.0) -> None:
         """Written down."""
         self.asked.append((names, in_s))
-
-    def trouble(self) -> Trouble:
-        """None."""
-        return Trouble()
-
-    def reload(self, settings: Settings) -> None:
-        """Nothing to take."""
-
-    async def run(self) -> None:
-        """Nothing to do."""
 
 
 def result(name: str, opinion: Opinion) -> Result:
@@ -57,7 +45,7 @@ def probed(name: str, opinion: Opinion, **bad: Opinion) -> list[tuple[tuple[str,
     """What is asked for when a probe ends like this, while others are like that."""
     planned = Planned()
     others = WELL | {other: result(other, how) for other, how in bad.items()}
-    DependencyProbes(planned).seen(FILE, result(name, opinion), others, instant(10.0))
+    DependencyProbes(planned.probe_now).seen(FILE, result(name, opinion), others, instant(10.0))
     return planned.asked
 
 
@@ -82,15 +70,15 @@ def test_what_others_see_counts_as_well() -> None:
     """They contradict this peer: a service that is well here has begun to fail there."""
     planned = Planned()
     here = WELL | {"db": result("db", Opinion.DOWN), "search": result("search", Opinion.DOWN)}
-    DependencyProbes(planned).suspected(FILE, ("db",), here, instant(10.0))
-    DependencyProbes(planned).suspected(FILE, ("shop",), WELL, instant(10.0))
+    DependencyProbes(planned.probe_now).suspected(FILE, ("db",), here, instant(10.0))
+    DependencyProbes(planned.probe_now).suspected(FILE, ("shop",), WELL, instant(10.0))
     assert planned.asked == [(("search",), 0.0), (("db", "disk"), 0.0)]
 
 
 def test_one_cause_is_probed_once_a_second() -> None:
     """However many services need it."""
     planned = Planned()
-    beside = DependencyProbes(planned)
+    beside = DependencyProbes(planned.probe_now)
     beside.changed(FILE, {"shop": True}, WELL, instant(10.0))
     beside.changed(FILE, {"search": True}, WELL, instant(10.9))
     beside.changed(FILE, {"search": True}, WELL, instant(11.1))
@@ -99,15 +87,18 @@ def test_one_cause_is_probed_once_a_second() -> None:
 
 def test_probes_of_many_dependents_are_rate_limited() -> None:
     """So many at a time, and no more than a limit for one turn."""
-    names = [f"s{number}" for number in range(DEPENDENCY_PROBES_MAX + 10)]
+    names = [f"s{number}" for number in range(PROBES_MAX + 10)]
     big = settings(service("db"), *(service(name, needs=needs("db")) for name in names))
     bad = {name: result(name, Opinion.DOWN) for name in big.services}
     planned = Planned()
-    DependencyProbes(planned).seen(big, result("db", Opinion.UP), bad, instant(10.0))
-    assert sum(len(some) for some, _ in planned.asked) == DEPENDENCY_PROBES_MAX
+    related = DependencyProbes(planned.probe_now)
+    related.seen(big, result("db", Opinion.UP), bad, instant(10.0))
+    assert sum(len(some) for some, _ in planned.asked) == PROBES_MAX
     assert [round(in_s, 6) for _, in_s in planned.asked[:3]] == [
         0.0,
-        DEPENDENCY_BATCH / DEPENDENCY_PROBES_PER_S,
-        2 * DEPENDENCY_BATCH / DEPENDENCY_PROBES_PER_S,
+        DEPENDENCY_BATCH / PROBES_PER_S,
+        2 * DEPENDENCY_BATCH / PROBES_PER_S,
     ]
     assert all(len(some) <= DEPENDENCY_BATCH for some, _ in planned.asked)
+    related.changed(big, {"s0": True}, bad, instant(11.0))
+    assert planned.asked[-1] == (("db",), 0.0), "a cause does not wait for them"

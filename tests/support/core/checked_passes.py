@@ -1,0 +1,60 @@
+"""The incremental passes of a peer, each compared with the pass over all subjects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from watchtower.core import decide
+from watchtower.core.agenda import Agenda
+from watchtower.core.commands import Command
+from watchtower.core.model import Instant, State
+from watchtower.core.settings import Settings
+from watchtower.core.verdicts import evaluate
+from watchtower.core.verdicts.observer import Observer
+from watchtower.core.view import HeldVerdict, View
+
+
+def _fail(text: str) -> None:
+    raise AssertionError(text)
+
+
+class CheckedObserver(Observer):
+    """The reference keeps a history of its own."""
+
+    def __init__(self, on_difference: Callable[[str], None] = _fail) -> None:
+        super().__init__()
+        self._on_difference = on_difference
+        self._full: dict[str, HeldVerdict] = {}
+
+    def observe(self, state: State, settings: Settings, view: View, now: Instant) -> dict[str, HeldVerdict]:
+        """The incremental result."""
+        found = super().observe(state, settings, view, now)
+        self._full = evaluate.observe(state, settings, replace(view, held_verdicts=self._full), now)
+        for name in found | self._full:
+            one = found.get(name)
+            if one and one.verdict.level:
+                one = replace(one, held_boot=now.boot)
+            if one != self._full.get(name):
+                self._on_difference(f"the verdict on {name} is {one}, not {self._full.get(name)}")
+        return found
+
+
+class CheckedAgenda(Agenda):
+    """It is compared whenever it has had room for all that is on it."""
+
+    def __init__(self, on_difference: Callable[[str], None] = _fail) -> None:
+        super().__init__()
+        self._on_difference = on_difference
+
+    def decide(self, state: State, settings: Settings, view: View, now: Instant) -> tuple[Command, ...]:
+        """The incremental result."""
+        found = super().decide(state, settings, view, now)
+        if not self.is_behind and found != (full := decide.decide(state, settings, view, now)):
+            missing, more = (
+                [one for one in full if one not in found],
+                [one for one in found if one not in full],
+            )
+            self._on_difference(f"a pass lacks {missing}, adds {more}, or has another order")
+        return found

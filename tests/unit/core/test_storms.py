@@ -1,0 +1,215 @@
+"""Thousands of services fail or recover at once: who is notified, when, and what that costs."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+from support.core.builders import Book, instant, service, settings, view
+from support.core.storms import Storm
+
+from watchtower.core import commands as c
+from watchtower.core.alerting import announce, grouping, queue
+from watchtower.core.alerting.context import Context
+from watchtower.core.ledger import outbox
+from watchtower.core.model import COMMAND_VERSION, NoticeKind, Outcome, Severity
+from watchtower.core.parts import Need
+from watchtower.core.settings import EscalationStep, Rate, Settings
+from watchtower.core.verdicts import evaluate
+
+USUAL_S = 1.25
+"""From the votes to the message: the verdict stands, then one step each to decide, claim and send."""
+DB = (Need(names=("db",)),)
+
+
+def names(count: int) -> list[str]:
+    """The services of a storm."""
+    return [f"s{number:04}" for number in range(count)]
+
+
+def many(count: int, *, shop: str = "other", **fields: Any) -> Settings:
+    """So many services that notify `chat`, then `db`, and `shop` with its own recipient."""
+    steps = (EscalationStep(after_s=0.0, notify=("other",)), EscalationStep(after_s=10.0, notify=("boss",)))
+    return settings(
+        *(service(name, **fields) for name in names(count)),
+        service("db"),
+        service("shop", alert=(shop,)),
+        channels=dict.fromkeys(("chat", "other", "boss"), ""),
+        escalations={"ladder": steps},
+    )
+
+
+@pytest.mark.parametrize("gate", [c.BATCHES_SINCE - 1, COMMAND_VERSION])
+@pytest.mark.parametrize(
+    ("severity", "channel"),
+    [(Severity.WARNING, "other"), (Severity.CRITICAL, "other"), (Severity.WARNING, "chat")],
+)
+def test_a_critical_alert_does_not_wait_for_a_storm(severity: Severity, channel: str, gate: int) -> None:
+    """It is last in the file, and as fast as ever."""
+    storm = Storm(many(3_000, shop=channel, severity=severity), gate)
+    storm.vote([*names(3_000), "shop"])
+    assert storm.run(10, lambda: "shop" in storm.got(channel)) <= USUAL_S
+    assert storm.book.state.last_incident < 3_000
+
+
+def test_an_escalation_is_on_time_in_a_storm() -> None:
+    """Its deadline passes while thousands of critical services wait for their incidents."""
+    storm = Storm(many(3_000, shop="ladder"))
+    storm.vote(["shop"])
+    storm.run(9.5)
+    storm.vote(names(3_000))
+    storm.run(5, lambda: bool(storm.got("boss", NoticeKind.ESCALATION)))
+    assert storm.got("boss", NoticeKind.ESCALATION)["shop"] - storm.got("other")["shop"] == 10.0
+
+
+@pytest.mark.parametrize("rate", [Rate(), Rate(every_s=0.0)])
+def test_all_are_notified_in_few_entries_and_messages(rate: Rate) -> None:
+    """Also if the channel has always claimed its next message before the digest reaches the log."""
+    config = many(1_500)
+    storm = Storm(
+        replace(config, channels=config.channels | {"chat": replace(config.channels["chat"], rate=rate)})
+    )
+    for kind in (NoticeKind.FIRING, NoticeKind.RESOLVED):
+        storm.vote(names(1_500), is_down=kind is NoticeKind.FIRING)
+        storm.run(8)
+        assert sorted(storm.got("chat", kind)) == names(1_500)
+    assert storm.messages <= 20
+    assert storm.book.state.entries < 200
+    assert storm.book.state.shed == 0
+
+
+def test_nothing_is_shed_if_each_service_has_several_channels() -> None:
+    """Incidents open only as fast as digests make room."""
+    storm = Storm(many(1_500, alert=("chat", "other", "boss")))
+    storm.vote(names(1_500))
+    storm.run(10)
+    assert [len(storm.got(name)) for name in storm.settings.channels] == [1_500] * 3
+    assert storm.book.state.shed == 0
+
+
+def test_a_pass_examines_only_what_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One more service fails beside a thousand open incidents."""
+    storm, seen = Storm(many(1_000)), set()
+    storm.vote(names(1_000))
+    storm.run(20)
+    judge, mute = evaluate.service_verdict, announce.mute_reason
+    monkeypatch.setattr(
+        evaluate, "service_verdict", lambda one, *rest: seen.add(one.name) or judge(one, *rest)
+    )
+    monkeypatch.setattr(
+        announce, "mute_reason", lambda context, one: seen.add(one.service) or mute(context, one)
+    )
+    storm.vote(["shop"])
+    storm.run(10)
+    assert seen == storm.got("other").keys() == {"shop"}
+
+
+def test_dependents_that_are_too_many_to_probe_at_once_get_time_to_recover() -> None:
+    """Their votes follow those on the cause within one interval. Only what stays down is notified."""
+    storm, (stays, *others) = Storm(many(2_100, needs=DB)), names(2_100)
+    storm.vote([stays, *others, "db"])
+    storm.run(10)
+    storm.vote(["db"], is_down=False)
+    for second in range(30):
+        storm.run(1)
+        storm.vote(others[second::30], is_down=False)
+    storm.run(20)
+    assert list(storm.got("chat")) == ["db", stays]
+
+
+def test_a_few_failing_dependents_among_thousands_are_not_held_longer() -> None:
+    """They are probed at once when their cause recovers."""
+    storm = Storm(many(2_100, needs=DB))
+    storm.vote(["s0000", "db"])
+    storm.run(10)
+    storm.vote(["db"], is_down=False)
+    assert storm.run(60, lambda: "s0000" in storm.got("chat")) < 5 + 2 * USUAL_S
+
+
+def test_an_alert_that_a_digest_has_left_out_can_lead_the_next() -> None:
+    """It was claimed meanwhile, and has failed since."""
+    book, config = current_book(), many(9)
+    first, *_ = (book.opened(name)[0] for name in names(5))
+    for more in (names(9)[5:], ()):
+        book.claim(first)
+        book.settle(first, Outcome.REJECTED)
+        (command,) = grouping.digests(Context(book.state, config, view(), instant(100.0)))
+        book.claim(first)
+        book.must("a", command)
+        digest = book.state.notifications[command.draft.id]
+        assert digest.members == command.members[1:]
+        book.claim(digest)
+        book.settle(first, Outcome.REJECTED)
+        book.settle(digest, Outcome.ACCEPTED)
+        for name in more:
+            book.opened(name)
+
+
+@pytest.mark.slow
+def test_summaries_count_every_outage_that_a_broken_channel_has_missed() -> None:
+    """The ledger cannot keep all their names."""
+    storm = Storm(many(5_000))
+    storm.broken = {"chat"}
+    for is_down in (True, False):
+        storm.vote(names(5_000), is_down=is_down)
+        storm.run(12)
+    summaries = (one for one in storm.book.state.queued() if one.kind is NoticeKind.MISSED)
+    assert sum(one.notice.step for one in summaries) == 5_000
+
+
+def current_book() -> Book:
+    """A ledger in the latest command version."""
+    book = Book()
+    book.state = replace(book.state, gate=COMMAND_VERSION)
+    return book
+
+
+def test_the_backlog_of_one_channel_leaves_room_for_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only the alert for the channel that has filled the outbox is shed."""
+    monkeypatch.setattr(outbox, "UNFINISHED_MAX", outbox.RESERVED)
+    book = current_book()
+    for name in names(outbox.RESERVED):
+        book.opened(name)
+    assert [one.channel for one in book.opened("shop", ("chat", "other"))] == ["other"]
+
+
+def test_a_batch_is_checked_command_by_command() -> None:
+    """One whose votes have changed is left out. A repeat, another peer and an older version are refused."""
+    book = current_book()
+    batch = c.Batch(commands=tuple(map(book.opening, ("db", "shop", "wiki"))))
+    book.fails("shop")
+    assert not Book().do("a", batch).ok
+    assert not book.do("b", batch).ok
+    before = book.state
+    book.must("a", batch)
+    assert [one.service for one in book.state.incidents.values()] == ["db", "wiki"]
+    assert not before.incidents
+    assert not book.do("a", batch).ok
+
+
+def sent_in_order(config: Settings, severities: dict[str, Severity]) -> list[str]:
+    """The services whose alerts were queued in this order, as one channel sends them."""
+    book, sent = current_book(), []
+    for name, severity in severities.items():
+        (draft,) = book.opening(name).drafts
+        book.must(
+            "a", book.opening(name, drafts=(replace(draft, notice=replace(draft.notice, severity=severity)),))
+        )
+    while waiting := queue.sendable(book.state, config):
+        book.claim(waiting[0])
+        book.settle(waiting[0], Outcome.ACCEPTED)
+        sent.append(waiting[0].service)
+    return sent
+
+
+def test_a_channel_sends_critical_alerts_first_and_leaves_the_rest_a_share() -> None:
+    """The warning is the oldest, and the tenth to be sent."""
+    severities = {"wiki": Severity.WARNING} | dict.fromkeys(names(20), Severity.CRITICAL)
+    assert sent_in_order(many(20), severities).index("wiki") == 9
+
+
+def test_a_mild_cause_is_sent_before_the_critical_alert_that_it_explains() -> None:
+    """Both overtake an older warning."""
+    severities = {"wiki": Severity.WARNING, "db": Severity.WARNING, "s0000": Severity.CRITICAL}
+    assert sent_in_order(many(1, needs=DB), severities) == ["db", "s0000", "wiki"]

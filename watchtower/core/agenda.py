@@ -1,0 +1,219 @@
+"""Chooses the subjects of each pass of `decide`: those that have changed or are due, the most urgent first.
+
+A subject stays on the agenda until a pass has nothing to propose for it. It returns when one of its rows
+changes, or those of a cause, or something that all subjects depend on, and at its next deadline. While the
+agenda fits into a pass, that proposes exactly what a pass over all subjects would.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from watchtower.core import decide, oncall, schedules
+from watchtower.core.alerting import dependencies, due, muting, routing
+from watchtower.core.alerting.context import Context, is_full, queued
+from watchtower.core.changes import changed, with_changed_incidents
+from watchtower.core.commands import Command, Drop, Enqueue, Mute, Transition
+from watchtower.core.deadlines import Deadlines
+from watchtower.core.ledger import outbox
+from watchtower.core.model import Instant, Level, MuteReason, Notification, State
+from watchtower.core.priority import Priority, SubjectQueue
+from watchtower.core.settings import Settings
+from watchtower.core.targets import HeartbeatTarget
+from watchtower.core.verdicts import quorum
+from watchtower.core.view import View
+
+URGENT_MIN: Final = 20
+URGENT_MAX: Final = 200
+"""Subjects in one pass that need a transition, are held, or have reached a deadline.
+
+A critical alert that comes just after a pass waits until all of that is in the log.
+"""
+ENDED_MAX: Final = 500
+"""Others without an open incident. The summary of alerts that ended unsent must outrun their pruning."""
+CHANGED_MAX: Final = 200
+"""Others whose own rows have changed."""
+REST_MAX: Final = 200
+"""The rest, most of which need nothing."""
+ALL_EVERY_S: Final = 300.0
+"""Everything returns this often, so that a bug in this choice would delay an alert and not lose it."""
+
+
+class Agenda:
+    """Remembers the previous pass. It reads no clock and does no I/O."""
+
+    def __init__(self) -> None:
+        self._before: Context | None = None
+        self._shared: tuple[object, ...] = ()
+        self._deadlines = Deadlines()
+        self._queues = self._urgent, self._ended, self._changed, self._rest = [
+            SubjectQueue() for _ in range(4)
+        ]
+        """A subject is only in the first that applies."""
+        self._again: list[str] = []
+        self._priorities: dict[str, Priority] = {}
+        """Kept while a verdict stands, because routing all open incidents again would hold up a pass."""
+        self.is_behind = False
+        """True if the latest pass had no room for all subjects."""
+
+    def decide(self, state: State, settings: Settings, view: View, now: Instant) -> tuple[Command, ...]:
+        """As `decide.decide`."""
+        # If this pass fails, the next one begins anew.
+        before, self._before = self._before, None
+        context = Context(state, settings, view, now)
+        self._note(before, context)
+        chosen = list(self._take(context))
+        self.is_behind = any(self._queues)
+        context = Context(state, settings, view, now, frozenset(chosen))
+        commands, is_complete = decide.reconcile(context)
+        busy = {subject for command in commands for subject in _subjects_of(command, state)}
+        self._again = []
+        for subject in chosen:
+            if subject in busy or not is_complete:
+                self._again.append(subject)
+                continue
+            self._deadlines.set(subject, due.in_s(context, subject))
+            if due.is_polled(context, subject):
+                self._add(context, subject, self._rest)
+            elif not state.service(subject).open:
+                self._priorities.pop(subject, None)
+        self._before = Context(state, settings, view, now)
+        return commands
+
+    def _take(self, context: Context) -> Iterator[str]:
+        """Fewer transitions if their alerts would be shed: by the next pass, digests have made room."""
+        room = outbox.UNFINISHED_MAX - len(queued(context))
+        for count, subject in enumerate(islice(self._urgent.drain(), URGENT_MAX), 1):
+            yield subject
+            if _is_moving(context, subject):
+                room -= 2 * len(self._priority(context, subject)[1])  # half is left for the next passes
+                if room <= 0 and count >= URGENT_MIN:
+                    break
+        for queue, count in ((self._ended, ENDED_MAX), (self._changed, CHANGED_MAX), (self._rest, REST_MAX)):
+            yield from islice(queue.drain(), count)
+
+    def _note(self, before: Context | None, context: Context) -> None:
+        """Add what has changed since the pass `before`, and what is due."""
+        state, settings = context.state, context.settings
+        if before is None or before.settings is not settings:
+            self._priorities, self._urgent.needs = {}, settings.graph.needs
+            before = Context(State(), settings, replace(context.view, held_verdicts={}), context.now)
+        judged, written = (
+            list(_judged(before, context)),
+            dict.fromkeys(_with_changed_rows(before.state, state)),
+        )
+        for subject in judged:
+            if _levels(before, subject) != _levels(context, subject):
+                self._priorities.pop(subject, None)
+        moving = (subject for subject in judged if _is_moving(context, subject))
+        for subject in (*moving, *self._deadlines.advance(context.now)):
+            self._add(context, subject, self._urgent)
+        rest = [
+            one
+            for one in (*judged, *dependencies.dependents_of(settings, *judged, *written))
+            if state.service(one).open
+        ]
+        shared = (*_shared_inputs(context), self._deadlines.setbacks)
+        if shared != self._shared:
+            self._shared = shared
+            rest += [one.service for one in state.incidents.values()]
+            # A digest waits until its members that are muted now have been withdrawn.
+            written |= {item.service: None for item in outbox.unfinished(state) if item.incident}
+        for subject in (*written, *self._again):
+            self._add(context, subject, self._queue_after_change(context, subject))
+        for subject in rest:
+            self._add(context, subject, self._rest)
+
+    def _queue_after_change(self, context: Context, subject: str) -> SubjectQueue:
+        incident = context.state.open_incident(subject)
+        if _is_moving(context, subject) or (
+            incident and incident.muted and incident.muted.why is MuteReason.HELD
+        ):
+            return self._urgent
+        return self._changed if incident else self._ended
+
+    def _add(self, context: Context, subject: str, wanted: SubjectQueue) -> None:
+        wanted = next(queue for queue in self._queues if queue is wanted or subject in queue)
+        for queue in self._queues:
+            if queue is not wanted:
+                queue.discard(subject)
+        wanted.add(subject, self._priority(context, subject))
+
+    def _priority(self, context: Context, subject: str) -> Priority:
+        if subject not in self._priorities:
+            self._priorities[subject] = routing.priority_of(context, subject)
+        return self._priorities[subject]
+
+
+def _is_moving(context: Context, subject: str) -> bool:
+    """True if the verdict differs from the ledger."""
+    incident, held = context.state.open_incident(subject), context.view.held_verdicts.get(subject)
+    return held is not None and held.level not in (incident.level if incident else Level.UP, Level.UNKNOWN)
+
+
+def _judged(before: Context, context: Context) -> Iterator[str]:
+    """The subjects with new votes, pings or verdicts. That a heartbeat counts seconds is no news."""
+    yield from changed(before.state.heartbeats, context.state.heartbeats)
+    for subject in changed(before.view.held_verdicts, context.view.held_verdicts):
+        service = context.settings.services.get(subject)
+        is_heartbeat = service is not None and isinstance(service.target, HeartbeatTarget)
+        if not is_heartbeat or _levels(before, subject) != _levels(context, subject):
+            yield subject
+
+
+def _levels(context: Context, subject: str) -> object:
+    held = context.view.held_verdicts.get(subject)
+    return held and (held.level, held.verdict.level, held.since_boot)
+
+
+def _with_changed_rows(before: State, state: State) -> Iterator[str]:
+    yield from with_changed_incidents(before, state)
+    for key in changed(before.notifications, state.notifications):
+        old, new = before.notifications.get(key), state.notifications.get(key)
+        item = new or before.notifications[key]
+        if item.incident:
+            yield item.service
+        # Members share the outcome of their message. One that joins or leaves has changed itself.
+        if item.members and _outcome(old) != _outcome(new):
+            yield from _services(item.members, state)
+
+
+def _outcome(message: Notification | None) -> object:
+    return message and (message.stage, message.arrival, message.settled_wall)
+
+
+def _services(ids: Iterable[str], state: State) -> list[str]:
+    return [state.notifications[key].service for key in ids if key in state.notifications]
+
+
+def _shared_inputs(context: Context) -> tuple[object, ...]:
+    """What the rules for a subject read besides the settings, its own rows and those of its causes."""
+    state, settings, view, now = context.state, context.settings, context.view, context.now
+    return (
+        (state.gate, state.config, decide.is_config_agreed(state)),
+        (state.silences, muting.active_now(state, settings, now.wall)),
+        [schedules.is_active(route.active, now.wall) for route in settings.routes if route.active],
+        state.swaps,
+        [oncall.channel_of(name, settings, state.swaps, now.wall) for name in settings.rotations],
+        [oncall.channel_of(name, settings, (), now.wall) for name in settings.rotations],
+        [is_full(context, name) for name in settings.channels],
+        muting.undeliverable_causes(context),
+        [now.boot - boot <= quorum.FRESH_S for boot in view.reported_boot.values()],
+        (quorum.is_resuming(view, now), muting.is_starting(context)),
+        now.boot // ALL_EVERY_S,
+    )
+
+
+def _subjects_of(command: Command, state: State) -> list[str]:
+    """The subjects for which the command must be derived again if it is lost."""
+    if isinstance(command, Transition):
+        return [command.service]
+    if isinstance(command, Mute | Enqueue) and command.incident:
+        return [state.incidents[command.incident].service]
+    if isinstance(command, Enqueue):
+        return _services(command.draft.members, state)
+    return _services([command.id], state) if isinstance(command, Drop) else []

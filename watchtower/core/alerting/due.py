@@ -1,0 +1,74 @@
+"""How long a subject that needs no command goes on needing none, if nothing changes but the time.
+
+A rule that compares with the clock has its deadline here, or among the shared inputs of agenda.py. One that
+is too early costs only work, so states that are rare or brief are simply polled.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+from watchtower.core.alerting import announce, assignment, incidents, muting, routing
+from watchtower.core.alerting.context import Context, notifications_by_subject, notifications_of
+from watchtower.core.alerting.delivery import FALLBACK_AFTER_S
+from watchtower.core.ledger import outbox
+from watchtower.core.ledger.incidents import alternated_wall
+from watchtower.core.model import CLOCKS_DIFFER_S, Incident, Level, Notification
+
+
+def is_polled(context: Context, subject: str) -> bool:
+    """True if it may need a command at any time."""
+    incident, items = context.state.open_incident(subject), notifications_by_subject(context).get(subject, [])
+    if incident and (incident.is_flapping or alternated_wall(incident) is not None):
+        return True
+    return any(assignment.may_be_copied(context, item) for item in items)
+
+
+def in_s(context: Context, subject: str) -> float:
+    """The time to the next deadline of one of the context's subjects; infinite if it has none."""
+    return min((one for one in _deadlines_s(context, subject) if one >= 0), default=math.inf)
+
+
+def _deadlines_s(context: Context, subject: str) -> Iterator[float]:
+    """Negative for those that have passed."""
+    held, items = context.view.held_verdicts.get(subject), notifications_by_subject(context).get(subject, [])
+    if held is not None:
+        lasting_s = (
+            announce.UNKNOWN_BELIEVED_S if held.level is Level.UNKNOWN else incidents.stands_s(subject, held)
+        )
+        yield held.since_boot + lasting_s - context.now.boot
+    for item in items:
+        if assignment.may_be_copied(context, item):
+            yield item.created_wall + FALLBACK_AFTER_S[item.notice.severity] - context.now.wall
+    if incident := context.state.open_incident(subject):
+        yield from _of_incident(context, incident)
+        if incident.muted is None and incident.ack is None and held is not None:
+            yield from _follow_ups_s(context, incident, notifications_of(context, incident))
+
+
+def _of_incident(context: Context, incident: Incident) -> Iterator[float]:
+    now_wall = context.now.wall
+    if incident.grouped:
+        yield muting.limit_wall(context, incident) - now_wall
+    if incident.muted:
+        yield incident.muted.until_wall - now_wall
+        yield incident.opened_wall + muting.EARLY_S - now_wall
+
+
+def _follow_ups_s(context: Context, incident: Incident, items: list[Notification]) -> Iterator[float]:
+    first = announce.first_alert(context, incident, items)
+    if first is None:
+        return
+    elapsed_s, now_wall = announce.elapsed_since_s(context, first), context.now.wall
+    yield first.created_wall - CLOCKS_DIFFER_S - now_wall
+    for call in routing.of(context, incident).calls:
+        yield call.after_s - elapsed_s
+        if call.repeat_s > 0:
+            yield (
+                announce.reminder_at(announce.reminders_due(elapsed_s, call.repeat_s) + 1, call.repeat_s)
+                - elapsed_s
+            )
+        if call.rotations:
+            unsent = (item for item in items if outbox.is_unfinished(context.state, item))
+            yield from (item.created_wall + announce.ON_ITS_WAY_S - now_wall for item in unsent)

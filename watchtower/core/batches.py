@@ -1,0 +1,48 @@
+"""Packs the commands of a pass into log entries, and those into rounds that are submitted together.
+
+A batch shares the copies and searches of the ledger, a round the trip to the leader and its sync.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import groupby
+from typing import Final, TypeVar
+
+import msgspec
+
+from watchtower.core.commands import BATCHES_SINCE, ENTRY_BYTES_MAX, Batch, Batched, Command, Transition
+
+BATCH_BYTES_MAX: Final = ENTRY_BYTES_MAX - 2_048
+"""Leaves room for the fields of the entry."""
+ROUND_ENTRIES_MAX: Final = 20
+ROUND_BYTES_MAX: Final = 2 * ENTRY_BYTES_MAX
+"""A renewal of the lease waits behind a round, also on a narrow link."""
+_C = TypeVar("_C", bound=Command)
+
+
+def rounds(commands: Iterable[Command], gate: int) -> Iterator[list[Command]]:
+    """The commands in their order, in batches if the command version `gate` has them."""
+    entries = _batched(commands) if gate >= BATCHES_SINCE else commands
+    return _packed(entries, ROUND_BYTES_MAX, ROUND_ENTRIES_MAX)
+
+
+def _batched(commands: Iterable[Command]) -> Iterator[Command]:
+    # Transitions stay among themselves: what a batch of them cancels is cancelled at its end.
+    for _, alike in groupby(commands, lambda one: (isinstance(one, Batched), isinstance(one, Transition))):
+        for some in _packed(alike, BATCH_BYTES_MAX):
+            members = tuple(one for one in some if isinstance(one, Batched))
+            yield from (Batch(commands=members),) if len(members) > 1 else some
+
+
+def _packed(commands: Iterable[_C], bytes_max: int, count_max: int | None = None) -> Iterator[list[_C]]:
+    some, used_bytes = list[_C](), 0
+    for command in commands:
+        size_bytes = len(msgspec.json.encode(command)) + len(",")
+        if some and (used_bytes + size_bytes > bytes_max or len(some) == count_max):
+            yield some
+            some, used_bytes = [], 0
+        some.append(command)
+        used_bytes += size_bytes
+    if some:
+        yield some

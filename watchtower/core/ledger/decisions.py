@@ -1,0 +1,106 @@
+"""Applies the alerter's decisions about single incidents and notifications, alone or in a batch.
+
+Each is checked against the state that those before it have left. Cancelling and pruning follow once.
+"""
+
+from __future__ import annotations
+
+from watchtower.core import commands as c
+from watchtower.core.commands import BATCHES_SINCE, Entry
+from watchtower.core.ledger import incidents, outbox, pruning
+from watchtower.core.ledger.peers import DONE, POLICY_CHANGED, Applied, lease_refusal, refuse
+from watchtower.core.ledger.transaction import Transaction
+from watchtower.core.model import NoticeKind, State, finding_of
+
+
+def apply(state: State, entry: Entry, command: c.Batch | c.Batched) -> Applied:
+    """A batch is refused only if all of it is, with the last reason."""
+    if isinstance(command, c.Batch) and state.gate < BATCHES_SINCE:
+        return state, refuse(f"command version {BATCHES_SINCE} is not in force")
+    commands = command.commands if isinstance(command, c.Batch) else (command,)
+    transaction = Transaction(state, {one.incident for one in commands if isinstance(one, c.Close)})
+    applied, refusal = set[type](), "the batch is empty"
+    for one in commands:
+        if not (refusal := _apply_one(transaction, entry, one)):
+            applied.add(type(one))
+    if not applied:
+        return state, refuse(refusal)
+    state = pruning.tidy(transaction.state) if applied & {c.Close, c.Drop} else transaction.state
+    return pruning.without_old_incidents(state) if c.Close in applied else state, DONE
+
+
+def _apply_one(transaction: Transaction, entry: Entry, command: c.Batched) -> str:
+    """Returns the refusal, or "", as do the functions below."""
+    if isinstance(command, c.Open | c.Shift | c.Close):
+        is_open = not isinstance(command, c.Open)
+        refusal = _transition_refusal(transaction.state, entry, command, is_open=is_open)
+        return refusal or transition(transaction, command)
+    refusal = lease_refusal(transaction.state, entry, command.epoch)
+    if isinstance(command, c.Assign):
+        return refusal or outbox.assign(transaction, command)
+    if refusal or command.policy_rev != transaction.state.policy_rev:
+        return refusal or POLICY_CHANGED
+    if isinstance(command, c.Drop):
+        return outbox.drop(transaction, command)
+    return _mute(transaction, command) if isinstance(command, c.Mute) else _enqueue(transaction, command)
+
+
+def _transition_refusal(state: State, entry: Entry, command: c.Transition, *, is_open: bool) -> str:
+    refusal = lease_refusal(state, entry, command.epoch)
+    row = state.service(command.service)
+    if refusal:
+        return refusal
+    if command.gen != state.config.gen:
+        return "the config in force has changed"
+    if command.rev != state.rev(command.service):
+        return "the votes have changed"
+    if command.policy_rev != state.policy_rev:
+        return POLICY_CHANGED
+    if command.incident != row.incident or row.open is not is_open:
+        return "the incident has changed"
+    return ""
+
+
+def transition(transaction: Transaction, command: c.Open | c.Shift | c.Close) -> str:
+    """Open, change or close an incident, whoever has decided that."""
+    incident = transaction.state.open_incident(command.service)
+    if isinstance(command, c.Open):
+        incidents.opened(transaction, command)
+    elif incident is None:
+        return "no open incident"
+    elif isinstance(command, c.Close):
+        incidents.closed(transaction, incident, command)
+    else:
+        is_same = finding_of(incident.evidence) == finding_of(command.evidence)
+        if is_same and (incident.level, incident.is_flapping) == (command.level, command.is_flapping):
+            return "the incident has that level already"
+        incidents.shifted(transaction, incident, command)
+    return ""
+
+
+def _enqueue(transaction: Transaction, command: c.Enqueue) -> str:
+    state, draft = transaction.state, command.draft
+    incident = state.incidents.get(command.incident)
+    if draft.kind.is_of_incident and incident is None:
+        return "no such incident"
+    if incident and not incident.is_open and draft.kind is not NoticeKind.RESOLVED:
+        return "the incident is closed"
+    if draft.id in state.notifications:
+        return "already in the outbox"
+    if outbox.is_full(transaction.queued, draft.channel, state.gate):
+        return "the outbox is full"
+    if draft.kind is NoticeKind.MISSED and outbox.is_summarized(state, draft):
+        return "another summary has some of it"
+    number, subject = (incident.number, incident.service) if incident else (0, "")
+    outbox.add(transaction, number, subject, (draft,), command.at_wall)
+    return ""
+
+
+def _mute(transaction: Transaction, command: c.Mute) -> str:
+    incident = transaction.state.incidents.get(command.incident)
+    if incident is None or not incident.is_open:
+        return "no such open incident"
+    if incident.muted == command.muted:
+        return "it is so already"
+    transaction.put_incident(incidents.muted(incident, command))
+    return ""

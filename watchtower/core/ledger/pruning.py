@@ -1,0 +1,146 @@
+"""Cancels the notifications that have become obsolete, and forgets old notifications and incidents.
+
+This follows settlements and every entry that closes incidents. So the loops over whole tables only test
+a field, and the rules are applied to what those find.
+"""
+
+from __future__ import annotations
+
+from operator import attrgetter
+from typing import Final
+
+from msgspec.structs import replace
+
+from watchtower.core.ledger import outbox
+from watchtower.core.model import (
+    UNFINISHED,
+    NoticeKind,
+    Notification,
+    Stage,
+    State,
+)
+
+FINISHED_KEPT: Final = 300
+CLOSED_KEPT: Final = 200
+OPENERS_SINCE: Final = 7
+"""The first command version that keeps what has opened a page, and the copies of what it keeps."""
+WAITS_SINCE: Final = 9
+"""The first command version in which not every delivery prunes a large outbox."""
+LARGE: Final = 1_000
+DELIVERIES_PER_PRUNING: Final = 16
+
+
+def can_wait(state: State) -> bool:
+    """True after most deliveries from a large outbox, but not the last. Many channels make many a second."""
+    if state.gate < WAITS_SINCE or len(state.notifications) < LARGE:
+        return False
+    sent = sum(row.hour_sent for row in state.channels.values())
+    return sent % DELIVERIES_PER_PRUNING > 0 and bool(state.queued())
+
+
+def tidy(state: State) -> State:
+    """Cancel obsolete unsent notifications, also within unsent digests, and digests that become empty."""
+    cancelled = _obsolete(state)
+    if not cancelled:
+        return _pruned(state)
+    rows, gone = state.notifications, {item.id: replace(item, stage=Stage.CANCELLED) for item in cancelled}
+    notifications = rows | gone
+    for key in dict.fromkeys(item.digest for item in cancelled if item.stage is Stage.DIGESTED):
+        left = tuple(member for member in rows[key].members if member not in gone)
+        stage = rows[key].stage if left else Stage.CANCELLED
+        notifications[key] = replace(rows[key], members=left, stage=stage)
+    return _pruned(replace(state, notifications=notifications))
+
+
+def _obsolete(state: State) -> list[Notification]:
+    waiting = [item for item in state.queued() if outbox.is_waiting(item)]
+    unsent = [item for item in outbox.with_members(state, waiting) if item.kind.is_of_incident]
+    ended = {item.incident for item in unsent if item.kind is NoticeKind.RESOLVED}
+    notified = {
+        (item.incident, item.channel)
+        for item in (state.notifications.values() if ended else ())
+        if item.incident in ended and outbox.has_left(state, item)
+    }
+    return [item for item in unsent if _is_obsolete(state, item, notified)]
+
+
+def _is_obsolete(state: State, item: Notification, notified: set[tuple[int, str]]) -> bool:
+    """True for an alert that is retracted or of a closed incident, and a recovery whose alert never left."""
+    if item.kind is NoticeKind.RESOLVED:
+        # A recovery on a fallback belongs to the alert on the original channel.
+        return item.attempt == 0 and (item.incident, item.notice.instead_of or item.channel) not in notified
+    return not outbox.is_open(state, item) or bool(item.is_retracted)
+
+
+def _pruned(state: State) -> State:
+    """Keep the newest FINISHED_KEPT finished notifications, and those of open incidents.
+
+    Those of one incident are dropped together, because all are needed to know who was notified.
+    """
+    state = _without(state, _outdated(state))
+    finished = [item for item in state.notifications.values() if item.stage not in UNFINISHED]
+    if len(finished) <= FINISHED_KEPT:
+        return state
+    finished.sort(key=attrgetter("order"))
+    old = len(finished) - FINISHED_KEPT
+    kept = _awaited(state) | {item.incident for item in finished[old:]} - {0}
+    kept |= {one.number for one in state.incidents.values() if not one.closed_wall}
+    general = [item for item in finished if not item.incident]
+    # The latest limit notice of each channel prevents a second one in the same hour.
+    ceilings = {item.channel: item.id for item in general if item.kind is NoticeKind.CEILING}
+    drop = {item.id for item in finished[:old] if item.incident not in kept} - set(ceilings.values())
+    # A digest is kept as long as any of its members.
+    drop -= {item.digest for item in state.notifications.values() if item.id not in drop}
+    if state.gate >= outbox.STORMS_SINCE:  # and so is a summary, or they would be summarized again
+        summaries = (item for item in general if item.kind is NoticeKind.MISSED and not item.dropped)
+        drop -= {item.id for item in summaries if (state.notifications.keys() & item.members) - drop}
+    return _without(state, drop)
+
+
+def _without(state: State, ids: set[str]) -> State:
+    if not ids:
+        return state
+    rows = dict(state.notifications)
+    for key in ids:
+        del rows[key]
+    return replace(state, notifications=rows)
+
+
+def _awaited(state: State) -> set[int]:
+    """The incidents whose notifications or summaries are unsent."""
+    return {item.incident for item in (*outbox.unfinished(state), *outbox.unmentioned(state))} - {0}
+
+
+def _outdated(state: State) -> set[str]:
+    """What is `replaced`, except for two kinds.
+
+    The key of a page is read from what has opened it. A fallback copy stays as long as its original, which
+    would otherwise be copied again.
+    """
+    items = [one for one in state.notifications.values() if one.kind in outbox.REPEATED]
+    outdated = outbox.replaced(
+        state,
+        (one for one in items if outbox.message_of(state, one).notice.page != outbox.digest_page(one.digest)),
+    )
+    if not outdated or state.gate < OPENERS_SINCE:
+        return outdated
+    outdated -= {one.id for one in outbox.openers(state)}
+    kept: set[outbox.TransitionKey] = set()
+    for one in sorted(items, key=lambda one: one.order):  # a copy comes after its original, and may have one
+        if outbox.transition_key(one, one.notice.instead_of) in kept and not outbox.is_withdrawn(state, one):
+            outdated.discard(one.id)
+        if one.id not in outdated:
+            kept.add(outbox.transition_key(one, one.channel))
+    return outdated
+
+
+def without_old_incidents(state: State) -> State:
+    """Keep the newest CLOSED_KEPT closed incidents, and those that are `_awaited`."""
+    ended = sorted(one.number for one in state.incidents.values() if one.closed_wall)
+    drop = set(ended[:-CLOSED_KEPT]) - _awaited(state) if len(ended) > CLOSED_KEPT else set()
+    if not drop:
+        return state
+    incidents = dict(state.incidents)
+    for number in drop:
+        del incidents[number]
+    return replace(state, incidents=incidents)

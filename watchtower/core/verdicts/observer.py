@@ -1,0 +1,100 @@
+"""Keeps the verdicts up to date by judging only the services and alerts that have changed or are due.
+
+The result is that of `evaluate.observe`, except for `held_boot` of a verdict that has a level.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from watchtower.core.changes import changed, written
+from watchtower.core.deadlines import Deadlines
+from watchtower.core.model import Instant, Opinion, State
+from watchtower.core.settings import Service, Settings
+from watchtower.core.verdicts import evaluate
+from watchtower.core.verdicts.alerts import lasts_s
+from watchtower.core.view import HeldVerdict, View
+
+_NOT_FAILING: Final = frozenset((None, Opinion.UP, Opinion.UNKNOWN))
+
+
+class Observer:
+    """Remembers the previous pass. It reads no clock and does no I/O."""
+
+    def __init__(self) -> None:
+        self._state = State()
+        self._settings: Settings | None = None
+        self._shared: tuple[object, ...] = ()
+        self._passed_boot = 0.0
+        self._deadlines = Deadlines()
+        self._own: list[str] = []
+
+    def observe(self, state: State, settings: Settings, view: View, now: Instant) -> dict[str, HeldVerdict]:
+        """The held verdict of every subject. `view.held_verdicts` must be the previous result."""
+        # If this pass fails, the next one judges everything.
+        known, self._settings = self._settings, None
+        due, voters = self._deadlines.advance(now), evaluate.voters_of(state, settings, view, now)
+        rows = [(name, row.default, row.boot_id) for name, row in state.peers.items()]
+        shared = (
+            voters.eligible,
+            voters.others,
+            state.members,
+            rows,
+            view.has_quorum,
+            self._deadlines.setbacks,
+        )
+        alerts, held = state.alerts or {}, dict[str, HeldVerdict]()
+        if settings is known and shared == self._shared:
+            names, held = dict.fromkeys((*due, *self._changed(state))), dict(view.held_verdicts)
+        else:
+            names = dict.fromkeys((*settings.services, *alerts))
+        for name in (*names, *self._own):
+            if name not in settings.services and name not in alerts:
+                held.pop(name, None)
+        services = filter(None, map(settings.services.get, names))
+        for name, one, lasting_s in self._of_services(services, voters, state, view, now):
+            held[name] = one
+            self._deadlines.set(name, lasting_s)
+        for name, one in evaluate.of_alerts([name for name in names if name in alerts], state, view, now):
+            held[name] = one
+            self._deadlines.set(name, lasts_s(state, name, now.wall))
+        own = evaluate.of_monitoring(held, state, settings, view, now)
+        held.update(own)
+        self._state, self._settings, self._shared = state, settings, shared
+        self._own, self._passed_boot = list(own), now.boot
+        return held
+
+    def _of_services(
+        self, services: Iterable[Service], voters: evaluate.Voters, state: State, view: View, now: Instant
+    ) -> Iterator[tuple[str, HeldVerdict, float]]:
+        """Each with how long it holds. Those that nobody sees failing share the result if they are alike."""
+        rows = [state.row(peer).votes for peer in (*voters.eligible, *voters.others)]
+        known: dict[object, tuple[HeldVerdict, float]] = {}
+        for service in services:
+            name, is_by_votes = service.name, evaluate.is_by_votes(service)
+            old = view.held_verdicts.get(name)
+            if old is not None and old.verdict.level is not None:  # its rule has applied ever since
+                old = replace(old, held_boot=self._passed_boot)
+            opinions = [votes[name].opinion if name in votes else None for votes in rows]
+            # The verdict on a DNS name quotes the votes.
+            is_plain = _NOT_FAILING.issuperset(opinions) and not (any(opinions) and service.kind == "dns")
+            key: object = name
+            if is_by_votes and is_plain and not state.service(name).open:
+                key = (service.voters, old and (old.level, old.since_boot, old.held_boot), *opinions)
+            if key not in known:
+                held = evaluate.remember(
+                    old, evaluate.service_verdict(service, voters, state, view, now), now
+                )
+                known[key] = held, evaluate.lasts_s(service, held, voters, state, now) if is_by_votes else 0.0
+            yield name, *known[key]
+
+    def _changed(self, state: State) -> list[str]:
+        before = self._state
+        names = changed(before.services, state.services) + changed(before.alerts or {}, state.alerts or {})
+        names += [state.incidents[number].service for number in written(before.incidents, state.incidents)]
+        for peer, row in state.peers.items():
+            names += changed(before.row(peer).votes, row.votes)
+        return names

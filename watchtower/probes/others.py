@@ -1,0 +1,115 @@
+"""What the votes of the other peers mean for this one: services to probe early, and lone dissent. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, TypeGuard
+
+from watchtower.core.changes import changed, with_changed_incidents
+from watchtower.core.model import (
+    Opinion,
+    PeerRow,
+    State,
+    Vote,
+)
+from watchtower.probes.queues import PacedQueue, Priorities
+from watchtower.probes.track import Track
+
+SUSPECTS_PER_S: Final = 50
+DISSENT_AT_LEAST: Final = 3
+BACKLOG_FROM: Final = 25
+"""A peer whose report has so many new down votes may have more than fitted into it."""
+
+
+class Others:
+    """Follows the applied state, and looks only at the votes and incidents that have changed."""
+
+    def __init__(self, tracks: Mapping[str, Track], priorities: Priorities) -> None:
+        self._settings = priorities.settings
+        self._tracks = tracks
+        self._state = State()
+        self._rows: dict[str, PeerRow] = {}
+        # The default of each peer that can contradict this one.
+        self._defaults: dict[str, Opinion] = {}
+        self._seen_alone: set[str] = set()
+        self._backlogged: set[str] = set()
+        self.suspects = PacedQueue(priorities, per_s=SUSPECTS_PER_S, burst=SUSPECTS_PER_S)
+        """Services on which a new vote of another peer contradicts our latest result."""
+
+    def follow(self, state: State) -> list[str]:
+        """Take a new state, and return the services that it may concern."""
+        before, self._state = self._state, state
+        names = with_changed_incidents(before, state)
+        if state.peers is before.peers and state.gate == before.gate:
+            return names
+        rows = {peer: row for peer, row in state.peers.items() if peer != self._settings.me}
+        for peer in self._rows | rows:
+            old, new = before.row(peer).votes, state.row(peer).votes
+            failed = 0
+            for name in changed(old, new):
+                names.append(name)
+                self._note_vote(name, old.get(name), vote := new.get(name))
+                failed += vote is not None and vote.opinion is Opinion.DOWN
+            if before.row(peer).report_seq != state.row(peer).report_seq:
+                (self._backlogged.add if failed >= BACKLOG_FROM else self._backlogged.discard)(peer)
+        config_hash = self._settings.reported_hash(state.gate)
+        defaults = {
+            peer: row.default
+            for peer, row in rows.items()
+            if row.boot_id and not row.leaving_until_wall and row.config_hash == config_hash
+        }
+        if defaults != self._defaults:
+            names += [name for name, track in self._tracks.items() if track.opinion is Opinion.DOWN]
+        self._rows, self._defaults = rows, defaults
+        return names
+
+    def _note_vote(self, name: str, old: Vote | None, new: Vote | None) -> None:
+        if name not in self._tracks or not _is_trouble(new):
+            return
+        is_failing = sees_trouble(new)
+        is_known = _is_trouble(old) and sees_trouble(old) is is_failing
+        if not is_known and self._tracks[name].is_failing is not is_failing:
+            self.suspects.put(name, can_wait=not is_failing)
+
+    def is_in_trouble(self, name: str) -> bool:
+        """Whether the service has an open incident, or another peer sees it failing."""
+        is_open = self._state.service(name).open
+        return is_open or any(_is_trouble(row.votes.get(name)) for row in self._rows.values())
+
+    def compare(self, track: Track) -> None:
+        """Update the dissent after a change of any peer's vote on this service."""
+        name = track.service.name
+        self._seen_alone.discard(name)
+        if track.opinion is Opinion.DOWN:
+            # Count only peers that probe the service: a witness never sees anything fail.
+            votes = [self._rows[peer].vote(name) for peer in track.service.voters if peer in self._defaults]
+            if 2 * sum(map(is_plainly_up, votes)) > len(votes):
+                self._seen_alone.add(name)
+
+    @property
+    def dissent(self) -> str:
+        """A reason if this peer sees most of its services down while most other peers see them up.
+
+        A peer that is still writing a storm into the log may agree already, though its row does not.
+        """
+        is_open = not self._backlogged.isdisjoint(self._defaults)
+        if is_open or len(self._seen_alone) < max(DISSENT_AT_LEAST, len(self._tracks) / 2):
+            return ""
+        return f"it alone sees {len(self._seen_alone)} of {len(self._tracks)} services down"
+
+
+def is_plainly_up(vote: Vote) -> bool:
+    """Up and not suspect: a peer that is still confirming a failure does not contradict us."""
+    return vote.opinion is Opinion.UP and not vote.suspect
+
+
+def _is_trouble(vote: Vote | None) -> TypeGuard[Vote]:
+    return vote is not None and (vote.suspect or vote.opinion in (Opinion.DOWN, Opinion.DEGRADED))
+
+
+def sees_trouble(vote: Vote) -> bool:
+    """Whether the peer's latest probe failed.
+
+    A suspect degraded vote is read as improving. If it is getting worse, the cost is one extra probe.
+    """
+    return vote.suspect is not (vote.opinion in (Opinion.DOWN, Opinion.DEGRADED))

@@ -1,0 +1,102 @@
+"""The votes that a peer may alert on without a quorum. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+from itertools import islice
+from typing import Final
+
+from watchtower.core.model import (
+    Opinion,
+    Result,
+    ResultKind,
+)
+from watchtower.core.status import OwnVotes
+from watchtower.core.targets import PeerTarget
+from watchtower.probes.track import Track
+from watchtower.proxies import is_loopback
+
+_ANSWERED: Final = (
+    ResultKind.OK,
+    ResultKind.CONDITION,
+    ResultKind.STATUS,
+    ResultKind.TLS,
+    ResultKind.PROTOCOL,
+)
+"""Results that prove a response from the other side, good or bad."""
+CONTROL_PROBES: Final = 3
+"""How many services get an extra probe to check that the network works."""
+
+
+class Proof:
+    """Decides which failures this peer may alert on while no other peer can confirm them.
+
+    A failure may be caused by this peer's own network. It counts once something else has responded during it:
+    a configured reference target, or any service except the other peers. If nothing responds, the peer
+    reports that it is cut off. A response from this machine's loopback proves only failures there.
+    """
+
+    def __init__(self) -> None:
+        self._answered_boot = self._local_answer_boot = -math.inf
+        self._local: set[str] = set()
+        self._proven: dict[str, float] = {}
+
+    def note_answer(self, boot: float) -> None:
+        """Record that the network worked at `boot`."""
+        self._answered_boot = max(boot, self._answered_boot)
+
+    def is_proven(self, service: str) -> bool:
+        """Whether something else has responded while `service` was failing."""
+        return service in self._proven
+
+    def take(self, result: Result, track: Track, now_boot: float) -> None:
+        """Record a result that `track` has already taken."""
+        target = track.service.target
+        host = str(result.facts.get("ip") or (target.endpoint() or ("", 0))[0])
+        is_near = is_loopback(host)
+        is_local = is_near and not target.is_proxied()
+        (self._local.add if is_local else self._local.discard)(result.service)
+        if result.kind in _ANSWERED and target.proves_network:
+            # The error page of a proxy on this machine may be its own.
+            if is_local or (is_near and result.opinion is Opinion.DOWN):
+                self._local_answer_boot = now_boot
+            else:
+                self.note_answer(now_boot)
+        since_boot = track.down_since_boot
+        if not since_boot:
+            self._proven.pop(result.service, None)
+        elif self._answered_boot >= since_boot or (is_local and self._local_answer_boot >= since_boot):
+            # Still failing after something else has responded.
+            self._proven[result.service] = since_boot
+
+    def votes(
+        self, tracks: Mapping[str, Track], notable: Iterable[str], asked: Iterable[str], now_boot: float
+    ) -> OwnVotes:
+        """The votes to alert on. `notable` are the services not simply up; for `asked` see OwnVotes."""
+        up = frozenset(name for name in asked if name in tracks and tracks[name].is_plain)
+        down = {
+            name: vote
+            for name in notable
+            if not isinstance(tracks[name].service.target, PeerTarget)
+            and (vote := tracks[name].vote(now_boot)).opinion is Opinion.DOWN
+            and not vote.suspect
+        }
+        proven = {name: vote for name, vote in down.items() if name in self._proven}
+        if len(proven) == len(down):
+            return OwnVotes(down=down, up=up)
+        unproven = [name for name in down if name not in proven]
+        useless = self._local if self._local.isdisjoint(unproven) else set()
+        watched = {
+            name: one
+            for name, one in tracks.items()
+            if name not in useless and not isinstance(one.service.target, PeerTarget)
+        }
+        if not (useless & proven.keys()) and all(track.is_failing for track in watched.values()):
+            return OwnVotes(
+                down=down, up=up, is_cut_off=True, probe_again=tuple(islice(down, CONTROL_PROBES))
+            )
+        controls = (
+            name for name, track in watched.items() if track.is_plain and track.service.target.proves_network
+        )
+        return OwnVotes(down=proven, up=up, probe_again=(*islice(controls, CONTROL_PROBES), *unproven))

@@ -1,0 +1,86 @@
+"""Queues of services in the order of core/priority.py. They remember whose turn it is. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+from watchtower.core import matching
+from watchtower.core.model import Level, Severity
+from watchtower.core.priority import Priority, SubjectQueue, priority
+from watchtower.core.settings import PEER_PREFIX, Settings
+
+
+class Priorities:
+    """The priority of each service. It needs no channels, which a worker is not given.
+
+    Causes and peers take turns of their own, so they do not wait behind a storm for the same receivers.
+    """
+
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        self.needs = {name: one.needs for name, one in settings.services.items() if one.needs}
+        self.causes: dict[str, Severity] = {}
+        """The services that others need, directly or not, with the highest severity of those."""
+        self._known: dict[str, tuple[Severity, tuple[str, ...]]] = {}
+        self._distinct: dict[object, tuple[Severity, tuple[str, ...]]] = {}
+        for name in sorted(self.needs, key=lambda one: settings.services[one].severity.rank):
+            path = [name]
+            while path:
+                for need in self.needs.get(path.pop(), ()):
+                    found = [one for one in need.names if one not in self.causes]
+                    self.causes.update(dict.fromkeys(found, settings.services[name].severity))
+                    path += found
+
+    def of(self, name: str, *, can_wait: bool = False) -> Priority:
+        """The priority of a service. Routes are tried at the first call, which keeps a reload short."""
+        known = self._known.get(name)
+        if known is None:
+            found = self._find(name)
+            known = self._known[name] = self._distinct.setdefault(found, found)
+        return priority(*known, can_wait=can_wait)
+
+    def _find(self, name: str) -> tuple[Severity, tuple[str, ...]]:
+        service = self.settings.services.get(name)
+        if service is None or name.startswith(PEER_PREFIX):
+            return Severity.CRITICAL, (PEER_PREFIX,)
+        receivers = service.alert or ()
+        if service.alert is None and self.settings.routes:
+            facts = matching.facts(name, Level.DOWN, service.severity, self.settings)
+            routes = (route for route in self.settings.routes if matching.fits(route.match, facts))
+            receivers = tuple(one for route in routes for one in route.notify)
+        if name in self.causes:
+            return min(service.severity, self.causes[name], key=lambda one: one.rank), (*receivers, "")
+        return service.severity, receivers
+
+
+class ServiceQueue(SubjectQueue):
+    """A queue that knows the priority of each service."""
+
+    def __init__(self, priorities: Priorities) -> None:
+        super().__init__()
+        self._priorities, self.needs = priorities, priorities.needs
+
+    def put(self, name: str, *, can_wait: bool = False) -> None:
+        """Add a service."""
+        self.add(name, self._priorities.of(name, can_wait=can_wait))
+
+
+class PacedQueue(ServiceQueue):
+    """Lets `per_s` services out in a second, and up to `burst` at once after a quiet time."""
+
+    def __init__(self, priorities: Priorities, *, per_s: int, burst: int) -> None:
+        super().__init__(priorities)
+        self._per_s, self._burst = per_s, burst
+        self._spent_until_boot = -math.inf
+
+    def allowance(self, now_boot: float) -> int:
+        """How many may leave now."""
+        return round(min(self._burst, (now_boot - self._spent_until_boot) * self._per_s))
+
+    def due(self, now_boot: float) -> Iterator[str]:
+        """As `drain`, within the allowance."""
+        self._spent_until_boot = max(self._spent_until_boot, now_boot - self._burst / self._per_s)
+        for _, name in zip(range(self.allowance(now_boot)), self.drain(), strict=False):
+            self._spent_until_boot += 1 / self._per_s
+            yield name

@@ -1,0 +1,90 @@
+"""The votes that differ from this peer's row in the ledger, and which of them the next report carries. Pure.
+
+A hint is a vote that changes no status: a new suspicion, or an explicit up where up is the default. In a
+storm they would triple the log, so they are paced, and most are overtaken by the confirmed vote.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
+from typing import Final
+
+import msgspec
+
+from watchtower.core.model import (
+    ANSWER_PREFIX,
+    EVIDENCE_TEXT_MAX,
+    Opinion,
+    ResultKind,
+    State,
+    Vote,
+)
+from watchtower.probes.others import sees_trouble
+from watchtower.probes.queues import PacedQueue, Priorities, ServiceQueue
+
+VOTES_MAX: Final = 400
+VOTES_BYTES_MAX: Final = 48_000
+"""Leaves a quarter of a log entry for the other fields."""
+_VOTE_BYTES_MAX: Final = 6 * EVIDENCE_TEXT_MAX + 300
+"""No vote is larger: JSON spends at most six bytes on a character, and the rest is names and numbers."""
+HINTS_PER_S: Final = 25
+HINTS_BURST: Final = 200
+HINTS_AT_LEAST: Final = 5
+"""Paced hints get a report of their own only in groups of this size."""
+
+
+class Unreported:
+    """Holds names only. A vote is made when it is reported, so it is never out of date."""
+
+    def __init__(self, priorities: Priorities) -> None:
+        self._causes = priorities.causes
+        self._needed = ServiceQueue(priorities)
+        self._hints = PacedQueue(priorities, per_s=HINTS_PER_S, burst=HINTS_BURST)
+
+    def compare(self, name: str, old: Vote | None, new: Vote | None, default: Opinion, state: State) -> None:
+        """Queue the service if `new` differs from `old`. None is a vote that the row does not list."""
+        if _essence(old) == _essence(new):
+            self._needed.discard(name)
+            self._hints.discard(name)
+            return
+        is_failing = new is not None and (sees_trouble(new) or new.opinion is Opinion.UNKNOWN)
+        # A suspicion holds back the alerts of dependents, and the end of an incident.
+        has_effect = is_failing and (name in self._causes or state.service(name).open)
+        is_hint = new is not None and not has_effect and _is_hint(old, new, default)
+        queue, other = (self._hints, self._needed) if is_hint else (self._needed, self._hints)
+        other.discard(name)
+        queue.put(name, can_wait=not is_failing)
+
+    def take(self, now_boot: float) -> Iterator[str]:
+        """Remove and yield the services to report, the most urgent first."""
+        if self._needed or self._hints.allowance(now_boot) >= HINTS_AT_LEAST:
+            hints = self._hints.due(now_boot)
+            # A few go ahead, or a backlog would keep the other peers from hearing of a new failure.
+            yield from chain(islice(hints, HINTS_AT_LEAST), self._needed.drain(), hints)
+
+
+def _is_hint(old: Vote | None, new: Vote, default: Opinion) -> bool:
+    if old is None:
+        return new.opinion is default and (new.suspect or default is Opinion.UP)
+    return new.opinion is old.opinion and new.suspect and not old.suspect
+
+
+def _essence(vote: Vote | None) -> tuple[Opinion, ResultKind, bool, str] | None:
+    """The part of a vote whose change is worth an entry in the log. Latency and text are not."""
+    if vote is None:
+        return None
+    answer = vote.text if vote.text.startswith(ANSWER_PREFIX) else ""
+    return vote.opinion, vote.kind, vote.suspect, vote.finding or answer
+
+
+def fitting(votes: Iterable[tuple[str, Vote | None]]) -> dict[str, Vote | None]:
+    """The leading `votes` that fit into one report. It reads none that it does not return."""
+    taken: dict[str, Vote | None] = {}
+    left = VOTES_BYTES_MAX
+    for name, vote in votes:
+        taken[name] = vote
+        left -= len(name) + 8 + len(msgspec.json.encode(vote))
+        if left < _VOTE_BYTES_MAX or len(taken) == VOTES_MAX:
+            break
+    return taken
