@@ -1,4 +1,4 @@
-"""Measures what is promised: `python -m tests.benchmarks idle | commits | flood | probes | ... [--help]`.
+"""Measures what is promised: `python -m tests.benchmarks speed | idle | commits | probes | ... [--help]`.
 
 Each prints a table for docs/performance.md; README.md says what each measures. tests/run does not run them.
 """
@@ -10,12 +10,12 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from benchmarks import commits, flood, http_engines, idle, incidents, many, polling, probes, uptime
+from benchmarks import commits, http_engines, idle, incidents, many, polling, probes, speed, uptime
 
 PROGRAMS = {
+    "speed": speed.main,
     "idle": idle.main,
     "commits": commits.main,
-    "flood": flood.main,
     "probes": probes.main,
     "uptime": uptime.main,
     "many": many.main,

@@ -22,6 +22,12 @@ def rss_mb(pid: int, *, peak: bool = False) -> float:
     return int(next(line for line in lines if line.startswith(wanted)).split()[1]) / 1024
 
 
+def written_mb(pid: int) -> float:
+    """What a process has caused to be written to disks, in whole pages."""
+    counters = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
+    return int(counters["write_bytes"]) / 1e6
+
+
 def tree(root: int) -> list[int]:
     """A process with all its descendants that live just now."""
     children: dict[int, list[int]] = {}

@@ -15,6 +15,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from support.cluster.processes import wait_for
 from support.ports import free_ports
 
 PROMETHEUS, ALERTMANAGER, BLACKBOX = PROGRAMS = (
@@ -43,7 +44,7 @@ groups:
   - {alert: Down, expr: probe_success == 0, for: 30s}
 """
 ROUTE = """\
-route: {{receiver: hook}}
+route: {{receiver: hook, group_wait: 0s, group_interval: 1s}}
 receivers: [{{name: hook, webhook_configs: [{{url: '{hook}'}}]}}]
 """
 
@@ -87,13 +88,7 @@ def prometheus_stack(
         ]
     }
     if hook:
-        (folder / "alertmanager.yml").write_text(ROUTE.format(hook=hook))
-        commands[ALERTMANAGER] = [
-            f"--config.file={folder}/alertmanager.yml",
-            f"--storage.path={folder}/alertmanager",
-            f"--web.listen-address=127.0.0.1:{alertmanager}",
-            "--cluster.listen-address=",
-        ]
+        commands[ALERTMANAGER] = _alertmanager_options(folder, hook, alertmanager)
     commands[BLACKBOX] = [
         f"--config.file={folder}/blackbox.yml",
         f"--web.listen-address=127.0.0.1:{blackbox}",
@@ -103,6 +98,35 @@ def prometheus_stack(
         yield Stack({name: process.pid for name, process in processes.items()}, web)
         for name, process in processes.items():
             assert process.poll() is None, f"{name} ended: {(folder / f'{name}.log').read_text()[-1000:]}"
+
+
+@contextlib.contextmanager
+def alertmanager_alone(folder: Path, hook: str) -> Iterator[int]:
+    """The port of an Alertmanager that is ready, and notifies `hook`."""
+    (port,) = free_ports(1)
+
+    def is_ready() -> bool:
+        with (
+            contextlib.suppress(OSError),
+            urllib.request.urlopen(f"http://127.0.0.1:{port}/-/ready", timeout=10),
+        ):
+            return True
+        return False
+
+    with contextlib.ExitStack() as stack:
+        _started(ALERTMANAGER, _alertmanager_options(folder, hook, port), folder, stack)
+        wait_for(is_ready, 10, "Alertmanager is ready")
+        yield port
+
+
+def _alertmanager_options(folder: Path, hook: str, port: int) -> list[str]:
+    (folder / "alertmanager.yml").write_text(ROUTE.format(hook=hook))
+    return [
+        f"--config.file={folder}/alertmanager.yml",
+        f"--storage.path={folder}/alertmanager",
+        f"--web.listen-address=127.0.0.1:{port}",
+        "--cluster.listen-address=",
+    ]
 
 
 def _started(

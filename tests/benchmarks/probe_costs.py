@@ -1,0 +1,103 @@
+"""The rows of the `speed` table on probes: CPU for each kind, memory, and the time to detect a failure.
+
+Both builds run at the same time, so that whatever else the machine does slows them alike.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import statistics
+import time
+from collections.abc import Iterator
+from unittest.mock import patch
+
+from benchmarks.figures import tree_cpu_s, tree_rss_mb
+from benchmarks.probe_sides import PEER, counts, rest, summary
+from benchmarks.probe_targets import KINDS, Targets
+from benchmarks.prometheus import require
+from benchmarks.table import CURRENT, Row, Run
+from support.cluster.processes import PEERS, Cluster, Target, wait_for
+from support.sinks.http import HttpSink
+
+SERVICES = 1_000
+INTERVAL_S = 10.0
+OUTAGES = 8
+
+
+def rows(run: Run) -> Iterator[Row]:
+    """About four minutes."""
+    require("nginx", "openssl")
+    targets = Targets(run.new_folder())
+    with targets.serving(), patch.dict(os.environ, SSL_CERT_FILE=str(targets.certificate)):
+        for kind in KINDS:
+            yield from _costs(run, targets, kind)
+    yield _detection(run)
+
+
+@contextlib.contextmanager
+def _clusters(run: Run, lines: list[str], names: tuple[str, ...]) -> Iterator[dict[Cluster, HttpSink]]:
+    """A cluster of each build that sees all services up, the old one first."""
+    with contextlib.ExitStack() as stack:
+        clusters = {}
+        for build in filter(None, (run.baseline, CURRENT)):
+            sink = stack.enter_context(HttpSink())
+            notify = f"hook: json://127.0.0.1:{sink.port}/"
+            cluster = Cluster(run.new_folder(), services="\n".join(lines), notify=notify, names=names)
+            clusters[stack.enter_context(build.running(cluster))] = sink
+        wait_for(lambda: all(summary(one, PEER).get("up", 0) >= len(lines) for one in clusters), 30, "up", 1)
+        yield clusters
+
+
+def _row(work: str, unit: str, figures: list[float], times: float = 1.0) -> Row:
+    return Row(work, unit, figures[0] if len(figures) > 1 else None, figures[-1], times=times)
+
+
+def _costs(run: Run, targets: Targets, kind: str) -> Iterator[Row]:
+    lines = [targets.line(kind, number, INTERVAL_S) for number in range(SERVICES)]
+    with _clusters(run, lines, (PEER,)) as clusters:
+        pids = [one.processes[PEER].pid for one in clusters]
+        rest(0.7 * INTERVAL_S)  # until first probes no longer displace regular ones
+        before = {pid: tree_cpu_s(pid) for pid in pids}
+        begun = targets.count(kind)
+        rest(2 * INTERVAL_S)
+        probes = (targets.count(kind) - begun) / len(pids)
+        cpu_ms = [1000 * (tree_cpu_s(pid) - before[pid]) / probes for pid in pids]
+        rss_mb = [tree_rss_mb(pid) for pid in pids]
+        left_out = [found["skipped"] + found["stale"] for found in (counts(one, PEER) for one in clusters)]
+        assert not any(left_out), f"probes were left out, so the builds did unequal work: {left_out}"
+    yield _row(
+        f"CPU per {kind.upper()} probe, 1,000 services at 10 s", "ms", cpu_ms, 0.85 if kind == "http" else 1
+    )
+    if kind == "http":
+        yield _row("memory of that peer and its worker", "MB", rss_mb)
+
+
+def _detection(run: Run) -> Row:
+    """Both builds probe a service at the same moments, so each outage is a fair pair."""
+    with contextlib.ExitStack() as stack:
+        targets = [stack.enter_context(contextlib.closing(Target())) for _ in range(OUTAGES)]
+        lines = [f"s{n}: {{url: {one.url}, interval: 2s, timeout: 1s}}" for n, one in enumerate(targets)]
+        sinks = stack.enter_context(_clusters(run, lines, PEERS)).values()
+        delays_s = zip(*(_outage(target, list(sinks)) for target in targets), strict=True)
+        # Probes start in slots of 0.1 s, so finer differences are chance.
+        means_s = [statistics.mean(one) for one in delays_s]
+    old_s = means_s[0] if run.baseline else None
+    return Row(
+        "from a failure to its alert, three peers at 2 s", "s", old_s, means_s[-1], old_s and old_s + 0.1
+    )
+
+
+def _outage(target: Target, sinks: list[HttpSink]) -> list[float]:
+    before = [len(sink.received) for sink in sinks]
+    delays_s: dict[int, float] = {}
+    target.status, begun_s = 500, time.monotonic()
+
+    def have_all_alerted() -> bool:
+        for number, sink in enumerate(sinks):
+            if len(sink.received) > before[number]:
+                delays_s.setdefault(number, time.monotonic() - begun_s)
+        return len(delays_s) == len(sinks)
+
+    wait_for(have_all_alerted, 20, "the alerts", every_s=0.01)
+    return [delays_s[number] for number in range(len(sinks))]

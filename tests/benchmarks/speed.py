@@ -1,0 +1,70 @@
+"""The table of speed targets, each row beside an old release in the same run. Exit code 1 on a miss.
+
+    python -m tests.benchmarks speed [PART...] [--no-baseline] [--services 10000]
+
+A part is a function that takes the `Run` and yields `Row`s (table.py).
+"""
+
+from __future__ import annotations
+
+import argparse
+import compileall
+import contextlib
+import shutil
+import sys
+import tempfile
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+from benchmarks import idle_peers, large_file, probe_costs, storm
+from benchmarks.figures import machine
+from benchmarks.table import BASELINE, CURRENT, Build, Row, Run
+
+PARTS: dict[str, Callable[[Run], Iterable[Row]]] = {
+    # Storms.
+    "storm": storm.one_peer,
+    "storm3": storm.three_peers,
+    "alerts": storm.posted_alerts,
+    # Large files.
+    "large-file": large_file.rows,
+    # Idle peers.
+    "idle": idle_peers.rows,
+    # Probes.
+    "probes": probe_costs.rows,
+}
+
+
+def main(arguments: list[str]) -> int:
+    """Measure, and print each row as soon as it is known."""
+    parser = argparse.ArgumentParser(prog="python -m tests.benchmarks speed")
+    parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; all by default")
+    parser.add_argument("--no-baseline", action="store_true", help=f"do not measure {BASELINE}")
+    parser.add_argument("--services", type=int, default=10_000, help="the size of storms and large files")
+    parser.add_argument("--interval", type=int, default=30, help="seconds between the probes of a storm")
+    parser.add_argument("--severity", choices=("warning", "critical"), default="warning", help="of a storm")
+    parser.add_argument("--keep", action="store_true", help="keep the data and the logs, below --folder")
+    parser.add_argument("--folder", type=Path, help="where the data lies; syncs cost there")
+    options = parser.parse_args(arguments)
+    if unknown := set(options.parts) - set(PARTS):
+        parser.error(f"no such part: {', '.join(sorted(unknown))}")
+    is_missed = False
+    folder = tempfile.mkdtemp(prefix="speed-", dir=options.folder)
+    with contextlib.ExitStack() as stack:
+        if not options.keep:
+            stack.callback(shutil.rmtree, folder)
+        baseline = None if options.no_baseline else Build.of_release(BASELINE, Path(folder))
+        for build in filter(None, (baseline, CURRENT)):
+            # An installed package is compiled, so no row should pay for that.
+            compileall.compile_dir(build.code / "watchtower", quiet=1)
+        _print(f"| work | {BASELINE} | now | target | |\n|---|---|---|---|---|")
+        for part in options.parts or PARTS:
+            for row in PARTS[part](Run(options, Path(folder), baseline)):
+                _print(str(row))
+                is_missed |= row.result == "missed"
+    _print(f"\n{machine()}.")
+    return int(is_missed)
+
+
+def _print(text: str) -> None:
+    sys.stdout.write(text + "\n")
+    sys.stdout.flush()
