@@ -20,8 +20,7 @@ from simulation.process import Process
 from simulation.world import World
 
 from watchtower import peer, quorum_loss
-from watchtower.cluster.engine import Done
-from watchtower.cluster.raft import OnReason
+from watchtower.cluster.engine import Done, OnReason
 from watchtower.core.commands import Answer, decode
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import State

@@ -19,9 +19,9 @@ from simulation.network import Network
 from support.raft.sim_disk import SimCrash
 
 from watchtower.cluster import frames
-from watchtower.cluster.engine import Done, Engine
+from watchtower.cluster.engine import Done, Engine, OnReason
 from watchtower.cluster.frames import FrameError, Message
-from watchtower.cluster.raft import HAND_OVER_AGAIN_S, OnReason
+from watchtower.cluster.raft import HAND_OVER_AGAIN_S
 from watchtower.core.commands import Answer
 from watchtower.core.model import Instant
 from watchtower.core.settings import PeerSettings
@@ -127,7 +127,6 @@ class SimRaft:
         self._host_clock = clock
         self._inbox: deque[tuple[Callable[..., Any], tuple[Any, ...]]] = deque()
         self._answers: list[tuple[Done, Answer | None]] = []
-        self._transfers: deque[Callable[[], object]] = deque()
         self._is_called = False
         self._due_at = 0.0
         self._engine: Engine | None = None
@@ -197,7 +196,7 @@ class SimRaft:
         """Hand leadership over."""
         if self._engine is None or self._process.is_dead:
             return False
-        self._put(self._transfers.append, lambda: told(self.engine.transfer(to)))
+        self._put(self.engine.transfer, to, told)
         return True
 
     def relink(self, peers: tuple[PeerSettings, ...]) -> None:
@@ -282,8 +281,6 @@ class SimRaft:
                 while self._inbox:
                     call, arguments = self._inbox.popleft()
                     call(*arguments)
-            while self._transfers:
-                self._transfers.popleft()()
             if self._time.now >= self._due_at or not self.engine.sleep_s:
                 self._tick()
         except SimCrash:

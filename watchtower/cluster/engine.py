@@ -31,6 +31,8 @@ LOG_BYTES_MAX: Final = 6 * 2**20
 _COMPACT_AGAIN_S: Final = 10.0
 _HEAL_EVERY_S: Final = 0.5
 _ERRORS_PER_LINE: Final = 100
+_CATCH_UP_S: Final = 1.0
+"""A leader waits this long for its successor. Well below the lease, which cannot be renewed meanwhile."""
 _HAND_OVER_S: Final = 0.5
 """A leader refuses proposals for this long after a handover, so that the successor's log stays complete."""
 SLEEP_S_MAX: Final = 1.25 * IDLE_TICK_S
@@ -47,6 +49,7 @@ _IDLE_HEARTBEATS: Final = 1.5
 """The factor on the period of heartbeats: two fit between idle ticks instead of three."""
 
 Done = Callable[[Answer | None], None]
+OnReason = Callable[[str], None]
 Send = Callable[[str, Message], bool]
 
 
@@ -84,6 +87,7 @@ class Engine:
         self._committed = 0
         self._committed_boot = clock.now().boot
         self._heal_at_s = self._compact_at_s = self._hand_over_until_s = 0.0
+        self._transfer: tuple[str, OnReason] | None = None
         self._errors = 0
         self._contact_s: dict[str, float] = {}
         self._due_s = 0.0
@@ -139,6 +143,8 @@ class Engine:
             return False
         self.status = self._current_status()
         self._due_s = self._next_deadline_s(began_s)
+        if self._transfer:
+            self._continue_transfer(*self._transfer)
         return True
 
     @property
@@ -231,23 +237,43 @@ class Engine:
     def _is_routine(self, peer: str, message: Message) -> bool:
         """True for a heartbeat, or the answer to one, that leaves a tick nothing to do."""
         status = self.status
-        if status.quarantine or status.applied_index != self._consensus.inside.log[-1][1]:
+        if self._transfer or status.quarantine or status.applied_index != self._consensus.inside.log[-1][1]:
             return False
         is_heartbeat = "entries" in message and not message["entries"]
         is_from_leader = (peer, message.get("term")) == (status.leader, status.term)
         return message["type"] == "next_node_idx" or (is_heartbeat and is_from_leader)
 
-    def transfer(self, to: str = "") -> str:
-        """Hand leadership to `to` or the most up-to-date follower. Returns "" or why it cannot.
+    def transfer(self, to: str = "", on_reason: OnReason = lambda _: None) -> None:
+        """Hand leadership to `to` or the most up-to-date follower. `on_reason` gets "" or why it cannot.
 
-        Proposals are refused until the handover completes or times out (Raft dissertation, 3.10).
+        Proposals are refused while the successor catches up and is elected (Raft dissertation, 3.10).
         """
-        self.tick()
-        self._due_s = 0.0  # the caller has not seen the outcome of that tick
-        reason = self._consensus.hand_over(to)
-        if not reason:
-            self._hand_over_until_s = now_s() + _HAND_OVER_S
-        return reason
+        if self._transfer:
+            on_reason("another transfer is in progress")
+        elif obstacle := self._transfer_obstacle(to):
+            on_reason(obstacle)
+        else:
+            self._transfer, self._due_s = (to, on_reason), 0.0
+            self._hand_over_until_s = now_s() + _CATCH_UP_S
+
+    def _transfer_obstacle(self, to: str) -> str:
+        links = self.status.links
+        if self.status.role != "leader":
+            return "it is not the leader"
+        if not to:
+            return "" if any(links.values()) else "no other peer is connected and up to date"
+        if to not in links:
+            return f"{to} is no other member"
+        return "" if links[to] else f"{to} is not connected"
+
+    def _continue_transfer(self, to: str, on_reason: OnReason) -> None:
+        reason = self._transfer_obstacle(to)
+        if not reason and not self._hands_over():
+            reason = f"{to or 'the next peer'} did not catch up within {_CATCH_UP_S:g} s"
+        if reason or self._consensus.hand_over(to):
+            self._transfer = None
+            self._hand_over_until_s = 0.0 if reason else now_s() + _HAND_OVER_S
+            on_reason(reason)
 
     def _hands_over(self) -> bool:
         return now_s() < self._hand_over_until_s and self._consensus.inside.role == "leader"

@@ -117,16 +117,11 @@ class Consensus:
 
         self._replica.apply_entry(text, callback=answered)
 
-    def hand_over(self, to: str = "") -> str:
-        """As leader, ask `to`, or the follower that is furthest along, to take over. "" or why not."""
-        if self.inside.role != "leader":
-            return "it is not the leader"
-        partners = self.inside.partners
-        if to and to not in partners:
-            return f"{to} is no other member"
+    def hand_over(self, to: str = "") -> bool:
+        """As leader, ask `to`, or the follower that is furthest along, to take over. False if it lags."""
         reasons: list[int] = []
-        self._object.transferLeadership(partners.get(to), lambda _, reason: reasons.append(reason))
-        return "" if reasons == [FAIL_REASON.SUCCESS] else "no other peer is connected and up to date"
+        self._object.transferLeadership(self.inside.partners.get(to), lambda _, why: reasons.append(why))
+        return reasons == [FAIL_REASON.SUCCESS]
 
     def compact(self) -> None:
         """Write a snapshot and shorten the log at the next tick."""

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from watchtower.clock import next_tick
 from watchtower.cluster import snapshot
 from watchtower.cluster.disk import DiskTimes, TimedDisk
-from watchtower.cluster.engine import Done, Engine
+from watchtower.cluster.engine import Done, Engine, OnReason
 from watchtower.cluster.frames import Message, data_bytes
 from watchtower.cluster.link_thread import Inbox, LinkThread, Work
 from watchtower.cluster.links import Links
@@ -49,7 +49,6 @@ _HAND_OVER_S: Final = 0.5
 HAND_OVER_AGAIN_S: Final = 0.01
 _STOP_S: Final = 5.0
 
-OnReason = Callable[[str], None]
 OnCall = Callable[[str, Message], None]
 
 _TRANSFER_S: Final = 2.0
@@ -346,7 +345,6 @@ class RaftThread:
         self._inbox = Inbox()
         self.disk_times = DiskTimes(lambda: clock.now().boot)
         self._gaps = _Gaps(self.disk_times.without_waits_s)
-        self._transfers: deque[tuple[str, OnReason]] = deque()
         self._is_stopping = False
         self._folder_check_s = 0.0
         self._awaited_index = 0
@@ -385,7 +383,7 @@ class RaftThread:
 
     def transfer(self, to: str, on_reason: OnReason) -> bool:
         """Hand leadership to `to` (or the most up-to-date peer); `on_reason` gets "" or why not."""
-        return self._put(lambda: self._transfers.append((to, on_reason)))
+        return self._put(lambda: self._engine.transfer(to, on_reason))
 
     def relink(self, peers: tuple[PeerSettings, ...]) -> None:
         """Use these peer addresses from now on."""
@@ -486,9 +484,6 @@ class RaftThread:
             with self._engine.batch():
                 for work in arrived:
                     work()
-        while self._transfers:  # outside the batch, because a transfer ticks
-            to, on_reason = self._transfers.popleft()
-            on_reason(self._engine.transfer(to))
         if not self._engine.sleep_s:
             self._tick()
 

@@ -221,17 +221,53 @@ def test_a_leader_that_hands_over_takes_no_more_proposals(trio: Trio) -> None:
     fates: list[c.Answer | None] = []
     trio.engines[follower].propose("from a follower", fates.append)
     trio.engines[follower].tick()
-    assert trio.engines[first].transfer() == ""
+    reasons: list[str] = []
+    trio.engines[first].transfer("", reasons.append)
     trio.engines[first].propose("from the leader", fates.append)
     assert fates == [None]
     last_index = trio.engines[first]._consensus.inside.tail.index
     trio.turn(10)
+    assert reasons == [""]
     assert trio.leader != first
     assert trio.engines[trio.leader]._consensus.inside.tail.index == last_index + 1, "its own no-op"
     assert fates == [None, None]
     trio.engines[first].propose("afterwards", fates.append)
     trio.turn(10)
     assert fates[2:] == [c.Answer(ok=False, reason="not an entry")]
+
+
+def test_a_transfer_waits_for_entries_in_flight(trio: Trio) -> None:
+    """In a busy cluster, the successor is hardly ever up to date at the moment of the request."""
+    leader, successor = trio.engines[trio.leader], next(me for me in PEERS if me != trio.leader)
+    fates: list[c.Answer | None] = []
+    reasons: list[str] = []
+    leader.propose("in flight", fates.append)
+    leader.transfer(successor, reasons.append)
+    trio.sleep(0.1)
+    assert (reasons, trio.leader) == ([""], successor)
+    assert fates == [c.Answer(ok=False, reason="not an entry")]
+
+
+def test_a_transfer_to_a_silent_peer_is_given_up(trio: Trio) -> None:
+    """The leader says why, stays, and takes proposals again."""
+    leader, silent = trio.engines[trio.leader], next(me for me in PEERS if me != trio.leader)
+    fates: list[c.Answer | None] = []
+    reasons: list[str] = []
+    trio.engines[silent].received = lambda *_: None
+    leader.propose("in flight", fates.append)
+    leader.transfer(silent, reasons.append)
+    leader.transfer(silent, reasons.append)
+    trio.sleep(1.3)
+    leader.disconnected(silent)
+    leader.propose("afterwards", fates.append)
+    trio.sleep(0.1)
+    leader.transfer(silent, reasons.append)
+    assert reasons == [
+        "another transfer is in progress",
+        f"{silent} did not catch up within 1 s",
+        f"{silent} is not connected",
+    ]
+    assert fates == [c.Answer(ok=False, reason="not an entry")] * 2
 
 
 def test_idle_engines_tick_only_for_heartbeats(trio: Trio) -> None:
