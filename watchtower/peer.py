@@ -504,7 +504,11 @@ class Peer:
             log.warning("%s", "quorum is back" if has_quorum else f"no quorum: {why}")
         alone_boot = self._view.alone_boot if has_quorum and self._view.has_quorum else now.boot
         self._view = replace(
-            self._view, namesakes=self._namesakes(), has_quorum=has_quorum, alone_boot=alone_boot
+            self._view,
+            links=status.links,
+            namesakes=self._namesakes(),
+            has_quorum=has_quorum,
+            alone_boot=alone_boot,
         )
         held_verdicts = parts.observer.observe(state, self._settings, self._view, now)
         self._view = replace(self._view, held_verdicts=held_verdicts)

@@ -1,4 +1,4 @@
-"""A single real peer, whose vote is the verdict: lag counts only in the process that probes."""
+"""Real peers under their own load: lag counts only in the process that probes, and is no outage."""
 
 from __future__ import annotations
 
@@ -77,3 +77,34 @@ def test_a_host_that_stands_still_during_a_probe_reports_no_outage(tmp_path: Pat
         wait_for(lambda: " s late" in str(cluster.status("a")), 10, "the peer unhealthy")
         wait_for(lambda: target.hits > hits + 2, 10, "further probes")
         assert not has_incident(cluster)
+
+
+def test_a_busy_peer_is_not_reported_down(tmp_path: Path) -> None:
+    """Its loop stands still long enough for both others to vote down, and it reports in between."""
+    with HttpSink() as sink:
+        cluster = Cluster(tmp_path, services="{}", notify=f"hook: json://127.0.0.1:{sink.port}/")
+        cluster.program = FAULTY
+        with running(cluster):
+            alerter = cluster.alerter()
+            busy = next(name for name in cluster.names if name != alerter)
+
+            def shown() -> str:
+                return str(cluster.get(alerter, f"/api/v1/services/peer/{busy}"))
+
+            def reported_at() -> str:
+                peers = cluster.get(alerter, "/api/v1/peers")["peers"]
+                return next(one["reported_at"] for one in peers if one["name"] == busy)
+
+            def is_excused_in_a_lag() -> bool:
+                # Right after a report, since a peer that is silent for 15 s is down in any case.
+                before = reported_at()
+                wait_for(lambda: reported_at() != before, 30, "a report")
+                cluster.inject(busy, "block 10")
+                rest(9.8)
+                is_excused = "slow to answer" in shown()
+                wait_for(lambda: "reports and answers" in shown(), 30, "its answers")
+                return is_excused
+
+            wait_for(is_excused_in_a_lag, 60, "two votes against it")
+            incidents = cluster.get(alerter, "/api/v1/incidents")["incidents"]
+            assert [one for one in incidents if one["level"] == "down"] == []

@@ -55,7 +55,7 @@ class View(Struct, frozen=True, kw_only=True):
     `starts_boot`: its latest starts that followed no planned stop, by boot id.
     `kinds_before`: by service, its kind of probe before the reload.
     `revision_boot`: by number and stage, when this process saw the pending revision reach that stage.
-    `namesakes`, `has_quorum`: as in ClusterStatus. `alone_boot`: when it last had no quorum.
+    `links`, `namesakes`, `has_quorum`: as in ClusterStatus. `alone_boot`: when it last had no quorum.
     """
 
     me: str
@@ -82,6 +82,7 @@ class View(Struct, frozen=True, kw_only=True):
     kinds_before: dict[str, str] = {}
     incidents: dict[int, Incident] | None = None
     revision_boot: dict[tuple[int, RevisionStage], float] = {}
+    links: dict[str, bool] = {}
     namesakes: dict[str, str] = {}
     has_quorum: bool = True
     alone_boot: float = float("-inf")

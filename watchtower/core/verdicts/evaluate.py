@@ -29,6 +29,7 @@ from watchtower.core.model import (
     Level,
     Opinion,
     PeerRow,
+    ResultKind,
     State,
     Verdict,
     Vote,
@@ -53,6 +54,8 @@ JOIN_GRACE_S: Final = 120.0
 SINGLE_VOTE_ALERT_AFTER_S: Final = 120.0
 COMING_S: Final = 10.0
 """For this long after a join or a loss of quorum, down votes may date from the peer's absence."""
+BUSY_S: Final = 60.0
+"""For this long, a peer that is linked and reports may be too busy to answer probes in time."""
 COMES_AND_GOES_S: Final = 60.0
 """Down votes that have outlasted an earlier join count once they are this old."""
 CONFIG_DIFFERS_ALERT_AFTER_S: Final = 120.0
@@ -477,10 +480,19 @@ def _peer_verdict(peer: str, votes: Verdict, state: State, view: View, now: Inst
         is_new = not comes_and_goes and quorum.joined_s(peer, view, now) < COMING_S
         is_back = now.boot - view.alone_boot < COMING_S
         excuse = "has just started" if is_new else quorum.RESUMING if is_back else ""
+        if not excuse and failing_s < BUSY_S and _is_only_slow(peer, state, view):
+            excuse = "reports, but is slow to answer"
         if row.unhealthy_reason:  # the others see only that it does not answer
             votes = replace(votes, reason=f"{votes.reason}; it last reported: {row.unhealthy_reason}")
         return replace(votes, level=None, reason=excuse) if excuse else votes
     return _by_its_reports(peer, state, votes, view, now)
+
+
+def _is_only_slow(peer: str, state: State, view: View) -> bool:
+    """Probes time out while its link is up. A dead or frozen peer loses the link within seconds."""
+    votes = (row.vote(PEER_PREFIX + peer) for row in state.peers.values())
+    kinds = {vote.kind for vote in votes if vote.opinion in _FAILING}
+    return kinds == {ResultKind.TIMEOUT} and view.links.get(peer, peer == view.me)
 
 
 def _is_excused(peer: str, row: PeerRow, view: View, now: Instant) -> bool:

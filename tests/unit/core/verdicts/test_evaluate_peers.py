@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from support.core.builders import WALL, Book, instant, view
 
 from watchtower.core import commands as c
-from watchtower.core.model import Level, Opinion, State, Verdict
+from watchtower.core.model import Level, Opinion, ResultKind, State, Verdict, Vote
 from watchtower.core.verdicts import evaluate, quorum
 from watchtower.core.view import View, listen
 
@@ -37,6 +37,26 @@ def test_a_peer_that_reports_is_up(votes: Verdict) -> None:
 def test_the_others_votes_count_against_it(level: Level) -> None:
     """A peer that reports but does not answer the others is what they see."""
     assert judged(Book(), Verdict(level=level, reason="seen so")) == (level, "seen so")
+
+
+@pytest.mark.parametrize(
+    ("kind", "seen", "failing_s", "level"),
+    [
+        pytest.param(ResultKind.TIMEOUT, {"links": {"b": True}}, 59, None, id="busy"),
+        pytest.param(ResultKind.TIMEOUT, {"me": "b"}, 59, None, id="busy, and judges itself"),
+        pytest.param(ResultKind.TIMEOUT, {"links": {"b": True}}, 60, Level.DOWN, id="never answers"),
+        pytest.param(ResultKind.TIMEOUT, {"links": {"b": False}}, 5, Level.DOWN, id="frozen"),
+        pytest.param(ResultKind.TIMEOUT, {"links": {"b": True}, "reporting": "ac"}, 5, Level.DOWN, id="hung"),
+        pytest.param(ResultKind.REFUSED, {"links": {"b": True}}, 5, Level.DOWN, id="port closed"),
+    ],
+)
+def test_a_busy_peer_is_not_down(kind, seen, failing_s, level) -> None:
+    """A new revision in a storm can keep its loop from answering for several seconds."""
+    book = Book()
+    for voter in "ac":
+        book.report(voter, {"peer/b": Vote(opinion=Opinion.DOWN, kind=kind)})
+    votes = replace(DOWN, since_wall=instant(100.0).wall - failing_s)
+    assert judged(book, votes, view(**seen))[0] is level
 
 
 @pytest.mark.parametrize("level", [Level.DOWN, Level.DEGRADED])
