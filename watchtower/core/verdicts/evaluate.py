@@ -480,10 +480,10 @@ def _peer_verdict(peer: str, votes: Verdict, state: State, view: View, now: Inst
         is_new = not comes_and_goes and quorum.joined_s(peer, view, now) < COMING_S
         is_back = now.boot - view.alone_boot < COMING_S
         excuse = "has just started" if is_new else quorum.RESUMING if is_back else ""
-        if not excuse and failing_s < BUSY_S and _is_only_slow(peer, state, view):
-            excuse = "reports, but is slow to answer"
         if row.unhealthy_reason:  # the others see only that it does not answer
             votes = replace(votes, reason=f"{votes.reason}; it last reported: {row.unhealthy_reason}")
+        elif not excuse and failing_s < BUSY_S and _is_only_slow(peer, state, view):
+            excuse = "reports, but is slow to answer"
         return replace(votes, level=None, reason=excuse) if excuse else votes
     return _by_its_reports(peer, state, votes, view, now)
 

@@ -57,6 +57,8 @@ def test_a_busy_peer_is_not_down(kind, seen, failing_s, level) -> None:
         book.report(voter, {"peer/b": Vote(opinion=Opinion.DOWN, kind=kind)})
     votes = replace(DOWN, since_wall=instant(100.0).wall - failing_s)
     assert judged(book, votes, view(**seen))[0] is level
+    book.report("b", unhealthy_reason="out of file descriptors")
+    assert judged(book, votes, view(**seen))[0] is Level.DOWN
 
 
 @pytest.mark.parametrize("level", [Level.DOWN, Level.DEGRADED])
