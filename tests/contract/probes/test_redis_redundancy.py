@@ -102,6 +102,16 @@ def test_a_sentinel_with_a_login(servers: tuple[Redis, Redis, Redis]) -> None:
         probe_until("^failover is manual, expected automatic; too few Sentinels", url(alone), **keys)
 
 
+def test_a_replica_that_sentinel_has_not_read_is_no_successor(servers: tuple[Redis, Redis, Redis]) -> None:
+    """Sentinel lists it with the default priority, which here is better than that of the real successor."""
+    primary, first, second = servers
+    first.admin("CONFIG SET replica-priority 200")
+    second.admin("ACL SETUSER default -info")
+    with sentinel(primary, 1) as one:
+        result = probe_until("PONG", url(one), master="cache", warn="failover == automatic")
+        assert result.facts["failover.to"] == f"127.0.0.1:{first.port}"
+
+
 def test_sentinel_is_content_without_any_replica(servers: tuple[Redis, Redis, Redis]) -> None:
     """Three Sentinels lose their quorum, regain it, and promote the last replica."""
     primary, first, second = servers

@@ -126,6 +126,8 @@ def with_sentinel(replicas: Sequence[Replica], view: SentinelView) -> Redundancy
         row
         for row in view.replicas
         if row.get("flags") == "slave"
+        # Until Sentinel has read a replica's INFO, it lists no run id and only the default priority.
+        and row.get("runid")
         and _rank(row)[0]
         # Sentinel may know by address a replica that the primary knows by name.
         and works.get(address_of(row), row.get("master-link-status") == "ok")
