@@ -16,7 +16,7 @@ from watchtower.core.alerting import dependencies
 from watchtower.core.alerting.missed import DID_NOT_WORK
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
-from watchtower.core.model import Incident, Level, Notice, NoticeKind, Notification, State
+from watchtower.core.model import Incident, Level, NoticeKind, Notification, State
 from watchtower.core.settings import Settings
 from watchtower.notify import wording
 from watchtower.notify.layout import ACKNOWLEDGE, WHY
@@ -154,7 +154,7 @@ def _led_by(group: list[_Row], others: int, state: State, settings: Settings) ->
         address=lead.address,
         text=" ".join(filter(None, remarks)),
         facts=(
-            (WHY, clean(_cause(notice), LINE_MAX)),
+            (WHY, _cause(lead.item)),
             ("Cause", wording.root_cause(subject, notice.level, state, settings)),
             ("Since", utc_and_local(notice.since_wall, settings.alerting.timezone)),
             (
@@ -201,6 +201,11 @@ def _rows(members: Iterable[Notification], state: State, settings: Settings) -> 
         incident = state.incidents.get(member.incident)
         ended_wall, reason = _ending(member, incident)
         evidence = incident.evidence if incident and ended_wall else ()
+        was = (
+            wording.cause_or_reason(member.service, evidence, incident.reason)
+            if incident and evidence
+            else ""
+        )
         rows.append(
             _Row(
                 item=member,
@@ -210,7 +215,7 @@ def _rows(members: Iterable[Notification], state: State, settings: Settings) -> 
                 labels=_labels(member.service, incident, settings),
                 end=wording.ending(member.service, reason, settings)[0] if ended_wall else "",
                 ended_wall=ended_wall,
-                was=wording.headline_cause(evidence, wording.cause(evidence)),
+                was=wording.headline_cause(evidence, was),
                 risk=wording.risk_phrase(member.service, member.notice, state, settings),
             )
         )
@@ -357,13 +362,13 @@ def _ended_group(end: _End, rows: list[_Row], again: set[str], *, with_cause: bo
     return _listing(f"{end.heading} ({len(rows)})", lines, rows)
 
 
-def _cause(notice: Notice) -> str:
-    return wording.cause(notice.evidence) if notice.evidence else notice.reason
+def _cause(item: Notification) -> str:
+    return wording.cause_or_reason(item.service, item.notice.evidence, item.notice.reason)
 
 
 def _line(row: _Row) -> str:
     item, notice = row.item, row.item.notice
-    cause = wording.headline_cause(notice.evidence, _cause(notice))
+    cause = wording.headline_cause(notice.evidence, _cause(item))
     level = _BEFORE_LEVEL.get(item.kind, "") + wording.level_word(item.service, notice.level)
     line = f"{row.full} {'FLAPPING' if item.kind is NoticeKind.FLAPPING else level}"
     line += f" ({cause})" * bool(cause) + ", not acknowledged" * (item.kind is NoticeKind.ESCALATION)

@@ -39,7 +39,7 @@ from watchtower.notify import digests, wording
 from watchtower.notify.layout import WHY
 from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Opened, Outline, Tone, clean
 from watchtower.notify.posts import public_message
-from watchtower.notify.wording import NAME_MAX, is_service, links, name_of, overview, subject_line
+from watchtower.notify.wording import NAME_MAX, links, name_of, overview, subject_line
 
 _TONE: Final = {
     Level.DOWN: Tone.FAILURE,
@@ -235,12 +235,10 @@ class _Context(Struct, frozen=True, kw_only=True):
     @property
     def cause(self) -> str:
         """What most peers saw, or else the reason of the incident."""
-        notice = self.item.notice
-        seen, subject = wording.cause(notice.evidence), self.item.service
-        if seen or (notice.evidence and is_service(subject)):
-            return seen
+        notice, subject = self.item.notice, self.item.service
         row = self.state.channels.get(subject.removeprefix(CHANNEL_PREFIX))
-        return clean(row.trouble if row and row.trouble else notice.reason, LINE_MAX)
+        reason = row.trouble if row and row.trouble else notice.reason
+        return wording.cause_or_reason(subject, notice.evidence, reason)
 
     def phrase(self, adverb: str = "") -> str:
         """`is down`."""

@@ -162,6 +162,11 @@ def cause(evidence: tuple[Evidence, ...]) -> str:
     return next(text for text in texts if shortly(text) == most[0][0]) if most else ""
 
 
+def cause_or_reason(subject: str, evidence: tuple[Evidence, ...], reason: str) -> str:
+    """What the peers saw, or else `reason`. That of a probed service would only count the votes."""
+    return cause(evidence) or ("" if evidence and is_service(subject) else clean(reason, LINE_MAX))
+
+
 def headline_cause(evidence: tuple[Evidence, ...], text: str) -> str:
     """The cause `text` for a subject line. That of a dead standby begins with the part that works."""
     return "the standby is down" if finding_of(evidence) == Finding.STANDBY_DOWN else shortly(text)

@@ -8,7 +8,7 @@ from support.notify import digests as made
 
 from watchtower.core.alerting.incidents import GONE
 from watchtower.core.alerts import Alert, alert_subject, fingerprint
-from watchtower.core.model import Incident, NoticeKind, Notification
+from watchtower.core.model import Incident, Level, NoticeKind, Notification, Opinion
 from watchtower.core.verdicts.alerts import EXPIRED
 from watchtower.notify.message import Message
 from watchtower.notify.text_formats import plain
@@ -124,3 +124,13 @@ def test_a_pager_with_little_room_gets_fewer_lines_rather_than_none(limit: int) 
     shown = text.count("- Crash ")
     assert (len(text) <= limit, shown > 0, f"- and {29 - shown} more" in text) == (True, True, True)
     assert text.startswith("Crash pod=checkout-7d9f8b6c5d-00000 ")
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_the_line_of_an_unhealthy_peer_names_the_cause(has_ended: bool) -> None:
+    """The others see it up, so only its own report says what is wrong."""
+    evidence = tuple(replace(one, opinion=Opinion.UP) for one in made.REFUSED[1:])
+    seen = {"level": Level.DEGRADED, "reason": "its clock is +9.0 s off", "evidence": evidence}
+    peer = made.incident(2, "peer/a", closed_wall=(made.BEGAN + 60) * has_ended, **seen)
+    both = [made.member(1, "mail"), made.member(2, "peer/a", **seen)]
+    assert seen["reason"] in plain(made.digest([made.incident(1, "mail"), peer], both, 0))
