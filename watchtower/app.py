@@ -10,7 +10,7 @@ import gc
 import logging
 import secrets
 import signal
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
@@ -27,6 +27,7 @@ from watchtower.clock import SteadyClock, SystemClock
 from watchtower.cluster.alert_file import AlertFile
 from watchtower.cluster.calls import Calls
 from watchtower.cluster.foreign_data import ForeignData
+from watchtower.cluster.host_token import HostTokenFile
 from watchtower.cluster.lease import Lease
 from watchtower.cluster.raft import Cluster, RaftThread
 from watchtower.cluster.replica import Replica
@@ -38,6 +39,7 @@ from watchtower.core.status import Clock, Snapshot
 from watchtower.editor import ConfigEditor
 from watchtower.history.shared import SharedHistory, without_history
 from watchtower.history.store import History, NoHistory
+from watchtower.host_file import HostFile, Start
 from watchtower.lookahead import looking_ahead, restore_addresses
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.transport import ThreadTransport
@@ -52,7 +54,8 @@ from watchtower.probes.supervisor import Workers
 from watchtower.probes.votes import Vantage
 from watchtower.process import trim_heap
 from watchtower.quorum_loss import OtherPeers, Seal
-from watchtower.revisions import HostFile, RevisionFollower, Revisions, Start
+from watchtower.revision_follower import RevisionFollower
+from watchtower.revisions import Revisions
 from watchtower.scheduled_audit import RETRY_S as AUDIT_RETRY_S
 from watchtower.scheduled_audit import send_audits
 from watchtower.supervision import TaskSupervisor
@@ -63,8 +66,6 @@ log = logging.getLogger(__name__)
 
 TRIM_HEAP_EVERY_S: Final = 60.0
 
-Reload = Callable[[], Coroutine[None, None, str]]
-
 
 async def run_peer(
     config_path: Path, peer: str | None, environ: Mapping[str, str], *, keep_history: bool = True
@@ -74,6 +75,9 @@ async def run_peer(
     `keep_history=False` overrides the configuration. Raises ConfigError if the file is invalid or needs
     permissions that this process lacks, and ClusterError if the peer cannot start.
     """
+    loop, hangups = asyncio.get_running_loop(), list[None]()
+    # A large file takes seconds, and may be replaced meanwhile.
+    loop.add_signal_handler(signal.SIGHUP, hangups.append, None)
     file = HostFile(path=config_path, peer=peer, environ=environ, keep_history=keep_history)
     start = file.start()
     await restore_addresses(start.settings)
@@ -83,13 +87,14 @@ async def run_peer(
     # a tenth of a second each time with thousands of services.
     gc.collect()
     gc.freeze()
-    loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGTERM, running.stop)
     loop.add_signal_handler(signal.SIGINT, running.stop)
     loop.add_signal_handler(signal.SIGHUP, on_hangup)
     _log_start(start)
     await cleanup.enter_async_context(looking_ahead(running.settings))
     start_tasks()
+    if hangups:
+        on_hangup()
     try:
         return await running.run()
     finally:
@@ -136,7 +141,6 @@ def build(
     calls = _calls(raft)
     revisions = Revisions(file, peer.settings, cluster, calls, clock=clock, new_id=_new_id)
     follower = RevisionFollower(start, revisions, cluster, clock, settings=peer.settings, use=peer.use)
-    reload = partial(follower.reload, peer.reload)
     scheduler = _scheduler(settings, clock, peer, cluster, cleanup)
     vantage = Vantage(settings, clock.now())
     history = History(settings, clock) if settings.history.is_on else NoHistory()
@@ -164,7 +168,7 @@ def build(
         snap = replace(peer.snapshot(), watchdog=watchdog.stats, revision=follower.running)
         return shared.added_to(snap) if shared else without_history(snap)
 
-    control = _control(peer, cluster, scheduler, shared, reload=reload, revisions=revisions)
+    control = _control(peer, cluster, scheduler, shared, follower=follower, revisions=revisions)
     peer.attach(
         Parts(
             clock=clock,
@@ -202,8 +206,7 @@ def build(
     )
 
     def start_tasks() -> None:
-        # A switch to another revision may have stopped half-way.
-        tasks.essential("following revisions", follower.run())
+        tasks.restarted("following revisions", follower.run)
         tasks.restarted("the watchdog", watchdog.run, PING_RETRY_S)
         tasks.restarted("reading from AWS", poller.run)
         tasks.restarted("the scheduled audit", audits, AUDIT_RETRY_S)
@@ -216,7 +219,7 @@ def build(
             tasks.restarted("the uptime history", shared.run)
 
     cleanup.push_async_callback(tasks.stop)
-    return peer, start_tasks, lambda: tasks.once("a reload", reload(), is_essential=True)
+    return peer, start_tasks, lambda: tasks.once("a reload", follower.reload(peer.reload))
 
 
 def _resolver_check(vantage: Vantage, clock: Clock, cleanup: AsyncExitStack) -> ResolverCheck:
@@ -243,13 +246,15 @@ def _control(
     scheduler: ProbeScheduler,
     shared: SharedHistory | None,
     *,
-    reload: Reload,
+    follower: RevisionFollower,
     revisions: Revisions,
 ) -> Control:
     """The operations that the HTTP API may perform on this peer."""
     return Control(
         submit=cluster.submit,
-        reload=reload,
+        reload=partial(follower.reload, peer.reload),
+        knowledge=follower.knowledge,
+        host_token=HostTokenFile(peer.settings()).read,
         probe_now=scheduler.probe_now,
         transfer=cluster.transfer,
         backup=revisions.backup,

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from asyncio import create_task, gather, to_thread
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Final
 
+from watchtower.config.access import parse_short_sections
 from watchtower.config.changes import Change, changes, ignored
 from watchtower.config.document import path_text
-from watchtower.config.masking import PRINTED_MAX, InvalidConfig
-from watchtower.config.placeholders import mask, unmask
+from watchtower.config.masking import PRINTED_MAX, InvalidConfig, parsed
+from watchtower.config.placeholders import mask, unmask, without_cluster_secret
 from watchtower.config.service_edits import service_keys, with_service
 from watchtower.config.sources import normalized
 from watchtower.core.commands import ProposeRevision
@@ -20,11 +21,11 @@ from watchtower.core.formatting import clean, with_more
 from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Result, State
 from watchtower.core.response_status import unchecked_status_warning
-from watchtower.core.revisions import Revision, base_of, by_number, in_force
+from watchtower.core.revisions import LACKS_MAX, Revision, base_of, by_number, in_force
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 from watchtower.notify import cautions
-from watchtower.revisions import MissingTextError, Revisions
+from watchtower.revisions import DryRun, MissingTextError, Revisions
 
 _SUMMARY_LINES: Final = 4
 _SUMMARY_LINE_MAX: Final = 110
@@ -51,25 +52,26 @@ class ConfigEditor:
     async def plan(self, change: ChangeBody) -> Plan:
         """Ask every peer whether it could run the change."""
         state, base = self._state(), self._base(change)
-        trial = ProposeRevision(
-            id="plan", base=base, text_hash="" if change.release else "plan", by="", summary="", at_wall=0.0
-        )
-        if refusal := proposal_refusal(state, trial):
+        if refusal := self._refusal(change):
             return Plan(base=base, refusal=refusal)
         old = await self._current()
         try:
-            new = await self._new_text(change, old)
+            given = await self._new_text(change, old)
+            new = await to_thread(_as_stored, given)
             settings, answers = await self._load_everywhere(None if change.release else new)
         except InvalidConfig as error:
             refusal = f"{self._me} cannot run it: {error.summary}"
             return Plan(base=base, error=str(error), problems=_problems(error), refusal=refusal)
-        summary, refusal = outcome(answers)
-        local_keys = await to_thread(ignored, await self._revisions.text(None), new)
+        summary, refusal = outcome(
+            {peer: clean(one.lacks, LACKS_MAX) if one else None for peer, one in answers.items()}
+        )
+        local_keys = await to_thread(ignored, await self._revisions.text(None), given)
         changed = await to_thread(self._changes, old, new)
         return Plan(
             base=base,
             changes=tuple(one.text for one in changed),
             warnings=(
+                *_effects(answers, is_return=change.text is None),
                 *(f"{key} is not applied: each peer takes it from its local file" for key in local_keys),
                 *await to_thread(_unchecked_statuses, settings, changed),
                 *await to_thread(_channel_cautions, settings, changed),
@@ -81,8 +83,11 @@ class ConfigEditor:
 
     async def propose(self, change: ChangeBody, by: str) -> Revision:
         """Begin a revision, which the peers then accept or refuse."""
+        # At once: the caller was let in under the revision that this peer knows now, and under no later one.
+        if refusal := self._refusal(change):
+            raise ConfigError(refusal)
         base, old = self._base(change), await self._current()
-        new = await self._new_text(change, old)
+        new = await to_thread(_as_stored, await self._new_text(change, old))
         await self._load(None if change.release else new)
         lines = [f"back to revision {change.rollback}"] if change.rollback else []
         lines += ["back to the local files"] if change.release else []
@@ -109,6 +114,13 @@ class ConfigEditor:
 
     def _base(self, change: ChangeBody) -> int:
         return base_of(self._state().revisions) if change.base is None else change.base
+
+    def _refusal(self, change: ChangeBody) -> str:
+        text_hash = "" if change.release else "plan"
+        trial = ProposeRevision(
+            id="plan", base=self._base(change), text_hash=text_hash, by="", summary="", at_wall=0.0
+        )
+        return proposal_refusal(self._state(), trial)
 
     async def _text(self, revision: Revision | None = None) -> str:
         revision = revision or in_force(self._state().revisions)
@@ -139,7 +151,7 @@ class ConfigEditor:
             raise ConfigError("http.tokens needs a token of scope admin, or nobody could undo this revision")
         return settings
 
-    async def _load_everywhere(self, text: str | None) -> tuple[Settings, dict[str, str | None]]:
+    async def _load_everywhere(self, text: str | None) -> tuple[Settings, dict[str, DryRun | None]]:
         """As `_load`, with the answers of all peers. A large text takes seconds, so they begin together."""
         answers = create_task(self._revisions.check(text))
         try:
@@ -147,6 +159,28 @@ class ConfigEditor:
         finally:
             answers.cancel()
             await gather(answers, return_exceptions=True)
+
+
+def _as_stored(text: str) -> str:
+    """A text that is not YAML stays as it is: loading it reports all of its errors."""
+    try:
+        return without_cluster_secret(text, parsed(text, parse_short_sections))
+    except InvalidConfig:
+        return text
+
+
+def _effects(answers: dict[str, DryRun | None], *, is_return: bool) -> Iterator[str]:
+    """Each peer is asked, because each has its own file and variables."""
+    grants: dict[str, list[str]] = {}
+    restarts: dict[str, list[str]] = {}
+    for peer, answer in sorted(answers.items()):
+        for found, names in ((grants, answer.grants), (restarts, answer.restart)) if answer else ():
+            for name in names:
+                found.setdefault(clean(name), []).append(peer)
+    for name, peers in grants.items():
+        yield f"this {'revives' if is_return else 'allows'} {name} on {_joined(peers)}"
+    for key, peers in restarts.items():
+        yield f"{key} takes effect only after a restart of {_joined(peers)}"
 
 
 def _unchecked_statuses(settings: Settings, changed: Sequence[Change]) -> tuple[str, ...]:

@@ -149,6 +149,7 @@ class Peer:
         self._loop_lag_s = 0.0
         self._lag_due_boot = math.inf
         self._reload_error = ""
+        self._waits_for_start: tuple[str, ...] = ()
         self._fatal = ""
         self._stopping = asyncio.Event()
         self._wake_pass = asyncio.Event()
@@ -328,7 +329,7 @@ class Peer:
             delivery=parts.dispatcher.stats,
             reload_error=self._reload_error,
             foreign_data=parts.vantage.foreign_data,
-            waits_for_start=waits_for_start(self._started, self._settings),
+            waits_for_start=self._waits_for_start,
             mismatch=peers.mismatch(state, self._settings.cluster),
             drained_until_wall=self._shutdown.until_wall,
             history=parts.history.stats,
@@ -343,20 +344,36 @@ class Peer:
         """Read the configuration again; "" or why the old one stays in use."""
         try:
             settings = await asyncio.to_thread(self._parts.load)
+            if reason := reload_refusal(self._settings, settings):
+                return self._refused(reason)
+            self.use(settings)
         except ConfigError as error:
             return self._refused(str(error))
-        except Exception as error:  # nothing has changed yet: a file that trips a bug must not stop the peer
+        except Exception as error:  # a file that trips a bug must not stop the peer
             log.exception("internal error while reading the configuration")
             return self._refused(f"reading it failed ({type(error).__name__}), see the log of this peer")
-        if reason := reload_refusal(self._settings, settings):
-            return self._refused(reason)
-        self.use(settings)
         return ""
 
     def use(self, settings: Settings) -> None:
-        """Run these settings from now on."""
+        """Run these settings from now on. Raises ConfigError if that fails; the previous ones then stay."""
+        before, waiting = self._settings, waits_for_start(self._started, settings)
+        if "http.base_path" in waiting:  # links and cookies must name the path that is served
+            settings = replace(settings, http=replace(settings.http, base_path=self._started.http.base_path))
+        try:
+            self._reconfigure(settings)
+        except Exception as error:
+            log.exception("internal error while switching to the configuration")
+            self._reconfigure(before)
+            why = f"switching to it failed ({type(error).__name__}), see the log of this peer"
+            raise ConfigError(why) from None
+        self._waits_for_start = waiting
         for caution in settings.cautions:
             log.warning("%s", caution)
+        log.info("configuration %s loaded", settings.config_hash)
+        if waiting:
+            log.warning("changes that need a restart: %s", ", ".join(waiting))
+
+    def _reconfigure(self, settings: Settings) -> None:
         state, known = self._parts.cluster.state, self._settings.services
         kinds = {name: known[name].kind for name in settings.services if name in known}
         if state.config.hash != self._settings.reported_hash(state.gate):
@@ -374,9 +391,6 @@ class Peer:
             parts.history.reload(settings)
         parts.dispatcher.reload(settings)
         parts.web.reload(settings)
-        log.info("configuration %s loaded", settings.config_hash)
-        if waiting := waits_for_start(self._started, settings):
-            log.warning("changes that need a restart: %s", ", ".join(waiting))
         self._wake_pass.set()
         self._wake_report.set()
 

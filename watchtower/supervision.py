@@ -42,7 +42,7 @@ class TaskSupervisor:
 
     def essential(self, name: str, work: Work[object]) -> None:
         """Run a loop that must not end until it is cancelled."""
-        self._start(name, work, is_essential=True, may_return=False)
+        self._start(name, work, is_essential=True)
 
     def restarted(
         self, name: str, work: Callable[[], Work[None]], pause_s: float = RESTART_AFTER_S
@@ -50,9 +50,9 @@ class TaskSupervisor:
         """Run `work` until it returns or is cancelled, and anew after each failure."""
         return self.once(name, self._until_done(name, work, pause_s))
 
-    def once(self, name: str, work: Work[_T], *, is_essential: bool = False) -> asyncio.Task[_T]:
-        """Run `work`. `is_essential`: the process cannot go on if it fails half-way."""
-        return self._start(name, work, is_essential=is_essential, may_return=True)
+    def once(self, name: str, work: Work[_T]) -> asyncio.Task[_T]:
+        """Run `work`, and log its failure."""
+        return self._start(name, work, is_essential=False)
 
     @contextmanager
     def contained(self, name: str) -> Iterator[None]:
@@ -72,10 +72,10 @@ class TaskSupervisor:
         """Wait for the tasks that run now."""
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    def _start(self, name: str, work: Work[_T], *, is_essential: bool, may_return: bool) -> asyncio.Task[_T]:
+    def _start(self, name: str, work: Work[_T], *, is_essential: bool) -> asyncio.Task[_T]:
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._tasks[task] = None
-        task.add_done_callback(partial(self._on_end, is_essential=is_essential, may_return=may_return))
+        task.add_done_callback(partial(self._on_end, is_essential=is_essential))
         return task
 
     async def _until_done(self, name: str, work: Callable[[], Work[None]], pause_s: float) -> None:
@@ -89,14 +89,14 @@ class TaskSupervisor:
                 self._log(name, error)
             await asyncio.sleep(pause_s)  # noqa: TID251 - a task that fails at once must not keep the loop busy
 
-    def _on_end(self, task: asyncio.Task[Any], *, is_essential: bool, may_return: bool) -> None:
+    def _on_end(self, task: asyncio.Task[Any], *, is_essential: bool) -> None:
         del self._tasks[task]
         if task.cancelled() and task.cancelling():
             return
         # A task also ends as cancelled when it awaits something that was, and that is a failure.
         error = asyncio.CancelledError() if task.cancelled() else task.exception()
         if error is None:
-            if not may_return:
+            if is_essential:
                 self._on_fatal(f"{task.get_name()} has ended")
             return
         self._log(task.get_name(), error)

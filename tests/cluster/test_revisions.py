@@ -13,7 +13,7 @@ import urllib.error
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from http.client import HTTPConnection
+from http.client import HTTPConnection, IncompleteRead
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +23,7 @@ from support.cluster.processes import ADMIN_TOKEN, PEERS, Target, running, wait_
 from support.sinks.http import HttpSink
 
 from watchtower.cluster.texts import hash_of_text
+from watchtower.config.placeholders import PLACEHOLDER
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -302,6 +303,69 @@ def test_a_peer_that_cannot_run_its_revision_any_more_starts_and_says_why(cluste
     cluster.write(*PEERS)
 
 
+def test_a_revoked_token_stays_out_of_a_replaced_host(cluster: Revised) -> None:
+    """Its stream ends. Then c is wiped: alone, unable to run the revision, and restarted without a quorum."""
+    old, new = "left-the-company-0123456789", "joined-the-company-0123456789"
+
+    def with_token(text: str, token: str) -> str:
+        return text.replace("  tokens:\n", f"  tokens:\n    jane: {{scope: admin, token: {token}}}\n")
+
+    def at_c(*tokens: str) -> list[int]:
+        wait_for(lambda: cluster.is_true("c", "/livez"), 30, "c listens")
+        return [cluster.status_with("c", token) for token in tokens]
+
+    cluster.stop("c")
+    cluster.environ["c"] = cluster.environ["a"]
+    cluster.start("c")
+    cluster.wait_well()
+    first = cluster.apply(with_token(cluster.text_with("open"), old))
+    with closing(HTTPConnection("127.0.0.1", cluster.http["c"], timeout=20)) as connection:
+        connection.request("GET", "/api/v1/events", headers={"Authorization": f"Bearer {old}"})
+        stream = connection.getresponse()
+        cluster.apply(with_token(cluster.text_with("needy", "?team=${TEAM}"), new))
+        with pytest.raises((IncompleteRead, ConnectionError)):
+            stream.read()
+    plan = cluster.act("a", "/api/v1/config/check", {"rollback": first})
+    assert "this revives token jane (admin) on a, b and c" in plan["warnings"]
+
+    cluster.kill()
+    cluster.wipe("c")
+    del cluster.environ["c"]
+    cluster.file("c").write_text(with_token(cluster.file("c").read_text(), old))
+    cluster.start("c")
+    assert at_c(old, new, ADMIN_TOKEN) == [401, 401, 401]
+    host = cluster.must("cluster", "token", peer="c", name=True).strip()
+    assert at_c(host, host + "0") == [200, 401]
+    cluster.start("a", "b")
+    seen = set()
+    wait_for(lambda: seen.update(at_c(old)) or at_c(new) == [200], 60, "c has the rules", every_s=0.01)
+    assert 200 not in seen
+    assert (cluster.runs("c"), cluster.status_with("a", host)) == (0, 401)
+    plan = cluster.act("a", "/api/v1/config/check", {"release": True})
+    assert "this revives token jane (admin) on c" in plan["warnings"]
+
+    wait_for((cluster.texts("c") / "current.json").exists, 20, "c has stored the rules")
+    cluster.kill()
+    cluster.start("c")
+    assert at_c(old, new) == [401, 200]
+    cluster.write(*PEERS)
+    cluster.start("a", "b")
+    cluster.wait_ready()
+    cluster.apply(cluster.text_with("modest"))
+
+
+def test_a_new_base_path_waits_for_a_restart_and_locks_nobody_out(cluster: Revised) -> None:
+    """The command reads the new path from the data folder, while the peers serve the old one."""
+    moved = cluster.folder / "moved.yaml"
+    moved.write_text(cluster.text_with("moved").replace("http:\n", "http:\n  base_path: /wt\n"))
+    done = cluster.verb("apply", str(moved), "--yes")
+    assert "http.base_path takes effect only after a restart of a, b and c" in done.stderr
+    doc = cluster.get("a", "/api/v1/cluster")
+    assert (doc["waits_for_start"], "/wt" in str(doc["peers"])) == (["http.base_path"], False)
+    cluster.must("config", "release", "--yes")
+    assert cluster.get("a", "/api/v1/cluster")["waits_for_start"] == []
+
+
 def test_the_longest_text_causes_no_election(cluster: Revised, is_timed: bool) -> None:
     """Nearly 4 MiB cross the Raft links within one term."""
     term = cluster.get("a", "/api/v1/cluster")["term"]
@@ -334,11 +398,13 @@ def test_a_new_member_and_a_restored_peer_run_the_revision(own: Revised) -> None
     own.wait_running(number)
     own.kill()
 
-    own.file("b").write_text(own.file("b").read_text().replace("ping-me", "other-key"))
+    own.file("b").write_text(own.file("b").read_text().replace("  hook:", "  other:"))
     assert str(own.texts("b") / "restored.yaml") in own.must(*restore, peer="b", name=True)
     own.start("b")
-    wait_for(lambda: f"cannot run revision {number}" in own.log("b"), 60, "the text is missed")
+    wait_for(lambda: f"cannot run revision {number}" in own.log("b"), 60, "the channel is missed")
     own.alerter()
-    own.must("apply", str(own.texts("b") / "restored.yaml"), "--yes", peer="b")
+    draft = own.texts("b") / "restored.yaml"
+    draft.write_text(PLACEHOLDER.sub(f"127.0.0.1:{own.sink.port}/", draft.read_text()))
+    own.must("apply", str(draft), "--yes", peer="b")
     own.wait_running(number + 1)
     assert own.verdict("b", "kept") != ""

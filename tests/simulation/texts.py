@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from support.raft.sim_disk import SimDisk
 
 from watchtower.cluster.texts import Current
+from watchtower.core.access_rules import AccessRules
 from watchtower.core.revisions import Revision
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
@@ -42,9 +43,22 @@ class SimTexts:
             raise MissingTextError("no reachable peer has the text")
         return revision.text_hash
 
-    async def load(self, text: str | None) -> Settings:
+    async def load(self, text: str | None, *, is_in_force: bool) -> Settings:
         """The settings of a text or of the local file."""
+        assert is_in_force
         return self.settings(text)
+
+    async def rules(self, _current: Current, _text: str | None) -> AccessRules:
+        """A simulated host fails to run a revision only if it lacks the text, and then grants nothing."""
+        return AccessRules()
+
+    def is_withdrawn(self, _revision: Revision) -> bool:
+        """The simulated operator is never answered."""
+        return False
+
+    async def keep(self, text: str) -> None:
+        """Store a text."""
+        self._keep(text)
 
     async def accept(self, text: str | None) -> Settings:
         """Check and store a proposed text."""

@@ -65,21 +65,20 @@ def test_a_side_task_starts_again_and_is_logged_once(failure, caplog: pytest.Log
     assert caplog.messages == ["internal error in the watchdog"]
 
 
-@pytest.mark.parametrize("is_essential", [False, True])
-def test_work_that_fails_is_logged(caplog: pytest.LogCaptureFixture, *, is_essential: bool) -> None:
-    """It is fatal only if it says so, and work that returns never is."""
+def test_work_that_fails_is_logged(caplog: pytest.LogCaptureFixture) -> None:
+    """It is not fatal, nor is work that returns."""
     reasons: list[str] = []
 
     async def scenario() -> None:
         tasks = TaskSupervisor(reasons.append)
-        tasks.once("a reload", returns(), is_essential=is_essential)
-        tasks.once("a reload", fails(), is_essential=is_essential)
+        tasks.once("a reload", returns())
+        tasks.once("a reload", fails())
         await tasks.wait()
         assert len(tasks) == 0
 
     asyncio.run(scenario())
     assert caplog.messages == ["internal error in a reload"]
-    assert reasons == ["a reload failed (KeyError)"] * is_essential
+    assert reasons == []
 
 
 def test_stopping_is_no_failure(caplog: pytest.LogCaptureFixture) -> None:

@@ -25,23 +25,25 @@ from watchtower.aws.readings import read_once
 from watchtower.cli import lint
 from watchtower.cli.client import network_error_text
 from watchtower.cli.heartbeat import schedule_text
-from watchtower.cli.options import config_option, json_option, peer_option, read_settings
+from watchtower.cli.options import config_option, json_option, peer_option
 from watchtower.cli.output import Cell, Row, print_json, print_table
 from watchtower.cli.stored_revision import note_revision
 from watchtower.clock import SystemClock
 from watchtower.config import estimate
+from watchtower.config.masking import InvalidConfig
+from watchtower.config.tolerated import IS_PLACEHOLDER
 from watchtower.core.alerting import mentions, routing
 from watchtower.core.commands import Answer, Command
 from watchtower.core.formatting import duration_text, listed, plural
 from watchtower.core.settings import Channel, Service, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.errors import ConfigError
+from watchtower.host_file import HostFile
 from watchtower.notify import channels
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.recorder import Trace
 from watchtower.notify.transport import ThreadTransport
 from watchtower.outbound.sockets import NEXT_ADDRESS_AFTER_S
-from watchtower.probes.permissions import check_permissions
 
 SERVICES_SHOWN_MAX: Final = 200
 KINDS_SHOWN_MAX: Final = 4
@@ -73,12 +75,13 @@ def check(*, config_path: Path, peer: str | None, connect: bool, send: bool, as_
     Lists every error with its line. Exits with 0 if the file is valid, else with 1.
     """
     try:
-        settings = read_settings(config_path, peer)
+        settings = HostFile(path=config_path, peer=peer, environ=os.environ, is_peer=False).judge(None)
         note_revision(config_path, settings)
-        check_permissions(settings)
-        lint.check_channels(config_path, settings)
         settings = lint.with_storage_warnings(config_path, settings)
     except ConfigError as error:
+        if isinstance(error, InvalidConfig) and all(one.what == IS_PLACEHOLDER for one in error.problems):
+            _print_masked(config_path, len(error.problems), as_json=as_json)
+            raise click.exceptions.Exit(1 if connect or send else 0) from None
         if not as_json:
             raise
         print_json({"ok": False, "problems": str(error)})
@@ -107,6 +110,18 @@ def check(*, config_path: Path, peer: str | None, connect: bool, send: bool, as_
             rows: list[Row] = [(one.what, _RESULTS[one.ok], one.text) for one in outcomes]
             print_table("Tests from this machine", ("test", "result", "detail"), rows)
     raise click.exceptions.Exit(0 if is_ok else 1)
+
+
+def _print_masked(path: Path, count: int, *, as_json: bool) -> None:
+    """For what `config show` prints."""
+    warning = (
+        f"it has {plural(count, 'placeholder')} for secrets, so a peer must not start with it, and "
+        f"nothing can be tested with it. `watchtower apply --dry-run {path}` checks it with the secrets."
+    )
+    if as_json:
+        print_json({"ok": True, "warnings": [warning], "findings": []})
+    else:
+        click.echo(f"{path}: valid for `watchtower apply`.\nWarning: {warning}")
 
 
 # The description of the configuration

@@ -160,7 +160,7 @@ class Client:
             one.token.reveal() for scope in scopes for one in settings.http.tokens if one.scope == scope
         )
         urls = [peer_url(settings, name) for name in settings.cluster.peer_names]
-        return Peers(urls, self._token or next(tokens, ""))
+        return Peers(urls, self._token or next(tokens, ""), base_path=settings.http.base_path)
 
     @functools.cached_property
     def reader(self) -> Peers:
@@ -217,9 +217,13 @@ def _connect(goal: tuple[str, int], timeout_s: float, _source: object = None) ->
 
 
 class Peers:
-    """HTTP requests to an ordered list of peers. A request that fails raises NoAnswerError."""
+    """HTTP requests to an ordered list of peers. A request that fails raises NoAnswerError.
 
-    def __init__(self, urls: Sequence[str], token: str = "") -> None:
+    `base_path`: what a file has put at the end of `urls`. A peer serves another until it has restarted.
+    """
+
+    def __init__(self, urls: Sequence[str], token: str = "", *, base_path: str | None = None) -> None:
+        self._base_path = base_path and base_path.rstrip("/")
         self.urls = [url.rstrip("/") for url in urls]
         self._token = _checked_token(token)
         # No handlers for redirects and proxies: requests go to the peers and nowhere else.
@@ -233,7 +237,7 @@ class Peers:
 
     def only(self, url: str) -> Peers:
         """The one peer at `url`, with the same token."""
-        return Peers([url], self._token)
+        return Peers([url], self._token, base_path=self._base_path)
 
     def get(self, path: str, *, timeout_s: float = READ_TIMEOUT_S) -> Any:
         """The JSON document at `path` from the first peer that returns it. That peer moves to the front."""
@@ -291,9 +295,21 @@ class Peers:
             headers["Authorization"] = f"Bearer {self._token}"
         return urllib.request.Request(url, headers=headers)  # noqa: S310 - the opener handles http(s) only
 
+    def _open(self, request: urllib.request.Request, timeout_s: float) -> Any:
+        try:
+            return self._opener.open(request, timeout=timeout_s)
+        except urllib.error.HTTPError as error:
+            served, assumed = error.headers.get("X-Watchtower-Base-Path", ""), self._base_path
+            if error.code != 404 or assumed is None or served[:1] != "/" or served.rstrip("/") == assumed:
+                raise
+            error.close()
+        url = next(one for one in self.urls if request.full_url.startswith(one + "/"))
+        request.full_url = url.removesuffix(assumed) + served.rstrip("/") + request.full_url.removeprefix(url)
+        return self._opener.open(request, timeout=timeout_s)
+
     def _send(self, request: urllib.request.Request, bytes_max: int, timeout_s: float) -> bytes:
         try:
-            with self._opener.open(request, timeout=timeout_s) as response:
+            with self._open(request, timeout_s) as response:
                 body: bytes = response.read(bytes_max + 1)
         except urllib.error.HTTPError as error:
             raise RefusedError(error.code, _refusal(error)) from None

@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable, Sequence
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
@@ -16,7 +17,7 @@ import click
 from click.core import ParameterSource
 from msgspec import Struct
 
-from watchtower.cli.client import POLL_S, Client, NoAnswerError, Peers, client_options, peer_url
+from watchtower.cli.client import POLL_S, Client, NoAnswerError, Peers, RefusedError, client_options, peer_url
 from watchtower.cli.main import LazyGroup
 from watchtower.cli.options import FILE, Duration, confirm, yes_option
 from watchtower.cli.output import Cell, Row, fail, print_json, print_table, time_text, write_private
@@ -33,6 +34,7 @@ RECOVERY_COMMANDS: Final = {
     "bootstrap": ("recovery", "Allow a new cluster to start without all of its peers."),
     "rescue": ("recovery", "Recover from a permanent loss of the majority."),
     "restore": ("recovery", "Restore the cluster from a backup FILE."),
+    "token": ("recovery", "Print an admin token for the peer on this host."),
 }
 
 
@@ -442,12 +444,20 @@ class AdminClient:
         docs = []
         for url in dict.fromkeys(urls):
             try:
-                doc = _cluster_document(self.peers.only(url).get(CLUSTER))
+                doc = _cluster_document(self._ask(url))
             except NoAnswerError:
                 continue
             self._answered[doc["peer"]] = url
             docs.append(doc)
         return docs
+
+    def _ask(self, url: str) -> Any:
+        try:
+            return self.peers.only(url).get(CLUSTER)
+        except RefusedError as error:
+            if error.status != HTTPStatus.UNAUTHORIZED:
+                raise
+        return Peers([url]).get(CLUSTER)  # a peer that waits to be added accepts no token yet
 
     def latest(self) -> dict[str, Any]:
         """The cluster document of the most up-to-date peer. Raises NoAnswerError when none answers."""

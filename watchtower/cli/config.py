@@ -36,6 +36,7 @@ from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.schema import json_schema
 from watchtower.config.sources import REVISION, normalized
 from watchtower.core.formatting import clean
+from watchtower.core.values import NAME
 from watchtower.errors import ConfigError
 
 CONFIG: Final = "/api/v1/config"
@@ -72,7 +73,11 @@ def apply(*, client: Client, file: Path, **options: Any) -> None:
     name = find(tree, ("cluster", "name"))
     with _admin(client) as peers:
         # The peers would ignore the name, like every local key, and run staging's file in production.
-        if isinstance(name, Scalar) and name.text and "${" not in name.text:
+        if (
+            isinstance(name, Scalar)
+            and name is not find(tree, ("cluster",))
+            and NAME.fullmatch(name.text or "")
+        ):
             cluster = peers.get("/api/v1/cluster")["cluster"]
             if cluster != name.text:
                 fail(_line(f"{file} is for cluster {name.text}, but these peers are cluster {cluster}"))
@@ -241,8 +246,12 @@ def _outcome(peers: Peers, revision: dict[str, Any]) -> dict[str, Any]:
                 click.echo("The token that you used is not valid in the new configuration.", err=True)
                 return revision | {"stage": "applied", "running_on": [], "waiting_for": []}
     if revision["stage"] not in ("applied", "refused"):
+        what = "it has expired, unless the peers accepted it in its first minute"
+        if revision["stage"] == "announcing":
+            what = "it is accepted, and comes into force when there is a quorum"
         fail(
-            f"the outcome of revision {revision['number']} is not known yet: see `watchtower config history`"
+            f"the outcome of revision {revision['number']} is not known yet: {what}. "
+            "See `watchtower config history`"
         )
     return revision
 

@@ -1,7 +1,7 @@
 """What `watchtower check` reports about a configuration that the loader accepts.
 
-A channel that cannot work is an error. Everything else may be intended, so it is a warning or a note and
-does not change the exit code. No check here uses the network.
+All of it may be intended, so it is a warning or a note and does not change the exit code. No check here uses
+the network.
 """
 
 from __future__ import annotations
@@ -18,13 +18,12 @@ from msgspec.structs import replace
 from watchtower.cli.run import open_files_limit
 from watchtower.cluster.storage import located
 from watchtower.config import estimate
-from watchtower.config.sources import Sources
 from watchtower.config.values import weakness
 from watchtower.core import matching
 from watchtower.core.alerting import muting, routing
 from watchtower.core.alerting.context import severity
 from watchtower.core.channels import read_by_people
-from watchtower.core.formatting import listed, plural
+from watchtower.core.formatting import listed
 from watchtower.core.ledger.peers import HEARTBEATS_MAX_AT_FIRST
 from watchtower.core.model import Level, Matcher, Severity, State
 from watchtower.core.prometheus import USUAL_LABELS
@@ -32,8 +31,7 @@ from watchtower.core.response_status import unchecked_status_warning
 from watchtower.core.secret import Secret
 from watchtower.core.settings import LAN, ClusterSettings, Settings
 from watchtower.core.targets import HeartbeatTarget
-from watchtower.errors import ConfigError, DeliveryError
-from watchtower.notify import cautions, channels
+from watchtower.notify import cautions
 from watchtower.outbound import public_roots
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.route53 import Route53Target
@@ -44,23 +42,6 @@ _NAMES_SHOWN_MAX: Final = 5
 _TOKEN_BITS_MIN: Final = 48
 """The estimate for 16 random digits, the shortest token allowed. Words of that length score less."""
 _WILDCARD_ADDRESSES: Final = ("0.0.0.0", "::")  # noqa: S104 - compared with, not bound
-
-
-def check_channels(path: Path, settings: Settings) -> None:
-    """Raise a ConfigError that lists, with its line, each channel that could never deliver an alert."""
-    broken = {}
-    for name, channel in settings.channels.items():
-        try:
-            channels.validate(channel)
-        except DeliveryError as error:
-            broken[name] = str(error).removeprefix(f"channel {name}: ")
-    if broken:
-        sources = Sources(path, os.environ)
-        errors = [
-            f"{sources.place(('notify', name), key=True)}: notify.{name}: {why}"
-            for name, why in broken.items()
-        ]
-        raise ConfigError("\n\n".join([*errors, f"{path}: {plural(len(errors), 'error')}"]))
 
 
 def with_storage_warnings(path: Path, settings: Settings) -> Settings:

@@ -74,7 +74,7 @@ def read_settings(path: Path, peer: str | None = None, *, revision: str | None =
     """Load the file outside a peer process, as `peer` or else as its first peer. Raises ConfigError."""
     from watchtower.config.loader import load  # noqa: PLC0415 - takes 0.3 s, and --url needs no file
 
-    return load(path, peer=peer, environ=os.environ, is_peer=False, revision=revision)
+    return load(path, peer=peer, environ=os.environ, is_peer=False, revision=revision, is_in_force=True)
 
 
 def confirm(question: str, explanation: str, *, yes: bool) -> None:

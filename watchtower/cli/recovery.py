@@ -1,6 +1,6 @@
-"""`watchtower cluster bootstrap`, `rescue` and `restore`: commands for a stopped peer, run on its host.
+"""`watchtower cluster bootstrap`, `rescue`, `restore` and `token`: commands for a peer's own host.
 
-Each explains its risk and asks for confirmation before cluster/offline.py changes the data folder.
+The first three need it stopped. They explain their risk and ask before cluster/offline.py changes its folder.
 """
 
 from __future__ import annotations
@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import secrets
 import time
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -18,14 +19,15 @@ from msgspec.structs import replace
 from watchtower.cli.options import FILE, combine, config_option, confirm, json_option, peer_option, yes_option
 from watchtower.cli.output import fail, print_json
 from watchtower.cluster import offline, snapshot
-from watchtower.cluster.storage import disk_name, located
+from watchtower.cluster.host_token import HostTokenFile
+from watchtower.cluster.storage import disk_name
 from watchtower.cluster.texts import Current, TextStore, hash_of_text
-from watchtower.config.flatten import flatten
-from watchtower.config.loader import load
-from watchtower.config.placeholders import unmask
+from watchtower.config.placeholders import restored
+from watchtower.core.formatting import listed, to_datetime
 from watchtower.core.revisions import Revision, in_force
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
+from watchtower.host_file import HostFile, Start
 
 _BOOTSTRAP: Final = """\
 Peer {me} will vote although its data folder is empty and some peers in the file are missing.
@@ -55,7 +57,7 @@ def bootstrap(*, yes: bool, config_path: Path, peer: str | None, as_json: bool) 
     A new cluster normally waits for all of its peers. Run this on a majority of the hosts, each with its peer
     stopped, then start them. The missing peers join later.
     """
-    settings = _settings(config_path, peer)
+    settings = _host_file(config_path, peer).start().settings
     count = len(settings.cluster.peers)
     risk = _BOOTSTRAP.format(me=settings.me, count=count, majority=count // 2 + 1)
     confirm(f"Allow {settings.me} to vote?", risk, yes=yes)
@@ -74,9 +76,10 @@ def rescue(*, yes: bool, config_path: Path, peer: str | None, as_json: bool) -> 
     This stopped peer becomes the only member. Its old files are kept as *.before-rescue1. Afterwards start
     it, start the other peers with empty data folders, and add them with `watchtower cluster resize`.
     """
-    settings = _settings(config_path, peer)
+    start = _host_file(config_path, peer).start()
+    settings = start.settings
     risk = _RESCUE.format(me=settings.me, folder=offline.folder_of(settings))
-    confirm(f"Make {settings.me} the only member?", risk, yes=yes)
+    confirm(f"Make {settings.me} the only member?", "\n".join((risk, *_outlook(start))), yes=yes)
     _print_result(settings, offline.rescue(settings, new_id=_new_id), as_json=as_json)
 
 
@@ -89,7 +92,8 @@ def restore(*, file: Path, yes: bool, config_path: Path, peer: str | None, as_js
     This stopped peer becomes the only member. Its data folder must be empty. Afterwards start it, start the
     other peers with empty data folders, and add them with `watchtower cluster resize`.
     """
-    settings = _settings(config_path, peer)
+    host = _host_file(config_path, peer)
+    host.local_keys()  # no revision can make up for an error in these
     try:
         with file.open("rb") as opened:
             raw = opened.read(snapshot.BYTES_MAX + 1)
@@ -98,38 +102,95 @@ def restore(*, file: Path, yes: bool, config_path: Path, peer: str | None, as_js
     if len(raw) > snapshot.BYTES_MAX:
         fail(f"{file} is not a backup: it is larger than {snapshot.BYTES_MAX // 2**20} MiB")
     state = snapshot.decode_backup(raw)
+    revision = in_force(state.revisions)
+    text = _with_secrets(revision, snapshot.revision_in_backup(raw), host) if revision else None
+    current = Current()
+    if revision:
+        current = Current(
+            number=revision.number, text_hash=hash_of_text(text) if text else revision.text_hash
+        )
+    start = host.start(lambda _: (current, lambda _: text))
+    settings = start.settings
     risk = _RESTORE.format(me=settings.me, file=file, state=state, members=", ".join(state.members))
-    confirm(f"Make {settings.me} the only member, with this backup?", risk, yes=yes)
-    result = offline.restore(settings, raw, new_id=_new_id)
-    if revision := in_force(state.revisions):
+    confirm(
+        f"Make {settings.me} the only member, with this backup?", "\n".join((risk, *_outlook(start))), yes=yes
+    )
+    result = offline.restore(settings, raw, new_id=_new_id, text_hash=current.text_hash)
+    if revision:
         try:
-            note = _restore_revision(revision, snapshot.revision_in_backup(raw), settings, config_path)
+            note = _restore_revision(revision, text, start)
         except OSError as error:
             fail(f"revision {revision.number} cannot be written to {result.folder}: {error.strerror}")
         result = replace(result, findings=(*result.findings, note))
     _print_result(settings, result, as_json=as_json)
 
 
-def _restore_revision(revision: Revision, masked: str, settings: Settings, config_path: Path) -> str:
-    """Store the text if the local file has its literal secrets, which the hash proves. Returns a note."""
-    store, text = TextStore(settings), masked
-    with suppress(ConfigError):
-        text = unmask(masked, flatten(config_path, os.environ))
-    if hash_of_text(text.encode()) == revision.text_hash:
-        store.set_current(Current(number=revision.number, text_hash=store.keep(text.encode())))
-        return f"Revision {revision.number} of the configuration is restored."
-    until = "The peer runs its local file until you use `watchtower apply` or `watchtower config release`."
-    if not masked:
-        return f"The backup lacks the text of revision {revision.number}. {until}"
-    return (
-        f"Revision {revision.number} has secrets that are neither in the backup nor in the local file. Write "
-        f"them into {store.keep_draft(masked.encode())} and apply that. {until}"
+@click.command
+@combine(config_option, peer_option, json_option)
+def token(*, config_path: Path, peer: str | None, as_json: bool) -> None:
+    """Print an admin token for the peer on this host.
+
+    This is the way back in when no token works. Only this peer accepts it, for one hour, whether or not it
+    has a quorum. It replaces the previous one. Run it as the peer's user or as root.
+    """
+    settings = _host_file(config_path, peer).local_keys()
+    made = HostTokenFile(settings).make(time.time())
+    if as_json:
+        print_json({"peer": settings.me, "token": made.token, "until": to_datetime(made.until_wall)})
+        return
+    url = settings.cluster.peer(settings.me).http_url
+    click.echo(
+        f"Only {settings.me} accepts it, for one hour. Put it in WATCHTOWER_TOKEN, and add --url {url}",
+        err=True,
     )
+    click.echo(made.token)
 
 
-def _settings(path: Path, peer: str | None) -> Settings:
-    """The settings with the peer's data folder. Unlike `read_settings`, never assumes the first peer."""
-    return located(load(path, peer=peer, environ=os.environ), path)
+def _host_file(path: Path, peer: str | None) -> HostFile:
+    """The service may have permissions that this shell lacks."""
+    return HostFile(path=path, peer=peer, environ=os.environ, will_probe=False)
+
+
+def _outlook(start: Start) -> Iterator[str]:
+    """What the peer will run and whom it will let in. Both may be older than what the cluster had."""
+    settings = start.settings
+    yield f"It will run {'its local file' if start.text is None else f'revision {start.current.number}'}."
+    tokens = ", ".join(f"{one.name} ({one.scope})" for one in settings.http.tokens)
+    if tokens:
+        yield f"It will accept these tokens, even if they were revoked later: {tokens}."
+    if start.current.text_hash and all(one.scope != "admin" for one in settings.http.tokens):
+        yield "Warning: no admin token will work. `watchtower cluster token` prints one for an hour."
+    yield from (f"Warning: {one}" for one in (start.trouble, *settings.cautions) if one)
+
+
+def _with_secrets(revision: Revision, masked: str, host: HostFile) -> bytes | None:
+    """The text in a backup with the secrets that the local file has; None if there is no text."""
+    with suppress(ConfigError):  # the start reports a file that cannot be read
+        masked = masked and restored(
+            masked, revision.id, host.text(), lambda text: hash_of_text(text.encode()) == revision.text_hash
+        )
+    return masked.encode() or None
+
+
+def _restore_revision(revision: Revision, text: bytes | None, start: Start) -> str:
+    """Store what the peer starts with, and return a note."""
+    store, number = TextStore(start.settings), revision.number
+    store.set_current(start.current)
+    until = "The peer runs its local file until you use `watchtower apply` or `watchtower config release`."
+    if text is None:
+        return f"The backup lacks the text of revision {number}. {until}"
+    is_original = store.keep(text) == revision.text_hash
+    if start.trouble or start.settings.errors:
+        how = f"Correct that in {store.keep_draft(text)} and apply it."
+        if start.trouble:
+            return f"Revision {number} cannot run here, see the warning. {how} {until}"
+        return f"Revision {number} is restored, with errors: {listed(start.settings.errors, 3)}. {how}"
+    if is_original:
+        return f"Revision {number} of the configuration is restored."
+    return (
+        f"Revision {number} of the configuration is restored with the secrets of the local file, of which at "
+        "least one has changed. Test the channels with `watchtower check --send`."
+    )
 
 
 def _print_result(settings: Settings, result: offline.Recovery, *, as_json: bool) -> None:

@@ -10,6 +10,7 @@ import asyncio
 import logging
 import os
 import resource
+import signal
 import sys
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -65,6 +66,7 @@ def run(
 
     SIGTERM and SIGINT stop it, SIGHUP reloads the configuration file.
     """
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # it would end the process, which reads its file anyway
     from watchtower.app import run_peer  # noqa: PLC0415 - slow, and `check` imports this module
 
     log_to_stderr(log_level, log_format)

@@ -118,9 +118,10 @@ def rescue(settings: Settings, *, new_id: NewId) -> Recovery:
         )
 
 
-def restore(settings: Settings, raw: bytes, *, new_id: NewId) -> Recovery:
+def restore(settings: Settings, raw: bytes, *, new_id: NewId, text_hash: str = "") -> Recovery:
     """Begin with the state of a backup, with this peer as the only member.
 
+    `text_hash` names the text of the revision in force, now that it has the secrets of this host.
     Raises ClusterError when the folder is not empty, or the backup is damaged or of another cluster.
     """
     state = snapshot.decode_backup(raw)
@@ -134,6 +135,7 @@ def restore(settings: Settings, raw: bytes, *, new_id: NewId) -> Recovery:
         _refuse_unfit(state, settings, "the backup")
         # A backup has only the text in force, and this peer's answer alone would now be a majority.
         state = revisions.without_pending(state, "the cluster was restored from a backup", time.time())
+        state = revisions.with_text_in_force(state, text_hash) if text_hash else state
         alone = _alone(state, settings.me)
         _begin(folder.disk, settings, alone, (_NO_OP, state.entries, state.entries), new_id)
         return Recovery(folder=folder.disk.place, state=alone)

@@ -93,6 +93,8 @@ class Cluster:
         self._slow_since_s = math.inf
         self.slow_disk = ""
         """The warning of a disk that has been slow for a while, or ""."""
+        self.had_ledger: bool | None = None
+        """Whether the data folder held a whole ledger; None until it is replayed."""
         self.progress = Progress()
         self._tasks = TaskSupervisor(self._end)
 
@@ -126,6 +128,7 @@ class Cluster:
         """Replay what is on disk, then listen. Raises ClusterError when this peer cannot take part."""
         self._loop = asyncio.get_running_loop()
         await asyncio.wrap_future(self._raft.start(self._ticked, self._faulted))
+        self.had_ledger = bool(self.state.cluster) and not self._raft.status.quarantine
         self._deliver()
         self._tasks.essential("watching the Raft thread", self._watch())
 

@@ -31,13 +31,20 @@ class Current(Struct, frozen=True, kw_only=True):
     """The latest applied revision that a peer has run. Without `text_hash` it runs its local file.
 
     `local_hash` names the text of the local file before the edits that the revision overrides.
-    `token_hashes`: of the API tokens that the revision grants; None until it has run here.
+    `token_hashes`: of what the revision grants over HTTP; None until it has run here.
+    `newer`: the number and text hash of a later revision that is in force, and that the peer could not run.
     """
 
     number: int = 0
     text_hash: str = ""
     local_hash: str = ""
     token_hashes: tuple[str, ...] | None = None
+    newer: tuple[int, str] | None = None
+
+    @property
+    def latest(self) -> tuple[int, str]:
+        """The number and text hash of the revision whose rules of access count."""
+        return self.newer or (self.number, self.text_hash)
 
 
 def hash_of_text(text: bytes) -> str:

@@ -1,4 +1,4 @@
-"""What a command needs of the configuration to reach the peers: addresses, tokens, data folder, time zone.
+"""Parts of a configuration: what a command needs to reach the peers, and whom a peer lets in.
 
 The other sections are not validated, and the long ones are not even parsed.
 """
@@ -8,15 +8,18 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from watchtower.config.document import Problem, Table, Tree, parse
-from watchtower.config.loader import expand, file_content, load, own_name
-from watchtower.config.schema import FILE, build_settings
+from watchtower.config.loader import expand, load, own_name
+from watchtower.config.masking import InvalidConfig
+from watchtower.config.schema import FILE, build_settings, file_content
 from watchtower.config.sources import Faults, Sources
-from watchtower.core.settings import Settings
+from watchtower.config.tolerated import without_placeholders
+from watchtower.core.access_rules import AccessRules
+from watchtower.core.settings import HttpSettings, Settings
 
 _NEEDED: Final = ("cluster", "http", "storage", "alerting", "allow")
 """No included file may have these."""
@@ -38,8 +41,43 @@ def load_access(path: Path, environ: Mapping[str, str], revision: str | None = N
         content = file_content(tree, faults)
         values, me = FILE.read(content, (), []), own_name(content, None, faults, is_peer=False)
         if values is not None and not (sources.problems or expansion.problems or faults.problems):
-            return build_settings(values, me, "")
-    return load(path, peer=None, environ=environ, is_peer=False, revision=revision)
+            return replace(build_settings(values, me, ""), http=without_placeholders(values["http"]))
+    return load(path, peer=None, environ=environ, is_peer=False, revision=revision, is_in_force=True)
+
+
+def load_rules(path: Path, environ: Mapping[str, str], revision: str | None) -> AccessRules:
+    """The rules of access of a text that has errors. A key or token that cannot be read grants nothing.
+
+    Raises ConfigError if a file is not YAML.
+    """
+    sources = Sources(path, environ, revision, parse_short_sections)
+    if any(one.file == 0 for one in sources.problems):
+        raise InvalidConfig(sources.files, sources.problems)
+    tree, _, _ = expand(sources, environ)
+    content = file_content(tree, Faults(tree, set()))
+    http = _mapping(content.get("http"))
+
+    def read(key: str, value: object) -> HttpSettings:
+        values = FILE.read({"http": {key: value}}, (), [])
+        return without_placeholders(values["http"]) if values else HttpSettings(anonymous_read=False)
+
+    tokens = sorted(_mapping(http.get("tokens")).items())
+    return AccessRules(
+        tokens=tuple(token for name, one in tokens for token in read("tokens", {name: one}).tokens),
+        anonymous_read=read("anonymous_read", http.get("anonymous_read", "true")).anonymous_read,
+        ping_key=read("ping_key", http.get("ping_key", "")).ping_key,
+        trusted_proxies=read("trusted_proxies", http.get("trusted_proxies", [])).trusted_proxies,
+        route53=read("route53", http.get("route53", [])).route53,
+        pages={
+            name: (frozenset(_mapping(page.get("services"))), frozenset(_mapping(page.get("groups"))))
+            for name, page in _mapping(content.get("status_pages")).items()
+            if isinstance(page, dict)
+        },
+    )
+
+
+def _mapping(content: object) -> dict[str, Any]:
+    return content if isinstance(content, dict) else {}
 
 
 def parse_short_sections(text: str, file: int) -> tuple[Tree | None, list[Problem]]:

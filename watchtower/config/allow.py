@@ -29,7 +29,7 @@ _FILE_NOT_ALLOWED: Final = (
     "this host does not allow reading this file",
     "list it under `allow.files` in the host's local file",
 )
-_SECRET_NOT_ALLOWED: Final = (
+SECRET_NOT_ALLOWED: Final = (
     "this host does not allow using the secret of the cluster",
     "keep this value in a variable or file of its own",
 )
@@ -92,7 +92,7 @@ class Allowance:
         """Raises InvalidValue unless `${}` may insert this file or variable."""
         identity = self._identity(source)
         if identity in self._secret:
-            raise InvalidValue(*_SECRET_NOT_ALLOWED)
+            raise InvalidValue(*SECRET_NOT_ALLOWED)
         is_new_file = isinstance(source, Path) and identity not in self._inserted
         if is_new_file and not self._is_listed("files", str(Path(source).absolute())):
             raise InvalidValue(*_FILE_NOT_ALLOWED)
@@ -113,7 +113,7 @@ class Allowance:
     def _error(self, use: Use) -> InvalidValue | None:
         if self._is_listed(use.listed_in, use.path):
             if _resolved(Path(use.path)) in self._secret:
-                return InvalidValue(*_SECRET_NOT_ALLOWED)
+                return InvalidValue(*SECRET_NOT_ALLOWED)
             names = ", ".join(name for name in use.variables if name not in self._lists["env"])
             fix = "list the names under `allow.env` in the host's local file"
             return InvalidValue(f"this host does not allow setting {names}", fix) if names else None

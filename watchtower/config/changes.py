@@ -11,6 +11,7 @@ from msgspec import Struct
 from watchtower.config.access import parse_short_sections
 from watchtower.config.document import Parse, as_content, parse, path_text
 from watchtower.config.masking import mask_value, parsed
+from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.sources import LOCAL_KEYS, is_local
 from watchtower.core.formatting import clean, listed
 from watchtower.core.keys import KeyPath
@@ -63,7 +64,11 @@ def ignored(local: str, new: str) -> list[str]:
         }
         for text in (local, new)
     )
-    return [path_text(key) for key in LOCAL_KEYS if _at(given, key) not in (None, _at(own, key))]
+    return [
+        path_text(key)
+        for key in LOCAL_KEYS
+        if _at(given, key) not in (None, _at(own, key)) and not PLACEHOLDER.search(str(_at(given, key)))
+    ]
 
 
 def _at(content: Any, path: KeyPath) -> Any:

@@ -7,7 +7,7 @@ any is refused as a whole, so a reload never applies in part.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
@@ -15,11 +15,13 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.config.allow import Allowance, Use, uses
+from watchtower.config import tolerated
+from watchtower.config.allow import SECRET_NOT_ALLOWED, Allowance, Use, uses
 from watchtower.config.chaos import build_experiment, with_variables
 from watchtower.config.conditions import parse_condition
 from watchtower.config.document import (
     Parse,
+    Problem,
     Scalar,
     Sequence,
     Table,
@@ -34,7 +36,7 @@ from watchtower.config.document import (
 from watchtower.config.logos import read_logo
 from watchtower.config.masking import InvalidConfig, mask_url
 from watchtower.config.references import check_references
-from watchtower.config.schema import DEFAULT_PEER, FILE, MAY_BE_EMPTY, build_settings
+from watchtower.config.schema import DEFAULT_PEER, FILE, build_settings, file_content
 from watchtower.config.services import ServiceReader, ServiceType, build_service, digest
 from watchtower.config.sources import Expansion, Faults, Source, Sources
 from watchtower.config.values import read_service_name
@@ -61,6 +63,7 @@ def load(
     environ: Mapping[str, str],
     is_peer: bool = True,
     revision: str | None = None,
+    is_in_force: bool = False,
 ) -> Settings:
     """The Settings in the file at `path` for `peer`, else `WATCHTOWER_PEER`, else the only peer.
 
@@ -68,8 +71,10 @@ def load(
     whose text lists every error with its position and contains no value that came from `${}`.
 
     With the text of a `revision`, the file gives only its local keys and what it allows.
+    With `is_in_force`, the errors of tolerated.py are only warnings.
     """
-    return Loader(Path(path), peer=peer, environ=environ, is_peer=is_peer).load(revision)[0]
+    loader = Loader(Path(path), peer=peer, environ=environ, is_peer=is_peer)
+    return loader.load(revision, is_in_force=is_in_force)[0]
 
 
 class _Valid(Struct, frozen=True):
@@ -86,7 +91,7 @@ class Loader:
     """Loads one file again and again, and validates only what has changed. For one thread at a time.
 
     Whatever depends on the host is read every time: the files, the values of `${}`, logos, and what the host
-    allows.
+    allows. `inspect` finds errors in the finished settings, which are tolerated in a text that is in force.
     """
 
     def __init__(
@@ -98,7 +103,11 @@ class Loader:
         is_peer: bool = True,
         parse: Parse = parse,
         invalid_services_max: int = INVALID_SERVICES_MAX,
+        inspect: Callable[[Settings], Iterable[Fault]] = lambda _: (),
     ) -> None:
+        self._inspect = inspect
+        self._secrets: set[str] = set()
+        """The cluster's, also those that the file had earlier: the peer uses them until it restarts."""
         self._path = path
         self._peer = peer or (environ.get(PEER_VARIABLE) if is_peer else None)
         self._environ = environ
@@ -109,9 +118,11 @@ class Loader:
         self._last: _Valid | None = None
         self._local_uses: tuple[bytes, tuple[Use, ...]] = (b"", ())
 
-    def load(self, revision: str | None = None) -> tuple[Settings, tuple[Source, ...]]:
+    def load(
+        self, revision: str | None = None, *, is_in_force: bool = False
+    ) -> tuple[Settings, tuple[Source, ...]]:
         """As the function `load`; also returns the texts that were read, without their large trees."""
-        valid, sources = self._unchanged(revision) or self._read(revision)
+        valid, sources = self._unchanged(revision) or self._read(revision, is_in_force=is_in_force)
         files = tuple(replace(one, tree=None) for one in sources.files)
         return _with_logos(valid.settings, sources, self._path.parent), files
 
@@ -132,7 +143,7 @@ class Loader:
             return None
         return None if allowance and allowance.faults(valid.uses, self._uses_of) else (valid, sources)
 
-    def _read(self, revision: str | None) -> tuple[_Valid, Sources]:
+    def _read(self, revision: str | None, *, is_in_force: bool) -> tuple[_Valid, Sources]:
         sources = Sources(self._path, self._environ, revision, self._parse)
         tree, expansion, allowance = expand(sources, self._environ)
         inputs, valid = _inputs(sources, expansion), self._last
@@ -143,16 +154,24 @@ class Loader:
             or expansion.problems
             or self._forbidden(valid.uses, allowance)
         ):
-            settings, used = self._validate(sources, tree, expansion, allowance)
+            settings, used = self._validate(sources, tree, expansion, allowance, is_in_force=is_in_force)
             paths = [*(at for at, _ in expansion.values), *(use.at for use in used)]
-            valid = self._last = _Valid(inputs, settings, used, _outlines(sources.files, paths))
+            valid = _Valid(inputs, settings, used, _outlines(sources.files, paths))
+            self._last = None if settings.errors else valid
         return valid, sources
 
     def _validate(
-        self, sources: Sources, tree: Table, expansion: Expansion, allowance: Allowance | None
+        self,
+        sources: Sources,
+        tree: Table,
+        expansion: Expansion,
+        allowance: Allowance | None,
+        *,
+        is_in_force: bool,
     ) -> tuple[Settings, tuple[Use, ...]]:
         faults = Faults(tree, expansion.failed)
         content = file_content(tree, faults)
+        tolerated.check_placeholders(sources, tree, content, faults)
         read = self._services.read(content, invalid_max=self._invalid_max)
         if len(read.get("services", ())) < len(content.get("services", ())):
             what = f"{self._invalid_max} services are invalid, so the later ones were not checked"
@@ -160,14 +179,43 @@ class Loader:
         used = tuple(uses(read, self._path.parent)) if allowance else ()
         invalid: list[Fault] = []
         values = FILE.read(read, (), invalid)
-        for fault in invalid + self._forbidden(used, allowance):
+        forbidden = self._forbidden(used, allowance)
+        for fault in invalid + forbidden:
             faults.at(fault.path, fault.error, at_key=fault.at_key)
         check_references(content, faults)
         me = own_name(content, self._peer, faults, is_peer=self._is_peer)
-        problems = sources.problems + expansion.problems + faults.problems
-        if problems or values is None:
-            raise InvalidConfig(sources.files, problems)
-        return _settings(values, me, sources, tree, expansion), used
+        if values and "cluster" in values:
+            self._secrets.update(one.reveal().strip() for one in values["cluster"].secrets)
+        ignored = self._check_revision(sources, tree, expansion, faults) if sources.has_revision else []
+
+        def problems() -> list[Problem]:
+            return sources.problems + expansion.problems + faults.problems + ignored
+
+        def is_runnable() -> bool:
+            return faults.tolerated.issuperset(problems())
+
+        if values is None or forbidden or not is_runnable():
+            raise InvalidConfig(sources.files, problems())
+        settings = _settings(values, me, sources, tree, expansion, faults=faults)
+        lacking = {at[:2] for at in faults.paths}  # nothing can be said of a URL with a placeholder
+        for fault in self._inspect(settings):
+            if fault.path not in lacking:
+                faults.at(fault.path, fault.error, at_key=fault.at_key, is_tolerated=True)
+        if problems() and not (is_in_force and is_runnable()):
+            raise InvalidConfig(sources.files, problems())
+        return _with_errors(settings, sources, problems()), used
+
+    def _check_revision(
+        self, sources: Sources, tree: Table, expansion: Expansion, faults: Faults
+    ) -> list[Problem]:
+        """Adds to `faults`, and returns the errors in the keys that `tree` has from the local file."""
+        found = zip(faults.paths, faults.problems, strict=True)
+        faults.tolerated.update(problem for at, problem in found if at and tolerated.depends_on_peers(at))
+        for path in tolerated.uses_of_secrets(tree, expansion, self._secrets):
+            faults.at(path, InvalidValue(*SECRET_NOT_ALLOWED), is_tolerated=True)
+        ignored = tolerated.errors_in_local_keys(sources)
+        faults.tolerated.update(ignored)
+        return ignored
 
     def _forbidden(self, used: tuple[Use, ...], allowance: Allowance | None) -> list[Fault]:
         return allowance.faults(used, self._uses_of_local) if allowance else []
@@ -209,27 +257,19 @@ def expand(sources: Sources, environ: Mapping[str, str]) -> tuple[Table, Expansi
     return expansion.expand_table(sources.tree), expansion, allowance
 
 
-def file_content(tree: Table, faults: Faults) -> dict[str, Any]:
-    """The sections as dicts, lists and text, without those that may be and are empty."""
-    return {
-        key: _content(entry.value, (key,), faults)
-        for key, entry in tree.entries.items()
-        if not (key in MAY_BE_EMPTY and isinstance(entry.value, Scalar) and entry.value.text is None)
-    }
-
-
-def _settings(values: Keys, me: str, sources: Sources, tree: Table, expansion: Expansion) -> Settings:
-    """Raises InvalidConfig for an experiment that does not fit the other sections."""
-    written, faults, invalid = as_content(tree), Faults(tree, set()), list[Fault]()
+def _settings(
+    values: Keys, me: str, sources: Sources, tree: Table, expansion: Expansion, *, faults: Faults
+) -> Settings:
+    """An experiment that does not fit the other sections is left out, with an error in `faults`."""
+    written, invalid = as_content(tree), list[Fault]()
     settings = build_settings(values, me, fingerprint(written, without=HOST_KEYS))
     chaos = {
         name: with_variables(build_experiment(name, entry, settings, invalid), _action_variables(tree, name))
         for name, entry in values["chaos"].items()
     }
     for fault in invalid:
-        faults.at(fault.path, fault.error, at_key=len(fault.path) == 2)
-    if faults.problems:
-        raise InvalidConfig(sources.files, faults.problems)
+        faults.at(fault.path, fault.error, at_key=len(fault.path) == 2, is_tolerated=sources.has_revision)
+        chaos.pop(fault.path[1], None)
     secret = settings.cluster.secrets[0].reveal() if settings.cluster.secrets else ""
     with_references = {at[1] for at, _ in expansion.values if at[0] == "services"}
     warnings = [
@@ -243,6 +283,7 @@ def _settings(values: Keys, me: str, sources: Sources, tree: Table, expansion: E
     ]
     return replace(
         settings,
+        http=tolerated.without_placeholders(settings.http),
         chaos=chaos,
         services=settings.services
         | {
@@ -272,6 +313,15 @@ def _cautions(sources: Sources, warnings: list[tuple[KeyPath, str]]) -> tuple[st
     return tuple(f"{sources.place(at)}: {path_text(at)}: {what}" for at, what in warnings)
 
 
+def _with_errors(settings: Settings, sources: Sources, problems: list[Problem]) -> Settings:
+    cautions = (
+        f"{sources.files[one.file].name}:{one.line}: {one.path}: {one.what}" + f" ({one.fix})" * bool(one.fix)
+        for one in problems
+    )
+    errors = tuple(f"{one.path}: {one.what}" for one in problems)
+    return replace(settings, errors=errors, cautions=(*cautions, *settings.cautions))
+
+
 def _with_logos(settings: Settings, sources: Sources, folder: Path) -> Settings:
     warnings: list[tuple[KeyPath, str]] = []
     pages = {name: _with_logo(page, folder, warnings) for name, page in settings.status_pages.items()}
@@ -284,19 +334,6 @@ def _with_logo(page: StatusPage, folder: Path, warnings: list[tuple[KeyPath, str
     except InvalidValue as error:
         warnings.append((("status_pages", page.name, "logo"), f"{error.what}; the page has no logo"))
         return page
-
-
-def _content(tree: Tree, path: KeyPath, faults: Faults) -> Any:
-    """The tree as dicts, lists and text. A key without a value is an error, mostly of indentation."""
-    if isinstance(tree, Table):
-        return {key: _content(entry.value, (*path, key), faults) for key, entry in tree.entries.items()}
-    if isinstance(tree, Sequence):
-        return [_content(item, (*path, index), faults) for index, item in enumerate(tree.items)]
-    if tree.text is None:
-        fix = "give it one, or remove the line; what belongs to it is indented deeper"
-        faults.at(path, InvalidValue("there is no value here", fix), at_key=True)
-        faults.drop(path)
-    return tree.text or ""
 
 
 def own_name(content: Mapping[str, Any], peer: str | None, faults: Faults, *, is_peer: bool) -> str:

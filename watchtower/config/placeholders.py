@@ -1,14 +1,15 @@
 """Replaces the literal secrets of a configuration text by placeholders, and puts them back after an edit.
 
 A placeholder is derived from the key at which the secret stood, so it says nothing about the secret, and it
-still works after its entry was moved or renamed.
+still works after its entry was moved or renamed. The cluster's secret is never put back: no revision has it.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Final
 
 from msgspec import Struct
@@ -16,16 +17,19 @@ from msgspec import Struct
 from watchtower.config.document import Parse, Problem, Scalar, Table, Tree, find, parse, problem_at
 from watchtower.config.masking import mask_value, parsed, refusal, secret_ranges
 from watchtower.config.rewriting import Rewriter, scalars
-from watchtower.config.sources import normalized
-from watchtower.core.keys import KeyPath
+from watchtower.config.sources import is_local, normalized
+from watchtower.config.values import read_secret
+from watchtower.core.keys import InvalidValue, KeyPath
 
 PLACEHOLDER: Final = re.compile(r"__secret_[0-9a-f]{12}__")
+_CLUSTER_SECRET: Final = ("cluster", "secret")
 
 
 class _Masked(Struct, frozen=True):
     """A scalar, its value with placeholders, and the secret of each."""
 
     scalar: Scalar
+    paths: list[KeyPath]
     value: str
     secrets: dict[str, str]
 
@@ -44,16 +48,38 @@ def masked_values(tree: Table, part: Tree) -> dict[Scalar, str]:
     return {one.scalar: one.value for one in _masked(tree, {scalar for _, scalar in scalars(part)})}
 
 
+def without_cluster_secret(text: str, tree: Table) -> str:
+    """`text` with placeholders under `cluster.secret`. A secret that is not valid stays, to be reported."""
+    rewriter = Rewriter(text)
+    for one in _masked(tree, {scalar for path, scalar in scalars(tree) if path[:2] == _CLUSTER_SECRET}):
+        with suppress(InvalidValue):
+            read_secret(one.scalar.written or "")
+            rewriter.set(one.scalar, one.value)
+    return rewriter.text()
+
+
 def unmask(edited: str, original: str, parse: Parse = parse) -> str:
     """`edited` with the secrets that `mask` took out of `original`. Raises ConfigError."""
     if not PLACEHOLDER.search(edited):
         return edited
     edited, original = normalized(edited), normalized(original)
-    masked = list(_masked(parsed(original, parse)))
+    masked = [one for one in _masked(parsed(original, parse)) if not _is_cluster_secret(one.paths)]
+    tree = parsed(edited, parse)
+    text, problems = _put_back(edited, tree, original, masked)
+    if problems:
+        raise refusal(edited, tree, problems)
+    return text
+
+
+def _is_cluster_secret(paths: list[KeyPath]) -> bool:
+    return any(path[:2] == _CLUSTER_SECRET for path in paths)
+
+
+def _put_back(edited: str, tree: Table, original: str, masked: list[_Masked]) -> tuple[str, list[Problem]]:
+    """`edited` with the secrets in `masked`, and a problem for each placeholder that stays and matters."""
     secrets = {name: secret for one in masked for name, secret in one.secrets.items()}
     before, rewriter = Rewriter(original), Rewriter(edited)
     spellings = {one.value: before.spelling(one.scalar) for one in masked}
-    tree = parsed(edited, parse)
     problems: list[Problem] = []
     for scalar, paths in _by_scalar(tree).items():
         value = scalar.written or ""
@@ -61,14 +87,12 @@ def unmask(edited: str, original: str, parse: Parse = parse) -> str:
             continue
         if what := _error(value, names, paths, secrets):
             fix = "start again from `watchtower config show`, or write the value itself or ${VAR}"
-            problems.append(problem_at(scalar.span, paths[0], what, fix))
+            problems += [problem_at(scalar.span, at, what, fix) for at in paths if not is_local(at)][:1]
             continue
         restored = PLACEHOLDER.sub(lambda match: secrets[match[0]], value)
         in_flow = getattr(find(tree, paths[0][:-1]), "flow", False)
         rewriter.set(scalar, restored, spelling=spellings.get(value, ""), in_flow=in_flow)
-    if problems:
-        raise refusal(edited, tree, problems)
-    return rewriter.text()
+    return rewriter.text(), problems
 
 
 def _error(value: str, names: list[str], paths: list[KeyPath], secrets: dict[str, str]) -> str:
@@ -77,6 +101,44 @@ def _error(value: str, names: list[str], paths: list[KeyPath], secrets: dict[str
     if all(PLACEHOLDER.search(mask_value(path, value)) for path in paths):
         return "the secret would be visible at this key"
     return ""
+
+
+# Backups
+
+
+def mask_for_backup(text: str, salt: str, parse: Parse = parse) -> str:
+    """As `mask`, but the placeholder of a token or the ping key is a slow hash of its value.
+
+    The file from which a restore takes the secrets may have a revoked token under the same name.
+    """
+    text = normalized(text)
+    rewriter = Rewriter(text)
+    for one in _masked(parsed(text, parse)):
+        rewriter.set(one.scalar, _named_by_value(one, salt).value)
+    return rewriter.text()
+
+
+def restored(masked: str, salt: str, local: str, is_original: Callable[[str], bool]) -> str:
+    """The text in a backup with the secrets that the `local` text has. The other placeholders stay."""
+    tree, known = parsed(masked), list(_masked(parsed(local)))
+    by_value = [_named_by_value(one, salt) for one in known]
+    # Earlier releases kept the cluster's secret in a revision, and named tokens by their keys in a backup.
+    whole, _ = _put_back(masked, tree, local, known + by_value)
+    if is_original(whole):
+        return whole
+    return _put_back(masked, tree, local, [one for one in by_value if not _is_cluster_secret(one.paths)])[0]
+
+
+def _named_by_value(one: _Masked, salt: str) -> _Masked:
+    if not any(path[:2] in (("http", "tokens"), ("http", "ping_key")) for path in one.paths):
+        return one
+    value, secrets = one.value, {}
+    for name, secret in one.secrets.items():
+        digest = hashlib.scrypt(secret.encode(), salt=salt.encode(), n=2**13, r=8, p=1, dklen=6)
+        # One that an earlier restore could not replace keeps its name.
+        new = secret if PLACEHOLDER.fullmatch(secret) else f"__secret_{digest.hex()}__"
+        value, secrets[new] = value.replace(name, new), secret
+    return _Masked(one.scalar, one.paths, value, secrets)
 
 
 def _by_scalar(tree: Table, only: set[Scalar] | None = None) -> dict[Scalar, list[KeyPath]]:
@@ -104,4 +166,4 @@ def _masked(tree: Table, only: set[Scalar] | None = None) -> Iterator[_Masked]:
             name = f"__secret_{hashlib.sha256(place.encode()).hexdigest()[:12]}__"
             secrets[name] = value[low:high]
             value = value[:low] + name + value[high:]
-        yield _Masked(scalar, value, secrets)
+        yield _Masked(scalar, paths, value, secrets)

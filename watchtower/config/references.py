@@ -52,8 +52,7 @@ def check_references(content: Mapping[str, Any], faults: Faults) -> None:
     _check_rotations(content, faults)
     _check_fallbacks(content, faults)
     _check_timeouts(content, faults)
-    _check_addresses(_mapping(content, "cluster", "peers"), faults)
-    _check_witnesses(_mapping(content, "cluster", "peers"), faults)
+    check_peers(content, faults)
     _check_ping_key(content, faults)
     _check_route53(content, faults)
     _check_needs(content, faults)
@@ -61,6 +60,12 @@ def check_references(content: Mapping[str, Any], faults: Faults) -> None:
     _check_watchdog(content, faults)
     _check_status_pages(content, faults)
     _check_public_channels(content, faults)
+
+
+def check_peers(content: Mapping[str, Any], faults: Faults) -> None:
+    """The peers can form a cluster that probes."""
+    _check_addresses(_mapping(content, "cluster", "peers"), faults)
+    _check_witnesses(_mapping(content, "cluster", "peers"), faults)
 
 
 def _parts(content: Mapping[str, Any]) -> Iterator[tuple[str, str, Mapping[str, Any]]]:

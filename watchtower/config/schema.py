@@ -13,11 +13,12 @@ from msgspec.structs import replace
 
 from watchtower.config.allow import ALLOW
 from watchtower.config.chaos import CHAOS, PERIOD
+from watchtower.config.document import Scalar, Sequence, Table, Tree
 from watchtower.config.mentions import MENTION
 from watchtower.config.parts import COMPONENT, PARTS_MAX, alerting_needs, build_parts
 from watchtower.config.rotations import ROTATIONS
 from watchtower.config.services import DEFAULTS, ServiceType, build_service, kind_of_url
-from watchtower.config.sources import FILES_MAX
+from watchtower.config.sources import FILES_MAX, Faults
 from watchtower.config.urls import parse_channel_url
 from watchtower.config.values import (
     read_hours,
@@ -29,7 +30,17 @@ from watchtower.config.values import (
 )
 from watchtower.core import matching
 from watchtower.core.addresses import host_and_port, parse_endpoint, parse_http_url, parse_listen
-from watchtower.core.keys import InvalidValue, JsonSchema, Key, ListOf, MapOf, Section, Value, sorted_items
+from watchtower.core.keys import (
+    InvalidValue,
+    JsonSchema,
+    Key,
+    KeyPath,
+    ListOf,
+    MapOf,
+    Section,
+    Value,
+    sorted_items,
+)
 from watchtower.core.model import MATCHERS_MAX, Severity
 from watchtower.core.parts import AuditSettings, Part
 from watchtower.core.prometheus import PrometheusSettings
@@ -370,6 +381,28 @@ def json_schema() -> JsonSchema:
         "title": "watchtower configuration",
         **schema,
     }
+
+
+def file_content(tree: Table, faults: Faults) -> dict[str, Any]:
+    """The sections as dicts, lists and text, without those that may be and are empty."""
+    return {
+        key: _content(entry.value, (key,), faults)
+        for key, entry in tree.entries.items()
+        if not (key in MAY_BE_EMPTY and isinstance(entry.value, Scalar) and entry.value.text is None)
+    }
+
+
+def _content(tree: Tree, path: KeyPath, faults: Faults) -> Any:
+    """The tree as dicts, lists and text. A key without a value is an error, mostly of indentation."""
+    if isinstance(tree, Table):
+        return {key: _content(entry.value, (*path, key), faults) for key, entry in tree.entries.items()}
+    if isinstance(tree, Sequence):
+        return [_content(item, (*path, index), faults) for index, item in enumerate(tree.items)]
+    if tree.text is None:
+        fix = "give it one, or remove the line; what belongs to it is indented deeper"
+        faults.at(path, InvalidValue("there is no value here", fix), at_key=True)
+        faults.drop(path)
+    return tree.text or ""
 
 
 def build_settings(values: Keys, me: str, config_hash: str) -> Settings:

@@ -422,9 +422,13 @@ class Faults:
         self.suggestions = Suggestions()
         self._reported: set[tuple[KeyPath, bool]] = set()
         self.problems: list[Problem] = []
+        self.paths: list[KeyPath] = []
+        self.tolerated: set[Problem] = set()
 
-    def at(self, path: KeyPath, error: InvalidValue, *, at_key: bool = False) -> None:
-        """Record an error of the value at `path`, or of its key."""
+    def at(
+        self, path: KeyPath, error: InvalidValue, *, at_key: bool = False, is_tolerated: bool = False
+    ) -> None:
+        """Record an error of the value at `path`, or of its key. See tolerated.py for `is_tolerated`."""
         if (path, at_key) in self._reported or any(
             path[:end] in self._dropped for end in range(len(path) + 1)
         ):
@@ -435,6 +439,9 @@ class Faults:
             # Offsets in expanded text do not apply to what was written.
             span = _part(node, error) if node.text == node.written else node.span
         self.problems.append(problem_at(span, self._written(path), error.what, error.fix))
+        self.paths.append(path)
+        if is_tolerated:
+            self.tolerated.add(self.problems[-1])
 
     def drop(self, path: KeyPath) -> None:
         """Ignore further errors at and below `path`."""

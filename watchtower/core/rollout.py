@@ -23,6 +23,7 @@ from watchtower.core.view import STILL_S
 
 AWAY_AFTER_S: Final = 30.0
 ANSWER_WITHIN_S: Final = 60.0
+"""From the proposal, with or without a quorum: by then its author has been told of a failure, or has left."""
 REASONS_WITHIN_S: Final = 2.0
 """How long a refusal waits for further answers, so that it names all that is missing."""
 NOTICE_WITHIN_S: Final = 30.0
@@ -64,6 +65,11 @@ def _decision(context: Context, revision: Revision, waited_s: float) -> Iterator
     if lacking:
         if not awaited or waited_s >= REASONS_WITHIN_S:
             reason = _reasons(lacking)
+    elif max(waited_s, _age_s(context, revision)) >= ANSWER_WITHIN_S:
+        within = duration(ANSWER_WITHIN_S)
+        reason = f"it has expired: the peers did not agree on it within {within}"
+        if missing and waited_s >= AWAY_AFTER_S:
+            reason = f"{', '.join(awaited or missing)} did not check it within {within}"
     elif not awaited and len(state.members) - len(missing) >= peers.majority(state):
         named = {channel for one in revision.answers.values() for channel in one.notify}
         yield AcceptRevision(
@@ -73,10 +79,13 @@ def _decision(context: Context, revision: Revision, waited_s: float) -> Iterator
             channels=tuple(name for name in context.settings.alert_channels if name in named)[:NOTIFIED_MAX],
             at_wall=now.wall,
         )
-    elif waited_s >= ANSWER_WITHIN_S:
-        reason = f"{', '.join(awaited or missing)} did not check it within {duration(ANSWER_WITHIN_S)}"
     if reason:
         yield RefuseRevision(epoch=state.lease.epoch, number=revision.number, reason=reason, at_wall=now.wall)
+
+
+def _age_s(context: Context, revision: Revision) -> float:
+    """By the clock that has dated it, as far as this peer knows that."""
+    return context.now.wall + context.view.clock_offset_s.get(revision.peer, 0.0) - revision.at_wall
 
 
 def _is_away(context: Context, peer: str) -> bool:

@@ -247,6 +247,8 @@ class HttpSettings(Struct, frozen=True, kw_only=True):
             "[the peers can start a failover](../guide/route53-failover.md#let-the-peers-start-the-failover)",
         ),
     ] = ()
+    hidden_pages: tuple[str, ...] = ()
+    """Status pages that show more than the revision in force does, which this peer cannot run."""
 
 
 class Rate(Struct, frozen=True, kw_only=True):
@@ -747,6 +749,8 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     """Set if `storage_path` could refer to two folders on this host."""
     cautions: tuple[str, ...] = ()
     """Warnings about likely mistakes in the file, each with its location."""
+    errors: tuple[str, ...] = ()
+    """Errors that are tolerated because the text is in force. `cautions` has them with their locations."""
     alerting: Alerting = Alerting()
     routes: tuple[Route, ...] = ()
     default_alert: tuple[str, ...] | None = None
@@ -846,6 +850,7 @@ def waits_for_start(started: Settings, new: Settings) -> tuple[str, ...]:
         "cluster.profile": mine.timing != cluster.timing,
         "the raft address of this peer": (was.raft_host, was.raft_port) != (me.raft_host, me.raft_port),
         "http.listen": (http.listen_host, http.listen_port) != (new.http.listen_host, new.http.listen_port),
+        "http.base_path": http.base_path != new.http.base_path,
         "storage.path": started.storage_path != new.storage_path,
         "probe.workers": started.probe.workers != new.probe.workers,
         "storage.history": started.history.is_on != new.history.is_on,

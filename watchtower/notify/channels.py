@@ -14,6 +14,7 @@ import re
 import sys
 import threading
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import cache
 from typing import Any, Final
 from urllib.parse import quote, unquote, urlsplit
@@ -134,7 +135,8 @@ _NOISY: Final = (
 
 def validate(channel: Channel) -> None:
     """Check a channel offline. Raises DeliveryError with the channel's name and what to change."""
-    plugin, arguments = _built(channel)
+    with _unlogged():
+        plugin, arguments = _built(channel)
     name = channel.name
     _check_options(name, plugin, arguments)
     if len(plugin) > 1:
@@ -152,6 +154,21 @@ def validate(channel: Channel) -> None:
             f"channel {name}: `search` is for json:// and jsons:// webhooks; remove it "
             "(Slack bots are searched without it)"
         )
+
+
+@contextmanager
+def _unlogged() -> Iterator[None]:
+    """Drop what apprise logs: it quotes a refused URL, which no Redactor knows yet."""
+    logger, thread = logging.getLogger("apprise"), threading.get_ident()
+
+    def is_from_elsewhere(record: logging.LogRecord) -> bool:
+        return record.thread != thread
+
+    logger.addFilter(is_from_elsewhere)
+    try:
+        yield
+    finally:
+        logger.removeFilter(is_from_elsewhere)
 
 
 def cautions(channel: Channel) -> Iterator[str]:

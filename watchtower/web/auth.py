@@ -7,19 +7,22 @@ is valid at every peer. A user name from a trusted proxy is only recorded; it gr
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import hmac
 import ipaddress
 import secrets
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from enum import IntEnum
 from typing import Final
 from urllib.parse import urlsplit
 
 from aiohttp import web
 
+from watchtower.core.access_rules import HOST_TOKEN_PREFIX, HostToken, Knowledge
 from watchtower.core.formatting import clean
 from watchtower.core.model import AUTHOR_MAX
+from watchtower.core.secret import Secret
 from watchtower.core.settings import Settings, Token
 
 COOKIE: Final = "watchtower_session"
@@ -28,6 +31,13 @@ CALLER: Final = web.RequestKey("caller", str)
 """The name of the request's token, "" for an anonymous request."""
 PERSON: Final = web.RequestKey("person", str)
 """The user name that a trusted proxy sent, or ""."""
+RULES_WITHIN_S: Final = 3.0
+"""How long a request waits for rules that are on their way. Commands give a read 4 s."""
+NO_LEDGER: Final = (
+    "this peer accepts no token until it has the cluster's state, which says which ones are revoked: ask "
+    "another peer, or run `watchtower cluster token` on its host"
+)
+_RULES_STEP_S: Final = 0.02
 _COOKIE_MAX: Final = 512
 _PORTS: Final = {"http": 80, "https": 443}
 FOREIGN_PAGE: Final = (
@@ -45,7 +55,7 @@ class Scope(IntEnum):
 
 
 class Denied(Exception):  # noqa: N818 - a response, not a defect
-    """The request is not authenticated (401) or not authorized (403)."""
+    """The request is not authenticated (401), not authorized (403), or cannot be judged yet (503)."""
 
     def __init__(self, status: int, detail: str) -> None:
         super().__init__(detail)
@@ -56,7 +66,16 @@ class Denied(Exception):  # noqa: N818 - a response, not a defect
 class Access:
     """The access rules of the current configuration."""
 
-    def __init__(self, settings: Settings, now_wall: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        now_wall: Callable[[], float],
+        knowledge: Callable[[], Knowledge] = lambda: Knowledge.KNOWN,
+        read_host_token: Callable[[], Awaitable[HostToken | None]] | None = None,
+    ) -> None:
+        self._knowledge = knowledge
+        self._read_host_token = read_host_token
+        self._host_token: HostToken | None = None
         self._now_wall = now_wall
         self._own_key = secrets.token_bytes(32)
         self.reload(settings)
@@ -64,7 +83,7 @@ class Access:
     def reload(self, settings: Settings) -> None:
         """Apply new settings."""
         http = settings.http
-        self._tokens = http.tokens
+        self._configured = http.tokens
         self._anonymous_read = http.anonymous_read
         self._ping_key = http.ping_key.reveal() if http.ping_key else ""
         self._https = http.public_url.startswith("https://")
@@ -76,6 +95,43 @@ class Access:
         # The first secret signs, every secret is accepted: a rotation logs nobody out.
         shared = [_derive(secret.reveal()) for secret in settings.cluster.secrets]
         self._keys = shared or [self._own_key]
+
+    @property
+    def has_ledger(self) -> bool:
+        """False while this peer cannot know which tokens are revoked."""
+        return self._knowledge() not in (Knowledge.JOINING, Knowledge.NO_LEDGER)
+
+    @property
+    def _tokens(self) -> tuple[Token, ...]:
+        host, configured = self._host_token, self._configured if self.has_ledger else ()
+        if host is None or host.until_wall <= self._now_wall():
+            return configured
+        return (*configured, Token(name="host", scope="admin", token=Secret(host.token)))
+
+    async def prepare(self, request: web.Request, presented: str = "") -> None:
+        """Wait for the rules by which a request, or the token of a login, is judged. Raises Denied."""
+        presented = presented or _bearer(request) or ""
+        if self._read_host_token and (self._host_token or presented.startswith(HOST_TOKEN_PREFIX)):
+            found = await self._read_host_token()
+            self._host_token = found if found and found.until_wall > self._now_wall() else None
+            if self._host_token and _same(presented, self._host_token.token):
+                return
+        has_token = presented or COOKIE in request.cookies
+        awaited = (Knowledge.CHANGING, Knowledge.JOINING) if has_token else (Knowledge.CHANGING,)
+        for _ in range(round(RULES_WITHIN_S / _RULES_STEP_S)):
+            if self._knowledge() not in awaited:
+                return
+            await asyncio.sleep(_RULES_STEP_S)  # noqa: TID251 - rare, and over in a moment
+        if self._knowledge() is Knowledge.CHANGING:
+            raise Denied(503, "this peer is still reading the revision in force: try again, or ask another")
+
+    def allows(self, request: web.Request, scope: Scope) -> bool:
+        """Whether `admit` would let the request in now."""
+        try:
+            self.admit(request, scope)
+        except Denied:
+            return False
+        return True
 
     def admit(self, request: web.Request, scope: Scope) -> str:
         """Require `scope` and return the token's name, "" for an anonymous caller. Raises Denied."""
@@ -164,7 +220,8 @@ class Access:
             return self._token_of_cookie(cookie, request) if cookie else None
         token = self._token_of(presented)
         if token is None:
-            raise Denied(401, "unknown token; check http.tokens in the configuration")
+            unknown = "unknown token; check http.tokens in the configuration"
+            raise Denied(401, unknown if self.has_ledger else NO_LEDGER)
         return token
 
     def _token_of(self, presented: str) -> Token | None:

@@ -50,8 +50,19 @@ class EventStream:
 
     def __init__(self, ring: Ring) -> None:
         self._ring = ring
-        self.listeners = 0
+        self._open: dict[int, web.Request] = {}
         self.dropped_total = 0
+
+    @property
+    def listeners(self) -> int:
+        """The number of open streams."""
+        return len(self._open)
+
+    def end_denied(self, is_allowed: Callable[[web.Request], bool]) -> None:
+        """Close the streams whose token is revoked, or whose login has expired."""
+        for request in self._open.values():
+            if request.transport is not None and not is_allowed(request):
+                request.transport.abort()
 
     @route("GET", "/api/v1/events", Scope.READ, "text/event-stream")
     async def listen(self, request: web.Request) -> web.StreamResponse:
@@ -74,7 +85,7 @@ class EventStream:
             headers={"Content-Type": "text/event-stream; charset=utf-8", "Cache-Control": "no-store"}
         )
         response.headers["X-Accel-Buffering"] = "no"
-        self.listeners += 1
+        self._open[id(request)] = request
         try:
             await response.prepare(request)
             if request.method != "HEAD":
@@ -84,7 +95,7 @@ class EventStream:
         except TimeoutError:
             self._disconnect(request)
         finally:
-            self.listeners -= 1
+            del self._open[id(request)]
         return response
 
     async def _pump(self, request: web.Request, response: web.StreamResponse) -> None:

@@ -50,7 +50,7 @@ from watchtower.web.api.silences import (
     window_docs,
 )
 from watchtower.web.api.status import StatusCache, freshness
-from watchtower.web.auth import FOREIGN_PAGE, Access, Denied, Scope, author
+from watchtower.web.auth import FOREIGN_PAGE, NO_LEDGER, Access, Denied, Scope, author
 from watchtower.web.overview import cause, headline, overview
 from watchtower.web.routes import (
     NAME,
@@ -354,9 +354,11 @@ class Login:
         presented, next_path = form.get("token", ""), _own_path(form.get("next", ""))
         cookie = None
         if isinstance(presented, str) and len(presented) <= TOKEN_CHARS_MAX:
+            await self._access.prepare(request, presented.strip())
             cookie = self._access.log_in(presented.strip())
         if cookie is None:
-            return self._templates.page("login.html", request, status=401, refused=True, next_path=next_path)
+            why = "Unknown token." if self._access.has_ledger else f"{NO_LEDGER.capitalize()}."
+            return self._templates.page("login.html", request, status=401, refused=why, next_path=next_path)
         response = self._templates.redirect(next_path)
         self._access.set_cookie(request, response, cookie)
         return response

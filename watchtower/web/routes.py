@@ -17,6 +17,7 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct
 
+from watchtower.core.access_rules import HostToken, Knowledge
 from watchtower.core.commands import Answer, Command
 from watchtower.core.editing import Editor
 from watchtower.core.formatting import clean
@@ -159,6 +160,8 @@ class Control:
     undrain: Callable[[], Awaitable[str]]
     share_history: Callable[[bytes], Awaitable[bytes]] | None = None
     editor: Editor | None = None
+    knowledge: Callable[[], Knowledge] = lambda: Knowledge.KNOWN
+    host_token: Callable[[], Awaitable[HostToken | None]] | None = None
 
 
 class Resource:

@@ -13,6 +13,7 @@ import socket
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import count
 from typing import Any, Final, cast
 
 from aiohttp import web
@@ -41,7 +42,7 @@ from watchtower.web.api.services import ServicesApi
 from watchtower.web.api.silences import SilencesApi
 from watchtower.web.api.status import StatusApi, StatusCache
 from watchtower.web.api.uptime import HistoryExchange, UptimeApi
-from watchtower.web.auth import CALLER, PERSON, Access, Denied
+from watchtower.web.auth import CALLER, PERSON, Access, Denied, Scope
 from watchtower.web.config_pages import ConfigPages
 from watchtower.web.events import EventStream, Ring, cluster_changes, state_changes, verdict_changes
 from watchtower.web.experiments_page import ExperimentsPage
@@ -81,6 +82,7 @@ IDLE_S: Final = 75.0
 SEND_TIMEOUT_S: Final = 60.0
 """How long a client may accept no data."""
 _LOGGED_EVERY_S: Final = 60.0
+_LOGINS_EVERY_POLLS: Final = 30
 _BACKLOG: Final = 128
 _PAUSE_S: Final = 0.2
 
@@ -115,7 +117,7 @@ class WebServer:
         self._address = (settings.http.listen_host, settings.http.listen_port)
         self._base_path = settings.http.base_path.rstrip("/")
         self._snapshot = snapshot
-        self._access = Access(settings, lambda: snapshot().now.wall)
+        self._access = Access(settings, lambda: snapshot().now.wall, control.knowledge, control.host_token)
         self._counters = Counters()
         self._listener = Listener(*self._address, self._counters)
         # A quarter of the connections is reserved for priority routes.
@@ -129,6 +131,7 @@ class WebServer:
         self._stopping = asyncio.Event()
 
         status, stream = StatusCache(snapshot), EventStream(self._ring)
+        self._stream = stream
         incidents, silences = IncidentsApi(snapshot, control), SilencesApi(snapshot, control)
         templates = Templates(status, self._access, self._base_path)
         self._health = Health(snapshot)
@@ -232,6 +235,10 @@ class WebServer:
     def reload(self, settings: Settings) -> None:
         """Apply new access rules. A new address or base path needs a restart."""
         self._access.reload(settings)
+        self._end_denied_streams()
+
+    def _end_denied_streams(self) -> None:
+        self._stream.end_denied(lambda request: self._access.allows(request, Scope.READ))
 
     def _application(self) -> web.Application:
         app = web.Application(middlewares=[self._handle_errors], client_max_size=BODY_BYTES_MAX)
@@ -244,14 +251,15 @@ class WebServer:
         return app
 
     async def _dispatch(self, route: Route, request: web.Request) -> web.StreamResponse:
-        request[PERSON] = self._access.person(request)
-        request[CALLER] = self._access.admit(request, route.scope) if route.scope else ""
+        await self._admit(route, request)
         if route.is_priority:
             return await self._call(route, request)
         if route.bytes_max != BODY_BYTES_MAX:
             request = request.clone(client_max_size=route.bytes_max)
         # A request counts only once it is complete, so that slow senders cannot use up the limit.
         await receive_body(request)
+        if request.body_exists:  # the token may have been revoked while it was sent
+            await self._admit(route, request)
         if self._requests >= self._requests_max:
             self._counters.refused_total += 1
             return error_response(
@@ -262,6 +270,12 @@ class WebServer:
             return await self._call(route, request)
         finally:
             self._requests -= 1
+
+    async def _admit(self, route: Route, request: web.Request) -> None:
+        if route.scope:
+            await self._access.prepare(request)
+        request[PERSON] = self._access.person(request)
+        request[CALLER] = self._access.admit(request, route.scope) if route.scope else ""
 
     async def _call(self, route: Route, request: web.Request) -> web.StreamResponse:
         with self._listener.busy(request):
@@ -278,7 +292,7 @@ class WebServer:
             return await handler(request)
         except Denied as denied:
             headers = {"WWW-Authenticate": 'Bearer realm="watchtower"'} if denied.status == 401 else {}
-            code = "not allowed" if denied.status == 403 else "token needed"
+            code = {401: "token needed", 403: "not allowed", 503: "not ready"}[denied.status]
             form = None if self._is_public(request) else self._login.denied(request, denied)
             return form or error_response(denied.status, code, denied.detail, headers)
         except HttpError as error:
@@ -304,6 +318,8 @@ class WebServer:
         response.headers.update(SECURITY_HEADERS | own)
         if self._is_public(request):
             return
+        if response.status == 404:  # a command may have a file with another path than this process serves
+            response.headers["X-Watchtower-Base-Path"] = self._base_path or "/"
         snap = self._snapshot()
         response.headers["X-Watchtower-Peer"] = snap.settings.me
         response.headers["X-Watchtower-Leader"] = snap.cluster.leader
@@ -314,8 +330,11 @@ class WebServer:
         """Poll for changes that have no log entry, such as a lost quorum, and publish them."""
         snap = self._snapshot()
         cluster, reasons = snap.cluster, ineligibility(snap)
+        polls = count()
         while not self._stopping.is_set():
             try:
+                if next(polls) % _LOGINS_EVERY_POLLS == 0:
+                    self._end_denied_streams()
                 cluster, reasons = self._publish_cluster(cluster, reasons)
             except Exception:  # the root of a task that must outlive a failed poll
                 self._counters.failed_total += 1

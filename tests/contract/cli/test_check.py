@@ -220,7 +220,7 @@ def test_a_channel_that_cannot_work_is_an_error_with_its_line(folder: Path) -> N
     )
     done = in_process("check", cwd=folder)
     assert done.returncode == 1
-    for place in (":2: notify.chat: ", ":3: notify.team: ", ":5: notify.mail: ", ":6: notify.talk: "):
+    for place in (":2:3: notify.chat: ", ":3:3: notify.team: ", ":5:3: notify.mail: ", ":6:3: notify.talk: "):
         assert f"watchtower.yaml{place}" in done.stderr
     assert done.stderr.rstrip().endswith("watchtower.yaml: 4 errors")
     assert "bar-secret" not in done.stderr + done.stdout

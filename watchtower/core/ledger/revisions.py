@@ -163,6 +163,13 @@ def without_pending(state: State, reason: str, at_wall: float) -> State:
     return _decided(state, replace(revision, refusal=reason), RevisionStage.REFUSED, at_wall)
 
 
+def with_text_in_force(state: State, text_hash: str) -> State:
+    """The state with another text for the revision in force. Only a restore does that."""
+    current = in_force(state.revisions)
+    history = (replace(one, text_hash=text_hash) if one is current else one for one in state.revisions or ())
+    return replace(state, revisions=tuple(history))
+
+
 def _at(state: State, number: int, stage: RevisionStage) -> Revision | None:
     revision = pending(state.revisions)
     return revision if revision and (revision.number, revision.stage) == (number, stage) else None

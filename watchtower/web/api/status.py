@@ -238,7 +238,7 @@ def status_doc(
             reload_error=snap.reload_error,
             accepts_alerts=snap.settings.prometheus is not None,
             revision=snap.revision.number,
-            revision_warnings=(f"{snap.revision.warning}.",) if snap.revision.warning else (),
+            revision_warnings=_configuration_warnings(snap),
         ),
         alarms=alarms(snap),
         summary=_summary(services, incidents),
@@ -403,3 +403,9 @@ def _drill(snap: Snapshot) -> Iterator[Alarm]:
         at = utc(since_wall, "%Y-%m-%d %H:%M")
         text = f"The fire drill of {at} on {channel} was not confirmed."
         yield Alarm(kind="drill", text=text, channel=channel)
+
+
+def _configuration_warnings(snap: Snapshot) -> tuple[str, ...]:
+    errors = listed(snap.settings.errors, 3)
+    warnings = (snap.revision.warning, errors and f"the configuration runs in spite of errors: {errors}")
+    return tuple(f"{one}." for one in warnings if one)

@@ -137,7 +137,7 @@ class StatusPages:
         if snap.settings is not self._settings:
             self._settings, self._sites = snap.settings, {}
         page, site = snap.settings.status_pages.get(name), self._sites.get(name)
-        if page is None:
+        if page is None or name in snap.settings.http.hidden_pages:
             # No suggestion: the names of the other pages may be meant for other customers.
             raise NotFound("there is no such status page")
         if site is None or snap.now.boot >= site.until_boot or snap.state.posts is not site.posts:

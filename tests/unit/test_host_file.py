@@ -1,0 +1,173 @@
+"""What a host makes of a revision: the cluster's secret, peers that have left, backups, rules of access."""
+
+from __future__ import annotations
+
+import pytest
+
+from watchtower.cluster.texts import Current
+from watchtower.config.masking import parsed
+from watchtower.config.placeholders import (
+    PLACEHOLDER,
+    mask,
+    mask_for_backup,
+    restored,
+    unmask,
+    without_cluster_secret,
+)
+from watchtower.core.access_rules import grant_hashes
+from watchtower.errors import ConfigError
+from watchtower.host_file import HostFile
+
+SECRET = "7c1d0a93be5f48e2a6b1c0d94e7f2a385b6c9d01e2f3a4b5"
+OLD, NEW, OPS = (f"{name}-0123456789abcdef" for name in ("old", "new", "ops"))
+LOCAL = f"""\
+cluster:
+  name: prod
+  secret: {SECRET}
+  peers:
+    a: {{raft: '127.0.0.1:1', http: 'http://127.0.0.1:2'}}
+    c: {{raft: '127.0.0.1:3', http: 'http://127.0.0.1:4', zone: west}}
+allow: {{files: [.]}}
+notify: {{chat: 'json://127.0.0.1/hook'}}
+status_pages: {{shop: {{title: Shop, services: {{db: Database, web: Web}}}}}}
+http:
+  ping_key: ping-0123456789abcdef
+  tokens: {{jane: {{scope: admin, token: {OLD}}}, ops: {{scope: admin, token: {OPS}}}}}
+services:
+  db: tcp://127.0.0.1:5
+  web: tcp://127.0.0.1:6
+"""
+UNRUNNABLE = "  needy: http://127.0.0.1/${GONE}\n"
+
+
+@pytest.fixture
+def host(tmp_path) -> HostFile:
+    """Peer a, which has the secret in a second variable too."""
+    (tmp_path / "watchtower.yaml").write_text(LOCAL)
+    return HostFile(path=tmp_path / "watchtower.yaml", peer="a", environ={"COPY": SECRET})
+
+
+def started(host: HostFile, text: str | None, **current):
+    """The start with this text stored as revision 7."""
+    return host.start(
+        lambda _: (Current(number=7, text_hash="7", **current), lambda _: text and text.encode())
+    )
+
+
+def tokens(start) -> list[str]:
+    """What it accepts."""
+    return [one.token.reveal() for one in start.settings.http.tokens]
+
+
+@pytest.mark.parametrize(
+    "body", ["${COPY}", "${file:watchtower.yaml}", PLACEHOLDER.search(mask(LOCAL))[0], "*s"]
+)
+def test_no_revision_reaches_the_secret(host, body) -> None:
+    """Not by another variable, a file that holds it, its placeholder or an alias."""
+    shown = mask(LOCAL).replace("secret: ", "secret: &s ")
+    edited = f"{shown}  leak:\n    url: http://127.0.0.1/\n    method: POST\n    body: {body}\n"
+    with pytest.raises(ConfigError, match=r"secret of the cluster|no secret for this") as refused:
+        host.load(unmask(edited, LOCAL))
+    assert SECRET not in str(refused.value)
+
+
+def test_a_secret_that_has_left_the_file_is_protected_until_the_restart(host) -> None:
+    """The links still use it."""
+    host.load(None)
+    host.path.write_text(LOCAL.replace(SECRET, SECRET[::-1]))
+    with pytest.raises(ConfigError, match="secret of the cluster"):
+        host.load(LOCAL + "  leak: http://127.0.0.1/${COPY}\n")
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        "watchdog: {peers: {c: 'http://127.0.0.1/dog'}}",
+        "routes: [{match: {service: peer/c}, notify: chat}]",
+        "routes: [{match: {zone: west}, notify: chat}]",
+        "maintenance: [{match: {service: peer/c}, cron: '0 2 * * 0', for: 1h}]",
+        "chaos: {partition: {action: partition c}}",
+    ],
+)
+def test_a_revision_in_force_outlives_the_peers_that_it_names(host, more) -> None:
+    """The same text is refused as a new revision."""
+    text = f"{LOCAL}  added: tcp://127.0.0.1:7\n{more}\n"
+    assert host.load(text).errors == ()
+    host.path.write_text(LOCAL.replace("    c:", "    d:").replace(", zone: west", ""))
+    start = started(host, text)
+    assert ("added" in start.settings.services, len(start.settings.errors)) == (True, 1)
+    with pytest.raises(ConfigError, match="1 error"):
+        host.load(text)
+
+
+def test_a_peer_that_cannot_run_a_revision_has_its_rules(host) -> None:
+    """Its new token works, and what it closes is closed: reading, the old ping key, a row of a page."""
+    text = (
+        LOCAL.replace(OLD, NEW)
+        .replace(OPS, "'${GONE}'")
+        .replace("ping-", "pong-")
+        .replace("db: Database, ", "")
+    )
+    start = started(host, text.replace("http:\n", "http:\n  anonymous_read: false\n"))
+    http = start.settings.http
+    assert (start.text, tokens(start), http.anonymous_read, http.hidden_pages) == (
+        None,
+        [NEW],
+        False,
+        ("shop",),
+    )
+    assert http.ping_key.reveal().startswith("pong-")
+    assert started(host, LOCAL + UNRUNNABLE).settings.http == host.load(None).http
+
+
+def test_without_the_text_only_what_was_recorded_is_granted(host) -> None:
+    """The record is of the revision that ran, and says nothing of a newer one."""
+    hashes = grant_hashes(host.load(LOCAL.replace(OLD, NEW)).http)
+    assert tokens(started(host, None, token_hashes=hashes)) == [OPS]
+    for start in (started(host, None), started(host, None, token_hashes=hashes, newer=(8, "8"))):
+        http = start.settings.http
+        assert (http.tokens, http.anonymous_read, http.ping_key) == ((), False, None)
+
+
+def after_restore(host: HostFile, backed_up: str, original: str):
+    """The start after a restore on a host whose secret was rotated."""
+    assert not any(secret in backed_up for secret in (SECRET, OLD, NEW, OPS))
+    host.path.write_text(LOCAL.replace(SECRET, SECRET[::-1]))
+    return started(host, restored(backed_up, "salt", host.text(), original.__eq__))
+
+
+def test_a_backup_restores_the_very_text_after_a_rotation(host) -> None:
+    """A revision is stored without the cluster's secret."""
+    text = without_cluster_secret(LOCAL, parsed(LOCAL))
+    assert SECRET not in text
+    assert after_restore(host, mask_for_backup(text, "salt"), text).text == text
+
+
+def test_a_restore_runs_what_it_has_the_secrets_for(host) -> None:
+    """The local file has a revoked token under the name of the new one, and lacks a password."""
+    text = LOCAL.replace(OLD, NEW) + "  added: tcp://127.0.0.1:7\n  private: http://u:pw@127.0.0.1/\n"
+    start = after_restore(host, mask_for_backup(text, "salt"), text)
+    assert (tokens(start), start.settings.paused, "added" in start.settings.services) == (
+        [OPS],
+        ("private",),
+        True,
+    )
+    assert [one.partition(":")[0] for one in start.settings.errors] == [
+        "http.tokens.jane.token",
+        "services.private",
+    ]
+
+
+def test_a_backup_of_an_earlier_release_proves_all_of_its_tokens_or_none(host) -> None:
+    """It has only the hash of the whole text."""
+    assert restored(mask(LOCAL), "salt", LOCAL, LOCAL.__eq__) == LOCAL
+    text = LOCAL.replace(OLD, NEW)
+    start = after_restore(host, mask(text), text)
+    assert (start.trouble, tokens(start)) == ("", [])
+
+
+def test_a_placeholder_is_never_a_token(host) -> None:
+    """As after `config show > watchtower.yaml`."""
+    host.path.write_text(mask(LOCAL[LOCAL.index("notify:") :]))
+    start = host.start()
+    assert (tokens(start), start.settings.http.ping_key, len(start.settings.errors)) == ([], None, 4)

@@ -1,0 +1,101 @@
+"""Who may do what over HTTP, apart from the rest of a configuration.
+
+A peer that cannot run the revision in force goes on probing with older settings, but under that revision's
+rules of access. What it cannot find out about them is denied.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Iterator
+from enum import Enum, auto
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from watchtower.core.secret import Secret
+from watchtower.core.settings import HttpSettings, Settings, Token
+
+HOST_TOKEN_PREFIX: Final = "host-"  # noqa: S105 - only tells the peer when to look for one
+
+
+class Knowledge(Enum):
+    """What a peer knows of the rules in force."""
+
+    KNOWN = auto()
+    CHANGING = auto()
+    """Its ledger has a revision that it has not read yet."""
+    JOINING = auto()
+    """It has no ledger, and is about to get it."""
+    NO_LEDGER = auto()
+
+
+class AccessRules(Struct, frozen=True, kw_only=True):
+    """The keys of `http` that grant something, and the services and groups of each status page."""
+
+    tokens: tuple[Token, ...] = ()
+    anonymous_read: bool = False
+    ping_key: Secret | None = None
+    trusted_proxies: tuple[str, ...] = ()
+    route53: tuple[str, ...] = ()
+    pages: dict[str, tuple[frozenset[str], frozenset[str]]] = {}
+
+
+class HostToken(Struct, frozen=True):
+    """An admin token for one peer, which an operator on its host has put into the data folder."""
+
+    token: str
+    until_wall: float
+
+
+def under_rules(settings: Settings, rules: AccessRules) -> Settings:
+    """`settings` with other rules. Its status pages stay, or their channels would get alerts."""
+    hidden = tuple(
+        name
+        for name, page in settings.status_pages.items()
+        if (public := rules.pages.get(name)) is None
+        or not (public[0].issuperset(dict(page.services)) and public[1].issuperset(dict(page.groups)))
+    )
+    http = replace(
+        settings.http,
+        tokens=rules.tokens,
+        anonymous_read=rules.anonymous_read,
+        ping_key=rules.ping_key,
+        trusted_proxies=rules.trusted_proxies,
+        route53=rules.route53,
+        hidden_pages=hidden,
+    )
+    return replace(settings, http=http)
+
+
+def grant_hashes(http: HttpSettings) -> tuple[str, ...]:
+    """What a peer stores of its rules, for the case that their text is lost."""
+    return (
+        *(_hash(one.scope, one.token) for one in http.tokens),
+        *([_hash("ping", http.ping_key)] if http.ping_key else []),
+        *([_hash("read", None)] if http.anonymous_read else []),
+    )
+
+
+def recalled(http: HttpSettings, hashes: Collection[str]) -> AccessRules:
+    """Those grants of `http` that are among the `grant_hashes` of other settings."""
+    return AccessRules(
+        tokens=tuple(one for one in http.tokens if _hash(one.scope, one.token) in hashes),
+        anonymous_read=_hash("read", None) in hashes,
+        ping_key=http.ping_key if _hash("ping", http.ping_key) in hashes else None,
+    )
+
+
+def new_grants(old: HttpSettings, new: HttpSettings) -> Iterator[str]:
+    """What `new` accepts and `old` does not, by name."""
+    kept = recalled(new, grant_hashes(old))
+    yield from (f"token {one.name} ({one.scope})" for one in new.tokens if one not in kept.tokens)
+    if new.ping_key and old.ping_key and not kept.ping_key:
+        yield "another ping key"
+    if new.anonymous_read and not kept.anonymous_read:
+        yield "reading without a token"
+
+
+def _hash(scope: str, secret: Secret | None) -> str:
+    return hashlib.sha256(f"{scope} {secret.reveal() if secret else ''}".encode()).hexdigest()
