@@ -5,6 +5,7 @@ from __future__ import annotations
 import html
 import json
 import re
+import signal
 import urllib.error
 import urllib.parse
 import urllib.request
@@ -12,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from support.cli.commands import in_process, refusing_address
-from support.cluster.processes import ADMIN_TOKEN, TESTS, Cluster, running
+from support.cluster.processes import ADMIN_TOKEN, TESTS, Cluster, running, wait_for
 
 from watchtower.host_file import HostFile
 
@@ -82,9 +83,9 @@ def by_reload(peer, text: str) -> str:
 def by_editor(peer, text: str) -> str:
     """The page that comes back from the editor."""
     form = urllib.parse.urlencode({"text": text, "base": 0}).encode()
-    request = urllib.request.Request(
+    request = urllib.request.Request(  # noqa: S310 - http
         f"{peer.url}/config/file", form, {"Authorization": f"Bearer {ADMIN_TOKEN}"}
-    )  # noqa: S310 - http
+    )
     with urllib.request.urlopen(request, timeout=30) as page:  # noqa: S310 - http
         return html.unescape(re.sub("<[^>]*>", "", page.read().decode()))
 
@@ -143,3 +144,35 @@ def test_what_a_release_started_with_is_a_warning_where_a_peer_must_start(peer, 
     assert started.cautions == (f"{file}:1: {error}",)
     file.write_text(file.read_text() + "services: {db: 'tcp://127.0.0.1:1'}\n")
     assert "db" in host.reload(None, started).services
+
+
+FAILING_SWITCH = """
+from watchtower.cli.main import main
+from watchtower.notify.dispatcher import Dispatcher
+reload = Dispatcher.reload
+Dispatcher.reload = lambda self, settings: 1 / 0 if "fatal" in settings.services else reload(self, settings)
+main()
+"""
+
+
+def test_no_reload_ends_a_peer(tmp_path: Path) -> None:
+    """Neither signals while it starts, nor a defect in the middle of the switch."""
+    cluster = Cluster(tmp_path, services=f"db: tcp://{refusing_address()}", notify="{}", names=("a",))
+    cluster.program = ["-c", FAILING_SWITCH]
+    cluster.start()
+    try:
+        status = Path(f"/proc/{cluster.processes['a'].pid}/status")
+        wait_for(
+            lambda: re.search(r"Sig(Ign|Cgt):\s\w+[13579bdf]\n", status.read_text()),
+            30,
+            "SIGHUP is handled",
+            0.005,
+        )
+        wait_for(lambda: cluster.signal("a", signal.SIGHUP) or cluster.is_true("a", "/readyz"), 30, "ready")
+        assert "Traceback" not in cluster.log("a")
+        text = cluster.file("a").read_text().replace("  db:", "  fatal:")
+        assert "switching to it failed (ZeroDivisionError)" in by_reload(cluster, text)
+        cluster.wait_verdict("db", "down")
+        assert cluster.stop() == {"a": 0}
+    finally:
+        cluster.kill()

@@ -334,8 +334,10 @@ def test_a_revoked_token_stays_out_of_a_replaced_host(cluster: Revised) -> None:
     cluster.file("c").write_text(with_token(cluster.file("c").read_text(), old))
     cluster.start("c")
     assert at_c(old, new, ADMIN_TOKEN) == [401, 401, 401]
+    replaced = cluster.must("cluster", "token", peer="c", name=True).strip()
+    assert at_c(replaced) == [200]
     host = cluster.must("cluster", "token", peer="c", name=True).strip()
-    assert at_c(host, host + "0") == [200, 401]
+    assert at_c(replaced, host) == [401, 200]
     cluster.start("a", "b")
     seen = set()
     wait_for(lambda: seen.update(at_c(old)) or at_c(new) == [200], 60, "c has the rules", every_s=0.01)

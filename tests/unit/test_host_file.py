@@ -86,7 +86,7 @@ def test_a_secret_that_has_left_the_file_is_protected_until_the_restart(host) ->
         "routes: [{match: {service: peer/c}, notify: chat}]",
         "routes: [{match: {zone: west}, notify: chat}]",
         "maintenance: [{match: {service: peer/c}, cron: '0 2 * * 0', for: 1h}]",
-        "chaos: {partition: {action: partition c}}",
+        "chaos: {kill-peer: {action: kill-peer c}}",
     ],
 )
 def test_a_revision_in_force_outlives_the_peers_that_it_names(host, more) -> None:
@@ -145,15 +145,17 @@ def test_a_backup_restores_the_very_text_after_a_rotation(host) -> None:
 
 def test_a_restore_runs_what_it_has_the_secrets_for(host) -> None:
     """The local file has a revoked token under the name of the new one, and lacks a password."""
-    text = LOCAL.replace(OLD, NEW) + "  added: tcp://127.0.0.1:7\n  private: http://u:pw@127.0.0.1/\n"
+    text = LOCAL.replace(OLD, NEW) + "  private: http://u:pw@127.0.0.1/\n"
+    text += "  added: {url: 'tcp://127.0.0.1:7', runbook: 'https://wiki.test/db#down'}\n"
     start = after_restore(host, mask_for_backup(text, "salt"), text)
     assert (tokens(start), start.settings.paused, "added" in start.settings.services) == (
         [OPS],
         ("private",),
         True,
     )
-    assert [one.partition(":")[0] for one in start.settings.errors] == [
+    assert sorted(one.partition(":")[0] for one in start.settings.errors) == [
         "http.tokens.jane.token",
+        "services.added.runbook",
         "services.private",
     ]
 
@@ -171,3 +173,11 @@ def test_a_placeholder_is_never_a_token(host) -> None:
     host.path.write_text(mask(LOCAL[LOCAL.index("notify:") :]))
     start = host.start()
     assert (tokens(start), start.settings.http.ping_key, len(start.settings.errors)) == ([], None, 4)
+
+
+@pytest.mark.parametrize("zone", ["America/New_York", "Pacific/Kiritimati"])
+def test_maintenance_for_ever_is_valid_in_every_zone(host, zone) -> None:
+    """The first and the last day of the calendar."""
+    window = f"match: {{service: db}}, start: 0001-01-01 00:00, end: 9999-12-31 23:59, tz: {zone}"
+    (found,) = host.load(f"{LOCAL}maintenance: [{{{window}}}]\n").maintenance
+    assert found.start_wall < 0 < 2**37 < found.end_wall

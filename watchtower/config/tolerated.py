@@ -21,6 +21,23 @@ from watchtower.core.keys import Fault, InvalidValue, KeyPath
 from watchtower.core.settings import HttpSettings
 
 IS_PLACEHOLDER: Final = "this is a placeholder, not the secret"
+_FOR_ALERTS: Final = ("notify", "watchdog", "cluster")
+"""Without a secret of these, alerts would be lost or false. The local file is the better choice then."""
+_DESCRIPTIVE: Final = frozenset(
+    (
+        "title",
+        "runbook",
+        "dashboard",
+        "labels",
+        "owner",
+        "people",
+        "account",
+        "mitigation",
+        "template",
+        "mention",
+    )
+)
+"""Keys of services and channels that work without the query of a link, or the start of an address."""
 _LOCAL_SECTIONS: Final = frozenset(key[0] for key in LOCAL_KEYS)
 
 
@@ -31,11 +48,11 @@ def check_placeholders(sources: Sources, tree: Table, content: dict[str, Any], f
     for path, scalar in scalars(tree):
         if not PLACEHOLDER.search(scalar.written or ""):
             continue
-        # Without a channel or the watchdog, alerts would be lost unnoticed.
-        is_tolerated = not sources.has_revision or path[0] in ("http", "services", "chaos")
+        is_needed = sources.has_revision and not _DESCRIPTIVE.intersection(path[2:3])
         fix = "write the secret itself, or ${VAR}"
-        if sources.has_revision and _leave_out(path, content):
+        if is_needed and _leave_out(path, content):
             fix += "; until then what needs it is paused"
+        is_tolerated = not (is_needed and path[0] in _FOR_ALERTS)
         faults.at(path, InvalidValue(IS_PLACEHOLDER, fix), is_tolerated=is_tolerated)
 
 

@@ -220,5 +220,7 @@ def latest_wall(local: datetime, timezone: str) -> float:
 
 
 def _readings(local: datetime, zone: ZoneInfo) -> tuple[float, float]:
+    # People write the first or last day for "always". No zone may shift those out of the calendar.
+    local = min(max(local, datetime.min + timedelta(days=3)), datetime.max - timedelta(days=3))  # noqa: DTZ901 - local times
     first, second = (local.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1))
     return first.timestamp(), second.timestamp()

@@ -15,6 +15,7 @@ from watchtower.core.revisions import Revision, RevisionStage, in_force, pending
 
 AWAY_S: Final = 29.9
 """Thirty seconds by a clock that drifts."""
+EXPIRED_S: Final = 65.0
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:
@@ -62,6 +63,9 @@ def _without_consent(history: History, revision: Revision, base: int) -> Iterato
             # A peer may come back while the command is under way.
             text = c.encode(applied.entry)
             decided = min(one.at for one in history.proposals if one.text == text)
+            age_s = decided - _proposed_at(history, revision)
+            if age_s > EXPIRED_S and all(spell.what != "clock" for spell in history.spells):
+                yield f"{name} was accepted {age_s:.0f} s after its proposal"
             recent = (one.entry for one in log if decided - AWAY_S < one.at < decided - 3.0)
             living = {entry.by for entry in recent if isinstance(entry.command, c.Report)}
             for peer in sorted(living & set(revision.away)):

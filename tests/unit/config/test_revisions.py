@@ -46,7 +46,7 @@ def revised(folder: Path, text: str | None) -> Settings:
     """Load `text` on a host with LOCAL, its files, and links that lead out of the allowed folders."""
     for name in ("bin/check", "open/token", "opener/token", "named", "ca.pem", "cluster.secret"):
         (folder / name).parent.mkdir(exist_ok=True)
-        (folder / name).write_text("5f1c9a0be7d24c83a6b1f09e8d7c3b2a41d6")
+        (folder / name).write_text("5f1c9a0be7d24c83a6b1f09e8d7c3b2a41d6" if "secret" in name else "other")
     for name in ("bin/link", "open/link"):
         (folder / name).unlink(missing_ok=True)
         (folder / name).symlink_to(folder / "opener/token")
