@@ -79,11 +79,12 @@ class NoAnswerError(Exception):
 
 
 class RefusedError(NoAnswerError):
-    """A peer answered with an error; the text is its reason, `status` the HTTP status."""
+    """A peer answered with an error; the text is its reason, `status` the HTTP status, `doc` the body."""
 
-    def __init__(self, status: int, text: str) -> None:
+    def __init__(self, status: int, text: str, doc: dict[str, Any] | None = None) -> None:
         super().__init__(text)
         self.status = status
+        self.doc = doc or {}
 
 
 def client_options(callback: Callback) -> Callback:
@@ -312,7 +313,7 @@ class Peers:
             with self._open(request, timeout_s) as response:
                 body: bytes = response.read(bytes_max + 1)
         except urllib.error.HTTPError as error:
-            raise RefusedError(error.code, _refusal(error)) from None
+            raise _refusal(error) from None
         except (OSError, ValueError, http.client.HTTPException) as error:
             raise NoAnswerError(network_error_text(error, timeout_s)) from None
         if len(body) > bytes_max:
@@ -346,13 +347,13 @@ def network_error_text(error: Exception, timeout_s: float) -> str:
     return clean(str(getattr(cause, "strerror", None) or cause).lower())
 
 
-def _refusal(error: urllib.error.HTTPError) -> str:
+def _refusal(error: urllib.error.HTTPError) -> RefusedError:
     """Why a peer refused: its `detail`, or the HTTP status when it sent none."""
     try:
-        detail = json.loads(error.read(65_536)).get("detail", "")
-    except (OSError, ValueError, AttributeError):
-        detail = ""
-    return clean(str(detail)) or f"HTTP {error.code}"
+        doc = dict(json.loads(error.read(65_536)))
+    except (OSError, ValueError, TypeError):
+        doc = {}
+    return RefusedError(error.code, clean(str(doc.get("detail", ""))) or f"HTTP {error.code}", doc)
 
 
 def _json(body: bytes) -> Any:

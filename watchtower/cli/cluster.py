@@ -8,7 +8,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable, Sequence
-from http import HTTPStatus
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
@@ -322,8 +322,10 @@ class Resize:
 
     def check_files(self) -> None:
         """Raise NoAnswerError if a future member that answers has other peers in its file."""
-        urls = [self._admin.url_of(name, self.doc) for name in self.target]
-        docs = self._admin.documents([url for url in urls if url])
+        docs = []
+        for name in self.target:
+            with suppress(NoAnswerError):
+                docs.append(self._admin.newcomer(name, self.doc))
         old = [doc["peer"] for doc in docs if set(doc["file_peers"]) != set(self.target)]
         if old:
             raise NoAnswerError(
@@ -361,7 +363,7 @@ class Resize:
     def _check_new_peer(self, name: str) -> str:
         """Check that the peer has started with an empty data folder and is connected to the leader."""
         try:
-            doc = self._admin.at(name, self.doc).get(CLUSTER)
+            doc = self._admin.newcomer(name, self.doc)
         except NoAnswerError as error:
             return f"{name} to answer: start it with an empty data folder ({error})"
         if doc["peer"] != name or doc["cluster"] != self.doc["cluster"]:
@@ -444,20 +446,25 @@ class AdminClient:
         docs = []
         for url in dict.fromkeys(urls):
             try:
-                doc = _cluster_document(self._ask(url))
+                doc = _cluster_document(self.peers.only(url).get(CLUSTER))
             except NoAnswerError:
                 continue
             self._answered[doc["peer"]] = url
             docs.append(doc)
         return docs
 
-    def _ask(self, url: str) -> Any:
+    def newcomer(self, name: str, doc: dict[str, Any]) -> Any:
+        """The cluster document of peer `name`, or while it accepts no token the part that is in `/readyz`."""
+        peer = self.at(name, doc)
         try:
-            return self.peers.only(url).get(CLUSTER)
-        except RefusedError as error:
-            if error.status != HTTPStatus.UNAUTHORIZED:
-                raise
-        return Peers([url]).get(CLUSTER)  # a peer that waits to be added accepts no token yet
+            return _cluster_document(peer.get(CLUSTER))
+        except RefusedError:
+            try:
+                peer.get("/readyz")
+            except RefusedError as unready:
+                if "joining" in unready.doc:
+                    return unready.doc["joining"]
+            raise
 
     def latest(self) -> dict[str, Any]:
         """The cluster document of the most up-to-date peer. Raises NoAnswerError when none answers."""

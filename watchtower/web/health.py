@@ -71,7 +71,9 @@ class Health:
         namesakes = {"namesakes": snap.cluster.namesakes} if snap.cluster.namesakes else {}
         # Lets other peers name the sections in which two configurations differ.
         config = snap.settings.section_hashes
-        return _health(snap, status, snap.ready_reason or warning, checks, config=config, **namesakes)
+        return _health(
+            snap, status, snap.ready_reason or warning, checks, config=config, **namesakes, **_joining(snap)
+        )
 
     @route("GET", "/leader", None, HEALTH_JSON, is_priority=True, also=(503,))
     async def leader(self, _request: web.Request) -> web.Response:
@@ -105,6 +107,21 @@ class Health:
         what = f"in a quorum: {cluster.stall_reason}" if cluster.stall_reason else "in a quorum"
         sync_s = round(cluster.sync_s, 3)
         return _role_response(cluster.has_quorum, what, "", can_speak=snap.can_notify, sync_s=sync_s, **more)
+
+
+def _joining(snap: Snapshot) -> dict[str, object]:
+    """What `cluster resize` asks of a new peer, which accepts no token yet."""
+    if not snap.cluster.quarantine:
+        return {}
+    doc = {
+        "peer": snap.settings.me,
+        "cluster": snap.settings.cluster.name,
+        "file_peers": snap.settings.cluster.peer_names,
+        "counted": snap.cluster.members,
+        "quarantine": snap.cluster.quarantine,
+        "peers": [{"name": name, "linked": is_up} for name, is_up in snap.cluster.links.items()],
+    }
+    return {"joining": doc}
 
 
 def _check(status: str, unit: str, value: float | str) -> dict[str, object]:
