@@ -37,6 +37,7 @@ from watchtower.core.settings import (
     Settings,
     WithoutQuorum,
 )
+from watchtower.core.status_pages import StatusPage
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
 from watchtower.probes.kinds.tcp import TcpTarget
 
@@ -127,6 +128,7 @@ def _with_all_features(plain: Settings) -> Settings:
         prometheus=PrometheusSettings(labels=("pod",)),
         routes=(Route(match=(Matcher(label="pod", patterns=("*",)),), notify=("pager", "hook")),),
         escalations={"duty": steps},
+        status_pages={"pub": StatusPage(name="pub", title="Shop", services=(("db", plain.config_hash),))},
         rotations={ROTATION: Rotation(people=("pager", "standby"), weekday=0, minute=0, timezone="UTC")},
     )
 

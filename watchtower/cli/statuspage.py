@@ -13,6 +13,7 @@ import msgspec
 from watchtower.cli.client import Client, NoAnswerError, RefusedError, client_options, user_name
 from watchtower.cli.output import fail, print_json, print_table, time_text
 from watchtower.core.formatting import clean, duration, plural
+from watchtower.core.post_text import clean_line
 from watchtower.core.posts import TEXT_MAX, TITLE_MAX, PostStatus
 from watchtower.web.statuspage import render
 from watchtower.web.statuspage.document import PublicPage, PublicStatus
@@ -47,7 +48,7 @@ def post(*, page: str, client: Client, as_json: bool, **body: Any) -> None:
     if as_json:
         print_json(doc)
         return
-    made = {key: clean(str(value)) for key, value in doc["post"].items()}
+    made = {key: clean_line(str(value), TEXT_MAX) for key, value in doc["post"].items()}
     done = "Already posted" if doc["is_repeat"] else "Posted"
     click.echo(f"{done} {made['id']} on {client.writer.urls[0]}/status/{page}")
     click.echo(f"{made['status'].capitalize()}: {made['title']}")
@@ -87,7 +88,7 @@ def delete(*, page: str, id_: str, client: Client, as_json: bool) -> None:
     if as_json:
         print_json(doc)
     else:
-        click.echo(f"Deleted: {clean(str(doc['text']))}")
+        click.echo(f"Deleted: {clean_line(str(doc['text']), TEXT_MAX)}")
 
 
 @statuspage.command("export")

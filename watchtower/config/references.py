@@ -58,6 +58,7 @@ def check_references(content: Mapping[str, Any], faults: Faults) -> None:
     _check_needs(content, faults)
     _check_parts(content, faults)
     _check_watchdog(content, faults)
+    _check_former_names(content, faults)
     _check_status_pages(content, faults)
     _check_public_channels(content, faults)
 
@@ -501,6 +502,19 @@ def _check_watchdog(content: Mapping[str, Any], faults: Faults) -> None:
                 InvalidValue(what, faults.suggestions.among(name, peers)),
                 at_key=True,
             )
+
+
+def _check_former_names(content: Mapping[str, Any], faults: Faults) -> None:
+    """The history of a name belongs to one service."""
+    services, heirs = _mapping(content, "services"), dict[str, str]()
+    for name, entry in services.items():
+        for here, former in _one_or_more(_mapping(entry).get("formerly"), ("services", name, "formerly")):
+            if former in services:
+                fix = "name one that is no longer under `services:`"
+                faults.at(here, InvalidValue("a service still has this name", fix))
+            elif heirs.setdefault(former, name) != name:
+                what = f"this is a former name of `{shown_key(heirs[former])}` already"
+                faults.at(here, InvalidValue(what, "keep it for one service"))
 
 
 def _check_status_pages(content: Mapping[str, Any], faults: Faults) -> None:

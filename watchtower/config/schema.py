@@ -442,6 +442,9 @@ def build_settings(values: Keys, me: str, config_hash: str) -> Settings:
         me=me,
         config_hash=config_hash,
         paused=paused,
+        paused_services={
+            name: build_service(name, values["services"][name], defaults, ()) for name in paused
+        },
         default_alert=defaults.get("alert"),
         **storage,
         **fields,

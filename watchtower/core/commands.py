@@ -31,6 +31,7 @@ from watchtower.core.model import (
     Silence,
     Vote,
 )
+from watchtower.core.page_records import Announcement
 from watchtower.core.posts import Post
 from watchtower.core.revisions import PeerAnswer
 from watchtower.core.rotations import Swap
@@ -434,6 +435,19 @@ class AddPost(Struct, frozen=True, kw_only=True, tag="add_post"):
     channels: tuple[str, ...] = ()
 
 
+class RecordPage(Struct, frozen=True, kw_only=True, tag="record_page"):
+    """Change the record of a status page, in which None removes a key, and delete those of `forgotten`."""
+
+    epoch: int
+    gen: int
+    page: str
+    basis: str
+    feed_base: str
+    row_ids: dict[str, str | None] = {}
+    announcements: dict[str, Announcement | None] = {}
+    forgotten: tuple[str, ...] = ()
+
+
 class DeletePost(Struct, frozen=True, kw_only=True, tag="delete_post"):
     """Remove a post from its status page."""
 
@@ -578,6 +592,7 @@ Command = (
     | StartDrill
     | AddPost
     | DeletePost
+    | RecordPage
     | AddSwap
     | EndSwap
     | Ping

@@ -37,6 +37,7 @@ from watchtower.core.commands import (
 )
 from watchtower.core.ledger import alerts, peers
 from watchtower.core.model import Instant, Level, State, distrusts_probes, service_of
+from watchtower.core.publishing.recording import page_records
 from watchtower.core.revisions import is_behind
 from watchtower.core.rollout import rollout
 from watchtower.core.settings import CHANNEL_PREFIX, Settings
@@ -91,6 +92,7 @@ def reconcile(context: Context) -> tuple[tuple[Command, ...], bool]:
         missed_summaries,  # summarize the outages that ended before their alert was sent
         senders,  # assign a live peer to every unfinished notification
         unsendable_tests,  # withdraw test messages that their peer cannot send
+        _page_records,  # record the ids and the maintenance that status pages publish
         expired_silences,  # delete silences that ended a day ago
         _ended_alerts,  # delete alerts from Prometheus that ended a while ago
     )
@@ -237,6 +239,11 @@ def _ended_alerts(context: Context) -> Iterator[Command]:
 def _orphans(context: Context) -> Iterator[Command]:
     if is_config_agreed(context.state):
         yield from orphans(context)
+
+
+def _page_records(context: Context) -> Iterator[Command]:
+    if is_config_agreed(context.state):
+        yield from page_records(context)
 
 
 # Skipping passes

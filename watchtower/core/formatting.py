@@ -66,11 +66,16 @@ def clean(text: str, limit: int = EVIDENCE_TEXT_MAX) -> str:
     Runs of whitespace become one space. `user:pass@` and secrets in a query become `***`. A text that
     had to be cut ends in an ellipsis, which counts towards `limit` characters.
     """
+    line = redact(one_line(text))
+    return line if len(line) <= limit else line[: max(limit - 1, 0)].rstrip() + "…"
+
+
+def one_line(text: str) -> str:
+    """`text` without control or bidi characters, and with one space for each run of whitespace."""
     text = text[:_READ_MAX]
     # Fast path, taken several times a probe: printable text has no class C and no whitespace but spaces.
     visible = text if text.isprintable() else "".join(map(_visible, text))
-    line = redact(" ".join(visible.split()))
-    return line if len(line) <= limit else line[: max(limit - 1, 0)].rstrip() + "…"
+    return " ".join(visible.split())
 
 
 def redact(text: str) -> str:

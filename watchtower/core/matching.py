@@ -52,14 +52,17 @@ def facts(
 ) -> dict[str, str]:
     """The labels of an incident of `subject`."""
     service = settings.services.get(subject)
-    found = dict(service.labels) if service else {}
-    if service and service.group:
-        found["group"] = service.group
+    found = labels_of(service) if service else {}
     if alert:
         found = {"source": "prometheus", **alert.labels}
         found |= {other: found[label] for label, other in _OF_ALERT.items() if label in found}
     found.update(service=subject, severity=severity.value, level=level.value)
     return found
+
+
+def labels_of(service: Service) -> dict[str, str]:
+    """Its labels and its group."""
+    return dict(service.labels, group=service.group) if service.group else dict(service.labels)
 
 
 def fits(matchers: Iterable[Matcher], found: Facts) -> bool:

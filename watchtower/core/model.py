@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from watchtower.core.alerts import Alert
 from watchtower.core.chaos.runs import Run
+from watchtower.core.page_records import PageRecord
 from watchtower.core.posts import Post
 from watchtower.core.revisions import Revision
 from watchtower.core.rotations import Swaps
@@ -855,6 +856,7 @@ class State(Struct, frozen=True, kw_only=True):
     readings: dict[str, Reading] | UnsetType = UNSET
     alerts: dict[str, Alert] | UnsetType = UNSET
     posts: tuple[Post, ...] | UnsetType = UNSET
+    page_records: dict[str, PageRecord] | UnsetType = UNSET
     swaps: Swaps = UNSET
     audit: SentAudit | UnsetType = UNSET
     runs: tuple[Run, ...] | UnsetType = UNSET

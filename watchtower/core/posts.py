@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from enum import StrEnum
 from typing import Final
@@ -15,8 +14,6 @@ TEXT_MAX: Final = 2_000
 TITLE_MAX: Final = 120
 PAGE_PREFIX: Final = "status/"
 """Notifications of posts on the page `customers` have the subject `status/customers`."""
-URL: Final = re.compile(r"(https?://[A-Za-z0-9._~:/?#%&=+,-]*[A-Za-z0-9/=_-])")
-"""What becomes a link in the text of a post."""
 
 
 class PostStatus(StrEnum):

@@ -498,6 +498,13 @@ class Service(Struct, frozen=True, kw_only=True):
             "The error budget that is left is shown with the uptime",
         ),
     ] = None
+    formerly: Annotated[
+        tuple[str, ...],
+        Key(
+            ListOf(Value(read_name, "name"), 10),
+            "earlier names of the service, whose uptime, public history and badges it keeps",
+        ),
+    ] = ()
 
     @property
     def kind(self) -> str:
@@ -514,7 +521,17 @@ class Service(Struct, frozen=True, kw_only=True):
         return other is self or (other is not None and _OF_PROBING(other) == _OF_PROBING(self))
 
 
-_OF_ALERTING: Final = ("title", "group", "runbook", "dashboard", "labels", "severity", "alert", "slo")
+_OF_ALERTING: Final = (
+    "title",
+    "group",
+    "runbook",
+    "dashboard",
+    "labels",
+    "severity",
+    "alert",
+    "slo",
+    "formerly",
+)
 _OF_PROBING: Final = attrgetter(*(name for name in Service.__struct_fields__ if name not in _OF_ALERTING))
 
 
@@ -739,6 +756,8 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     services: dict[str, Service]
     paused: tuple[str, ...] = ()
     """Services with `enabled: false`."""
+    paused_services: dict[str, Service] = {}
+    """The same with their keys, because their past is still shown."""
     parts: dict[str, Part] = {}
     """The components, and services with more on the map than their Service has. Read it through `map_of`."""
     audit: AuditSettings = AuditSettings()
@@ -775,6 +794,25 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     def graph(self) -> Graph:
         """The dependencies between the services."""
         return build_graph({name: one.needs for name, one in self.services.items() if one.needs})
+
+    @cached_property
+    def former_names(self) -> dict[str, tuple[str, ...]]:
+        """`formerly` of each service that has it, paused or not."""
+        services = (*self.services.values(), *self.paused_services.values())
+        return {one.name: one.formerly for one in services if one.formerly}
+
+    @cached_property
+    def _renamed(self) -> dict[str, str]:
+        return {old: name for name, former in self.former_names.items() for old in former}
+
+    def names_of(self, name: str) -> tuple[str, ...]:
+        """The name of a service, and then its former ones."""
+        return (name, *self.former_names.get(name, ()))
+
+    def service_called(self, name: str) -> Service | None:
+        """The service, paused or not, that has or had this name."""
+        name = self._renamed.get(name, name)
+        return self.services.get(name) or self.paused_services.get(name)
 
     @property
     def watched(self) -> list[Service]:

@@ -5,7 +5,7 @@ Degraded and partial count as available. Maintenance, unknown and time without d
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, time, timedelta
 from enum import StrEnum
@@ -22,7 +22,9 @@ from watchtower.core.spans import CLUSTER, DAY_S, Layer, Span, Spans, split, uni
 DAYS_MAX: Final = 90
 WINDOW_MAX_S: Final = DAYS_MAX * DAY_S
 BRIDGED_S: Final = 300
-"""An outage that continues after so long without a status is still the same one."""
+"""An outage that continues after its service was paused for so long is still the same one."""
+_VOTE_S: Final = 5
+"""Time for a vote to reach the history."""
 _HOUR_S: Final = 3_600
 _CACHED_MAX: Final = 50_000
 _AXES_MAX: Final = 32
@@ -110,6 +112,16 @@ class Outage(Struct, frozen=True):
     is_ongoing: bool
 
 
+class MergedOutage(Outage, frozen=True):
+    """Failures without a recovery between them, with the worst of their statuses.
+
+    `unrecovered`: the services that have not been up since. Without any, all had been by `recovered_wall`.
+    """
+
+    recovered_wall: int
+    unrecovered: tuple[str, ...]
+
+
 class Budget(Struct, frozen=True):
     """The downtime that an objective allows in its window, and what is left; negative when overspent."""
 
@@ -133,10 +145,18 @@ class _Axis(Struct):
 class Uptime:
     """The history up to `as_of_wall`. It caches its answers: make a new one when the spans have changed."""
 
-    def __init__(self, spans: Spans | None = None, as_of_wall: float = 0, timezone: str = "UTC") -> None:
+    def __init__(
+        self,
+        spans: Spans | None = None,
+        as_of_wall: float = 0,
+        timezone: str = "UTC",
+        former_names: Mapping[str, tuple[str, ...]] | None = None,
+    ) -> None:
         self._spans = spans or Spans()
         self.as_of_wall = int(as_of_wall)
         self.timezone = timezone
+        self.former_names = {} if former_names is None else former_names
+        """What was recorded under these counts for the service that has them."""
         self._axes: dict[tuple[str, int, int], _Axis] = {}
         self._cached = 0
 
@@ -147,7 +167,11 @@ class Uptime:
 
     def until(self, at_wall: float) -> Uptime:
         """The same history up to an earlier time."""
-        return Uptime(self._spans, at_wall, self.timezone) if at_wall < self.as_of_wall else self
+        return (
+            Uptime(self._spans, at_wall, self.timezone, self.former_names)
+            if at_wall < self.as_of_wall
+            else self
+        )
 
     def window(self, names: Names, window_s: float) -> Period:
         """The last `window_s` seconds."""
@@ -170,22 +194,60 @@ class Uptime:
         found = sorted(((span, one) for one in _FAILING for span in by_status[one][-limit:]), reverse=True)
         return tuple(Outage(*span, status, span[1] == self.as_of_wall) for span, status in found[:limit])
 
-    def merged_outages(self, names: Names, window_s: float, limit: int) -> tuple[Outage, ...]:
-        """As `outages`, but those that adjoin are one, with the worst of their statuses."""
-        by_status = self._worst(names, self._window_axis(window_s))
-        failing = union(span for status in _FAILING for span in by_status[status])
-        gaps = [(end, start) for (_, end), (start, _) in pairwise(failing) if start - end <= BRIDGED_S]
-        _, blind = split(gaps, union((*by_status[Status.UP], *by_status[Status.MAINTENANCE])))
-        merged = union((*failing, *set(gaps).intersection(blind)))[-limit:]
-        # Each part lies within one merged outage. The worst status comes last, and stays.
-        starts = [start for start, _ in merged]
-        worst = {
-            bisect_right(starts, start) - 1: status
-            for status in reversed(_FAILING)
-            for start, _ in by_status[status]
-        }
-        found = [Outage(*span, worst[at], span[1] == self.as_of_wall) for at, span in enumerate(merged)]
-        return tuple(reversed(found))
+    def merged_outages(
+        self, services: Iterable[Service], window_s: float, limit: int
+    ) -> tuple[MergedOutage, ...]:
+        """As `outages`, but those that adjoin are one, as are those between which a service was never up."""
+        axis = self._window_axis(window_s)
+        parts = (one for service in services for one in self._failures(service, axis))
+        runs, until = list[list[MergedOutage]](), -1
+        for part in sorted(parts, key=lambda one: one.from_wall):
+            if part.from_wall > until:
+                runs.append([])
+            runs[-1].append(part)
+            until = max(until, part.to_wall)
+        return tuple(map(_merged, reversed(runs[-limit:])))
+
+    def _failures(self, service: Service, axis: _Axis) -> Iterator[MergedOutage]:
+        """The failing spans of one service. Each reaches to the next, if that continues it."""
+        name = service.name
+        recorded = ((LAYERS[status], one) for status in _FAILING for one in self._recorded_as(name))
+        if not any(self._spans.within(layer, one, axis.edges[0]) for layer, one in recorded):
+            return
+        by_status = self._worst(name, axis)
+        failing = sorted((span, status) for status in _FAILING for span in by_status[status])
+        _, paused = split(axis.watched, union(span for spans in by_status.values() for span in spans))
+        ups = sorted(self._recoveries(service, axis))
+        for place, ((start, end), status) in enumerate(failing, 1):
+            after = bisect_left(ups, end)
+            up_wall = ups[after] if after < len(ups) else 0
+            until = failing[place][0][0] if place < len(failing) else end
+            if 0 < up_wall < until or sum(b - a for a, b in split([(end, until)], paused)[0]) > BRIDGED_S:
+                until = end
+            yield MergedOutage(
+                start, until, status, end == self.as_of_wall, up_wall, () if up_wall else (name,)
+            )
+
+    def _recoveries(self, service: Service, axis: _Axis) -> Iterator[int]:
+        """When the service began to be up.
+
+        After a start, a pause or a new name it counts as up until probes confirm a failure. So it has to stay
+        up for as long as that can take.
+        """
+        confirm = service.confirm
+        unproven_s = service.interval_s + confirm.failures * (service.timeout_s + confirm.recheck_s) + _VOTE_S
+        for name in self._recorded_as(service.name):
+            known = self._untroubled(name, axis)[0]
+            troubles, up = self._troubles(name, known, axis)
+            starts = [start for start, _ in split(known, troubles.get(Status.NO_DATA, ()))[1]]
+            failed_until = {end for status in _FAILING for _, end in troubles.get(status, ())}
+            for start, end in up:
+                if start in failed_until or end - starts[bisect_right(starts, start) - 1] > unproven_s:
+                    yield start
+
+    def _recorded_as(self, names: Names) -> list[str]:
+        current = (names,) if isinstance(names, str) else names
+        return [one for name in current for one in (name, *self.former_names.get(name, ()))]
 
     def budget(self, service: Service) -> Budget | None:
         """The error budget; None without an objective, or without any data in its window."""
@@ -218,7 +280,7 @@ class Uptime:
     def _bars(self, names: Names, axis: _Axis) -> tuple[Period, ...]:
         bars = axis.by_names.get(names)
         if bars is None:
-            if isinstance(names, str):
+            if isinstance(names, str) and names not in self.former_names:
                 known, all_up = self._untroubled(names, axis)
                 troubles, _ = self._troubles(names, known, axis)
                 bars = _recounted(all_up, axis.edges, troubles, Status.UP)
@@ -248,7 +310,7 @@ class Uptime:
     def _worst(self, names: Names, axis: _Axis) -> dict[Status, list[Span]]:
         """When each status was the worst among the services."""
         pooled: dict[Status, set[Span]] = {status: set() for status in Status}
-        for name in (names,) if isinstance(names, str) else names:
+        for name in self._recorded_as(names):
             troubles, up = self._troubles(name, self._untroubled(name, axis)[0], axis)
             for status, spans in (*troubles.items(), (Status.UP, up)):
                 pooled[status].update(spans)
@@ -256,6 +318,17 @@ class Uptime:
         for status in _WORST_FIRST:
             worst[status], left = split(left, union(pooled[status]))
         return worst
+
+
+def _merged(parts: Sequence[MergedOutage]) -> MergedOutage:
+    return MergedOutage(
+        from_wall=parts[0].from_wall,
+        to_wall=max(one.to_wall for one in parts),
+        status=min((one.status for one in parts), key=_FAILING.index),
+        is_ongoing=any(one.is_ongoing for one in parts),
+        recovered_wall=max(one.recovered_wall for one in parts),
+        unrecovered=tuple(dict.fromkeys(name for one in parts for name in one.unrecovered)),
+    )
 
 
 def _counted(edges: Sequence[int], by_status: Mapping[Status, list[Span]]) -> tuple[Period, ...]:

@@ -124,11 +124,11 @@ class SharedHistory(LatencyReader):
 
     def added_to(self, snap: Snapshot) -> Snapshot:
         """`snap` with uptime and latencies, and with the trouble of the file if there is any."""
-        shown = _shown(snap)
-        if self._uptime is None or (self._uptime.as_of_wall, self._uptime.timezone) != shown:
-            self._uptime = Uptime(self.spans, *shown)
+        shown, known = (*_shown(snap), snap.settings.former_names), self._uptime
+        if known is None or (known.as_of_wall, known.timezone, known.former_names) != shown:
+            self._uptime = known = Uptime(self.spans, *shown)
         stats = replace(snap.history, trouble=snap.history.trouble or self.trouble)
-        return replace(snap, uptime=self._uptime, latency=self, history=stats)
+        return replace(snap, uptime=known, latency=self, history=stats)
 
     async def run(self) -> None:
         """Record, exchange and save until cancelled."""

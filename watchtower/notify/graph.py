@@ -127,7 +127,7 @@ class Graph(Plugin, NotifyOffice365):  # type: ignore[no-untyped-call] # apprise
             ("HTML", parts.html) if self.notify_format == NotifyFormat.HTML else ("Text", parts.text)
         )
         mail: dict[str, Any] = {
-            "subject": mail_headers.clean_subject(parts.subject),
+            "subject": mail_headers.clean_subject(parts.subject, message),
             "body": {"contentType": kind, "content": content.encode(errors="replace").decode()},
             "toRecipients": [_recipient(addresses.recipient)],
         }

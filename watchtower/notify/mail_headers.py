@@ -16,6 +16,7 @@ from itertools import groupby
 from typing import Final
 
 from watchtower.core import formatting
+from watchtower.core.post_text import clean_line
 from watchtower.notify.mail_addresses import Addresses, Mailbox
 from watchtower.notify.message import Message
 
@@ -37,7 +38,7 @@ _LABEL_MAX: Final = 63
 def header_lines(message: Message, subject: str, addresses: Addresses) -> bytes:
     """All headers but those of MIME. They are ASCII unless an address is not (RFC 6532)."""
     headers = {
-        "Subject": _words(clean_subject(subject), _is_plain_word),
+        "Subject": _words(clean_subject(subject, message), _is_plain_word),
         "From": _mailboxes([sender_of(message, addresses)]),
         "To": _mailboxes([addresses.recipient]),
         **({"Reply-To": _mailboxes(addresses.reply_to)} if addresses.reply_to else {}),
@@ -52,9 +53,9 @@ def header_lines(message: Message, subject: str, addresses: Addresses) -> bytes:
     return "".join(_folded(name, words) for name, words in headers.items()).encode()
 
 
-def clean_subject(subject: str) -> str:
+def clean_subject(subject: str, message: Message) -> str:
     """The subject as one line."""
-    return formatting.clean(subject, 200)
+    return (clean_line if message.page else formatting.clean)(subject, 200)
 
 
 def sender_of(message: Message, addresses: Addresses) -> Mailbox:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from watchtower.core import formatting
 from watchtower.core.alerts import Alert
+from watchtower.core.post_text import clean_line, split_links
 from watchtower.core.settings import Settings
 from watchtower.core.status_pages import StatusPage
 
@@ -26,6 +27,10 @@ _MENTION: Final = re.compile(
     r"@(?=(?:everyone|here|channel|all|room)\b)|(?<![\w.+-])@(?=[\w!&])", re.IGNORECASE
 )
 """Group mentions anywhere, user mentions at the start of a word. `ops@example.com` is neither."""
+_MAILBOX: Final = re.compile(
+    r"(?<![\w.+-])((?:@(?!(?:everyone|here|channel|all|room)\b))?[\w.+-]+@[\w-]+(?:\.[\w-]+)+)", re.IGNORECASE
+)
+"""`help@all-shops.example`, or `@shop@social.example`."""
 _LOOKALIKE: Final = "\N{FULLWIDTH COMMERCIAL AT}"
 
 _MORE: Final = re.compile(r"and (\d+) more")
@@ -246,6 +251,16 @@ def clean(text: str, limit: int) -> str:
     The at sign of mentions (`@everyone`, `@ops-lead`, `<@123>`) is replaced by a lookalike.
     """
     return _MENTION.sub(_LOOKALIKE, formatting.clean(text, limit))
+
+
+def clean_post(text: str, limit: int) -> str:
+    """As `clean`, for a line of a post: an at sign in an address stays."""
+    parts = split_links(clean_line(text, limit))
+    for place in range(0, len(parts), 2):
+        pieces = _MAILBOX.split(parts[place])
+        pieces[::2] = (_MENTION.sub(_LOOKALIKE, piece) for piece in pieces[::2])
+        parts[place] = "".join(pieces)
+    return "".join(parts)
 
 
 def with_at_signs(text: str) -> str:

@@ -9,10 +9,11 @@ from msgspec.structs import replace
 from watchtower.core.formatting import utc
 from watchtower.core.ledger.posts import post_of
 from watchtower.core.model import Notification, State
-from watchtower.core.posts import TEXT_MAX, URL, Post, PostStatus
+from watchtower.core.post_text import split_links
+from watchtower.core.posts import TEXT_MAX, Post, PostStatus
 from watchtower.core.settings import Settings
 from watchtower.core.status_pages import StatusPage
-from watchtower.notify.message import LINE_MAX, SUBJECT_MAX, Link, Message, Tone, clean
+from watchtower.notify.message import LINE_MAX, SUBJECT_MAX, Link, Message, Tone, clean_post
 
 _TONES: Final = {PostStatus.RESOLVED: Tone.SUCCESS, PostStatus.NOTICE: Tone.INFO}
 
@@ -21,18 +22,18 @@ def public_message(item: Notification, state: State, settings: Settings, *, is_r
     """The message of a post, or of a test of its channel."""
     post = post_of(state, item) or _test_post(item, settings)
     page = settings.status_pages.get(post.page) or StatusPage(title=post.page)
-    text = "\n".join(clean(line, TEXT_MAX) for line in post.text.splitlines())
+    text = "\n".join(clean_post(line, TEXT_MAX) for line in post.text.splitlines())
     links = [Link(label="Status page", url=page.url)] if page.url else []
     # Unlike the output of a probe, a post is written by somebody with a token, so its links stay usable.
-    links += [Link(label=url, url=url) for url in dict.fromkeys(URL.findall(text))]
+    links += [Link(label=url, url=url) for url in dict.fromkeys(split_links(text)[1::2])]
     return Message(
         state=post.status.upper(),
         tone=_TONES.get(post.status, Tone.WARNING),
-        subject=clean(f"[{page.title}] {post.status.capitalize()}: {post.title}", SUBJECT_MAX),
-        summary=clean(post.text, TEXT_MAX),
+        subject=clean_post(f"[{page.title}] {post.status.capitalize()}: {post.title}", SUBJECT_MAX),
+        summary=clean_post(post.text, TEXT_MAX),
         body=f"{text}\n\n{page.url}".strip(),
         links=tuple(links),
-        page=replace(page, title=clean(page.title, LINE_MAX)),
+        page=replace(page, title=clean_post(page.title, LINE_MAX)),
         sender_name=page.title,
         notes=("You may have received this message already.",) if is_repeat else (),
         # A search of a Slack channel finds an earlier copy by this id.
@@ -41,7 +42,7 @@ def public_message(item: Notification, state: State, settings: Settings, *, is_r
         attempt=item.attempt,
         is_repeat=is_repeat,
         cluster=post.page,
-        title=clean(post.title, LINE_MAX),
+        title=clean_post(post.title, LINE_MAX),
         kind=item.kind.value,
         severity=item.notice.severity.value,
         at_wall=post.at_wall,

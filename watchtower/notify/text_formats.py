@@ -26,6 +26,7 @@ _TAG: Final = re.compile(r"<(?=[!@#&/?a-z])", re.IGNORECASE)
 
 _SPECIAL: Final = re.compile(r"([\\`*\[\]#|~<>]|(?<![A-Za-z0-9])_|_(?![A-Za-z0-9]))")
 """Characters that can start Markdown. Others are special only after one of these."""
+_EVERYBODY: Final = re.compile(r"@(?=(?:everyone|here|channel|all|room)\b)", re.IGNORECASE)
 _STARTS_LIST: Final = re.compile(r"(?m)^(\s*|\s*\d+(?=[.)]))([-+=.)])")
 _UNSAFE_IN_URL: Final = {"(": "%28", ")": "%29", "<": "%3C", ">": "%3E", "*": "%2A", "_": "%5F", "~": "%7E",
                          "`": "%60", "\\": "%5C", "[": "%5B", "]": "%5D", "|": "%7C"}  # fmt: skip
@@ -82,7 +83,16 @@ class Part(Struct, frozen=True):
 
 def defused(text: str) -> str:
     """`text` with URLs and tags broken against auto-linking: `https[:]//evil.example`."""
-    return _TAG.sub(_NO_TAG, _WWW.sub(r"\1[.]", _SCHEME.sub("[:]", text)))
+    return _without_tags(_WWW.sub(r"\1[.]", _SCHEME.sub("[:]", text)))
+
+
+def _without_tags(text: str) -> str:
+    return _TAG.sub(_NO_TAG, text)
+
+
+def defuser(message: Message) -> Callable[[str], str]:
+    """What makes the subject and text of `message` harmless. The addresses in a post stay as written."""
+    return _without_tags if message.page else defused
 
 
 def plain(message: Message, limit: int = UNLIMITED) -> str:
@@ -115,7 +125,7 @@ def _plain(message: Message, layout: Layout) -> list[Part]:
     head = (
         defused(layout.headline) if layout.headline != message.subject else "",
         layout.address,
-        around_links(layout.text, message, defused, str),
+        around_links(layout.text, message, defuser(message), str),
     )
     peers = f"{PEERS}: {layout.peers[0]}" if len(layout.peers) == 1 else _under(f"{PEERS}:", layout.peers)
     return [
@@ -188,7 +198,7 @@ def around_links(
 
 def markdown(message: Message, limit: int = UNLIMITED) -> str:
     """Subject and body as Markdown, at most `limit` characters, never truncated inside markup."""
-    subject = f"**{escaped(message.subject)}**"
+    subject = f"**{escaped(message.subject, defuser(message))}**"
     if len(subject) > limit:
         return cut(escaped(message.subject)[: max(limit, 0)].rstrip("\\"), limit)
     return _within(
@@ -201,7 +211,7 @@ def _markdown(message: Message, layout: Layout) -> list[Part]:
     # The subject of a digest may name a cause in place of the first alert, or be cut before its labels.
     has_alerts = message.kind == NoticeKind.DIGEST and message.tone is not Tone.SUCCESS
     headline = escaped(layout.headline) if has_alerts and layout.facts else ""
-    head = (headline, _code(layout.address), around_links(layout.text, message, escaped, safe_url))
+    head = (headline, _code(layout.address), _markdown_text(layout.text, message))
     facts = [(label, text) for label, text in layout.facts if label != WHY or text not in message.subject]
     peers = _markdown_facts((PEERS, line) for line in layout.peers)
     if len(peers) > 1:
@@ -221,6 +231,16 @@ def _markdown(message: Message, layout: Layout) -> list[Part]:
     ]
 
 
+def _markdown_text(text: str, message: Message) -> str:
+    link = _posted_url if message.page else safe_url
+    return around_links(text, message, partial(escaped, defuse=defuser(message)), link)
+
+
+def _posted_url(url: str) -> str:
+    """Customers read it, so only what would become markup or call everybody is percent-encoded."""
+    return _EVERYBODY.sub("%40", _SPECIAL.sub(lambda found: safe_url(found[0]), url))
+
+
 def _markdown_facts(facts: Iterable[Fact]) -> list[str]:
     return [f"**{escaped(label)}**: {escaped(text)}" for label, text in facts]
 
@@ -238,9 +258,9 @@ def _code(address: str) -> str:
     return address and f"`{address}`"
 
 
-def escaped(text: str) -> str:
+def escaped(text: str, defuse: Callable[[str], str] = defused) -> str:
     """`text` with all Markdown escaped."""
-    return _STARTS_LIST.sub(r"\1\\\2", _SPECIAL.sub(r"\\\1", defused(text)))
+    return _STARTS_LIST.sub(r"\1\\\2", _SPECIAL.sub(r"\\\1", defuse(text)))
 
 
 def safe_url(url: str) -> str:
@@ -256,7 +276,7 @@ def short(message: Message, limit: int = SHORT_MAX) -> str:
 
     That is 160 characters, or 70 outside GSM 7. A second segment would cost money and might arrive alone.
     """
-    text = _sms_text(message.subject)
+    text = _sms_text(message.subject, defuser(message))
     room = _room(text, limit)
     text = _cut_to(text, room)
     if message.body:
@@ -271,9 +291,9 @@ def short(message: Message, limit: int = SHORT_MAX) -> str:
     return text
 
 
-def _sms_text(text: str) -> str:
+def _sms_text(text: str, defuse: Callable[[str], str] = defused) -> str:
     """`text` simplified and defused, in that order: without its accent `<é>` would be a tag."""
-    return _plainer(defused(_plainer(text)))
+    return _plainer(defuse(_plainer(text)))
 
 
 def _plainer(text: str) -> str:

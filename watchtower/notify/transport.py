@@ -29,7 +29,7 @@ from watchtower.core.settings import Channel
 from watchtower.errors import DeliveryError
 from watchtower.notify import channels, pagers, plain_form, slack
 from watchtower.notify.mail_body import mail_parts
-from watchtower.notify.message import SUBJECT_MAX, Message, clean
+from watchtower.notify.message import SUBJECT_MAX, Message, clean, clean_post
 from watchtower.notify.pagers import Opsgenie, ServiceManagement
 from watchtower.notify.plugin import Plugin
 from watchtower.notify.recorder import (
@@ -47,7 +47,7 @@ from watchtower.notify.recorder import (
     recording,
 )
 from watchtower.notify.slack import Slack
-from watchtower.notify.text_formats import SHORT_MAX, cut, defused, markdown, plain, short
+from watchtower.notify.text_formats import SHORT_MAX, cut, defuser, markdown, plain, short
 from watchtower.notify.webhook import Webhook
 from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.threads import Threads
@@ -352,11 +352,12 @@ def apply_template(message: Message, channel: Channel) -> Message:
     template = channel.template
     if template is None:
         return message
+    tidy = clean_post if message.page else clean
     try:
         values = values_of(message)
-        subject = clean(templating.render(template.subject, values), SUBJECT_MAX) if template.subject else ""
+        subject = tidy(templating.render(template.subject, values), SUBJECT_MAX) if template.subject else ""
         lines = templating.render(template.body, values).splitlines() if template.body else []
-        body = _MANY_BLANK.sub("\n\n", "\n".join(clean(line, BODY_LINE_MAX) for line in lines))
+        body = _MANY_BLANK.sub("\n\n", "\n".join(tidy(line, BODY_LINE_MAX) for line in lines))
     except Exception as error:  # noqa: BLE001 - a broken template must not stop the alert
         log.warning(
             "the template of channel %s failed with %s; the standard text is sent",
@@ -433,7 +434,7 @@ def simpler_fit(plugin: NotifyBase, message: Message, refused: Exchange, first: 
     if first.format is not NotifyFormat.TEXT:
         half = int(plugin.body_maxlen) // 2
         return Fit(title=_title(plugin, message), body=plain(message, half), format=NotifyFormat.TEXT)
-    subject = cut(defused(message.subject), int(plugin.body_maxlen))
+    subject = cut(defuser(message)(message.subject), int(plugin.body_maxlen))
     barest = Fit(title="", body=subject, format=NotifyFormat.TEXT)
     return None if barest.body == first.body else barest
 
@@ -450,5 +451,5 @@ def _names(protocol: object) -> tuple[str, ...]:
 
 def _title(plugin: NotifyBase, message: Message) -> str:
     title_max = int(plugin.title_maxlen)
-    subject = defused(message.subject)
+    subject = defuser(message)(message.subject)
     return cut(subject, title_max) if title_max > 0 else subject

@@ -94,13 +94,16 @@ def test_maintenance_is_public_and_silences_are_not(
 
 
 def test_a_gap_in_the_data_is_no_recovery() -> None:
-    """The feed reports the end of an outage only once its incident is closed."""
+    """The feed reports the end of an outage only once the service has been seen to work."""
     made = published(1)
     made.open("internal-0", 1)
     spans = sample_spans({"internal-0": [(Status.DOWN, NOW - 58, NOW)]}, NOW - DAY_S, NOW - 30)
     made.turn(uptime=Uptime(spans, NOW))
     assert "ended" not in _ask(made, f"{PAGE}/feed.atom")[2]
     made.close(1)
+    assert "ended" not in _ask(made, f"{PAGE}/feed.atom")[2]
+    spans = sample_spans({"internal-0": [(Status.DOWN, NOW - 58, NOW - 30)]}, NOW - DAY_S, NOW)
+    made.turn(uptime=Uptime(spans, NOW))
     assert "Checkout: outage, ended after 28 s" in _ask(made, f"{PAGE}/feed.atom")[2]
 
 
@@ -135,15 +138,15 @@ def test_adjoining_periods_are_one_outage() -> None:
 @pytest.mark.parametrize(
     ("between", "gap_s", "count"),
     [
-        (Status.UNKNOWN, 300, 1),
-        (Status.NO_DATA, 30, 1),
-        (Status.UNKNOWN, 301, 2),
-        (Status.MAINTENANCE, 30, 2),
+        (Status.UNKNOWN, 301, 1),
+        (Status.NO_DATA, 300, 1),
+        (Status.NO_DATA, 301, 2),
+        (Status.MAINTENANCE, 301, 1),
         (None, 1, 2),
     ],
 )
 def test_what_divides_an_outage(between: Status | None, gap_s: int, count: int) -> None:
-    """Being up, maintenance, and a long time without a status."""
+    """Being up, and a long pause."""
     gap = [(between, 60, 60 + gap_s)] if between else []
     made = _with_history((Status.DOWN, 0, 60), *gap, (Status.DOWN, 60 + gap_s, 600))
     assert len(_doc(made)["outages"]) == count

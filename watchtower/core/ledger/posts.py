@@ -1,4 +1,4 @@
-"""Posts of status pages in the ledger. A post and its notifications are written by one entry."""
+"""Posts and records of status pages in the ledger. A post and its notifications are written by one entry."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from watchtower.core import commands as c
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.peers import DONE, Applied, refuse
 from watchtower.core.model import AUTHOR_MAX, Level, Notice, NoticeKind, Notification, Severity, State
+from watchtower.core.page_records import PAGE_RECORDS_SINCE, PageRecord
 from watchtower.core.posts import PAGE_PREFIX, POSTS_SINCE, TEXT_MAX, TITLE_MAX, Post, by_incident
 
 PAGE_POSTS_MAX: Final = 100
@@ -88,3 +89,24 @@ def post_of(state: State, item: Notification) -> Post | None:
 
 def _reason(post: Post) -> str:
     return f"post {post.id}"
+
+
+def record_page(state: State, command: c.RecordPage) -> Applied:
+    """Change the record of a page."""
+    if state.gate < PAGE_RECORDS_SINCE:
+        return state, refuse(f"command version {PAGE_RECORDS_SINCE} is not in force")
+    if command.gen != state.config.gen:
+        return state, refuse("the config in force has changed")
+    records = {name: one for name, one in (state.page_records or {}).items() if name not in command.forgotten}
+    before = records.get(command.page, PageRecord())
+    records[command.page] = PageRecord(
+        basis=command.basis,
+        feed_base=command.feed_base,
+        row_ids={key: one for key, one in (before.row_ids | command.row_ids).items() if one},
+        announcements={
+            key: one for key, one in (before.announcements | command.announcements).items() if one
+        },
+    )
+    if records == state.page_records:
+        return state, refuse("nothing to change")
+    return replace(state, page_records=records), DONE

@@ -336,6 +336,7 @@ _EFFECTS: Final[dict[type, _Effect]] = {
     c.StartDrill: _by_any_peer(outbox.start_drill),
     c.AddPost: _by_any_peer(posts.add_post),
     c.DeletePost: _by_any_peer(posts.delete_post),
+    c.RecordPage: _by_alerter(posts.record_page),
     c.AddSwap: _by_any_peer(swaps.add_swap),
     c.EndSwap: _by_any_peer(swaps.end_swap),
     c.StartRun: _by_any_peer(runs.start),

@@ -11,8 +11,9 @@ from aiohttp import web
 from msgspec import Meta, Struct
 
 from watchtower.core.commands import AddPost, DeletePost
-from watchtower.core.formatting import clean, listed, suggestion, to_datetime
+from watchtower.core.formatting import listed, suggestion, to_datetime
 from watchtower.core.ledger.posts import post_refusal
+from watchtower.core.post_text import clean_line
 from watchtower.core.posts import TEXT_MAX, TITLE_MAX, Post, PostStatus, by_incident
 from watchtower.core.status import Snapshot
 from watchtower.web.auth import Scope, author
@@ -114,11 +115,11 @@ class PostsApi(Resource):
         page = snap.settings.status_pages.get(name)
         if page is None:
             raise NotFound(f"unknown status page: {suggestion(name, snap.settings.status_pages)}")
-        lines = (clean(line, TEXT_MAX) for line in body.text.splitlines())
+        lines = (clean_line(line, TEXT_MAX) for line in body.text.splitlines())
         text = re.sub(r"\n{3,}", "\n\n", "\n".join(lines)).strip()
         if not text:
             raise BadBody("text: write what customers should read")
-        latest, title = _latest(snap, name), clean(body.title, TITLE_MAX)
+        latest, title = _latest(snap, name), clean_line(body.title, TITLE_MAX)
         if latest and _repeats(latest[0], body, text, snap.now.wall) and title in ("", latest[0].title):
             return Posted(_doc(latest[0]), (), is_repeat=True)
         before, new_id = _continued(latest, body), secrets.token_hex(4)
@@ -127,7 +128,7 @@ class PostsApi(Resource):
             page=name,
             incident=before.incident if before else new_id,
             status=body.status or (before.status if before else PostStatus.INVESTIGATING),
-            title=title or (before.title if before else clean(text.partition("\n")[0], TITLE_MAX)),
+            title=title or (before.title if before else clean_line(text.partition("\n")[0], TITLE_MAX)),
             text=text,
             author=by,
             at_wall=snap.now.wall,

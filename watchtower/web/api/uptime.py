@@ -13,6 +13,7 @@ from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import asdict
 
+from watchtower.core import values
 from watchtower.core.formatting import to_datetime
 from watchtower.core.settings import Service
 from watchtower.core.status import EXCHANGE_PATH, Figures, Snapshot
@@ -37,6 +38,10 @@ _SERVICES_PER_TURN: Final = 200
 _SEALED: Final = "application/octet-stream"
 _WINDOWS: Final = Param("window", "Up to eight times from 1h to 90d.", example="24h,30d")
 _AT: Final = Param("at", "End of the windows, to ask about the past or to compare peers.", datetime)
+_PAGING: Final = (
+    Param("limit", "Services on a page, at most 200, in the order of their names. By default all.", int),
+    Param("cursor", "`next` of the previous page. Pass its `as_of` as `at` for figures of the same moment."),
+)
 
 
 class PeriodDoc(Struct, frozen=True, kw_only=True):
@@ -93,6 +98,7 @@ class ClusterUptime(Struct, frozen=True, kw_only=True):
     as_of: datetime | None
     sample_until: datetime | None
     services: list[ServiceUptime]
+    next: str | None
 
 
 class UptimeDetail(ServiceUptime, frozen=True, kw_only=True):
@@ -137,13 +143,14 @@ class LatencyDoc(Struct, frozen=True, kw_only=True):
 class UptimeApi(Resource):
     """Handlers for the history of the whole cluster."""
 
-    @route("GET", "/api/v1/uptime", Scope.READ, ClusterUptime, query=(_WINDOWS, _AT), errors=(404,))
+    @route("GET", "/api/v1/uptime", Scope.READ, ClusterUptime, query=(_WINDOWS, _AT, *_PAGING), errors=(404,))
     async def all(self, request: web.Request) -> web.Response:
         """Uptime and error budget of all services by the verdicts of the cluster; the same at every peer."""
         snap = _with_history(self._snapshot())
         uptime, windows = _until(snap, request), dict(parse_windows(request, DAYS_MAX))
         docs: list[ServiceUptime] = []
-        for service in snap.settings.watched:
+        services, cursor = _page(snap.settings.watched, request.query)
+        for service in services:
             docs.append(_service_uptime(uptime, service, windows))
             if len(docs) % _SERVICES_PER_TURN == 0:
                 await asyncio.sleep(0)  # noqa: TID251 - lets votes and the lease through
@@ -151,6 +158,7 @@ class UptimeApi(Resource):
             as_of=to_datetime(uptime.as_of_wall),
             sample_until=to_datetime(uptime.sample_until_wall),
             services=docs,
+            next=cursor,
         )
         return large_response(msgspec.json.encode(doc), JSON)
 
@@ -235,7 +243,21 @@ def _with_history(snap: Snapshot) -> Snapshot:
     return snap
 
 
+def _page(services: list[Service], query: Mapping[str, str]) -> tuple[list[Service], str | None]:
+    """The services of a page, and the next cursor: a name, which no reload moves. Raises BadQuery."""
+    limit, cursor = query.get("limit", ""), query.get("cursor", "")
+    if not limit and not cursor:
+        return services, None
+    if cursor and not values.NAME.fullmatch(cursor):
+        raise BadQuery("cursor is what 'next' of an earlier page gave")
+    size = page_size(limit)
+    rest = sorted((one for one in services if one.name > cursor), key=lambda one: one.name)
+    return rest[:size], rest[size - 1].name if len(rest) > size else None
+
+
 def _service(snap: Snapshot, request: web.Request) -> Service:
+    if known := snap.settings.service_called(request.match_info["name"]):
+        return known
     name, hint = service_named(request.match_info["name"], snap.settings)
     if hint:
         raise NotFound(hint)

@@ -7,13 +7,15 @@ page's own settings, from a post, or is fixed wording.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import date, datetime
+from datetime import UTC, date, datetime
 from enum import StrEnum
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
+from watchtower.core.page_records import AnnouncementKind
 from watchtower.core.posts import PostStatus
+from watchtower.core.uptime import Status
 
 DAYS: Final = 90
 # An export reads the document from the network, and these become file names, links and CSS.
@@ -45,6 +47,21 @@ class PublicStatus(StrEnum):
 
 
 _ORDER: Final = tuple(PublicStatus)
+STATUSES: Final[dict[str, PublicStatus]] = {
+    Status.UP: PublicStatus.OPERATIONAL,
+    Status.DEGRADED: PublicStatus.DEGRADED,
+    Status.PARTIAL: PublicStatus.PARTIAL,
+    Status.DOWN: PublicStatus.OUTAGE,
+    Status.MAINTENANCE: PublicStatus.MAINTENANCE,
+    Status.UNKNOWN: PublicStatus.NO_DATA,
+    Status.NO_DATA: PublicStatus.NO_DATA,
+}
+"""Also by Level, whose values are among these."""
+
+
+def public_time(wall: float) -> datetime:
+    """In whole seconds."""
+    return datetime.fromtimestamp(max(0, int(wall)), UTC)
 
 
 def worst(statuses: Iterable[PublicStatus]) -> PublicStatus:
@@ -66,7 +83,10 @@ class PublicDay(Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 class PublicComponent(Struct, frozen=True, kw_only=True):
-    """One row. `id` is made from `name`. `uptime` is a share of 1 over `days`, of which the last is today."""
+    """One row. `uptime` is a share of 1 over `days`, of which the last is today.
+
+    `id` is made from its first `name`. Its badges also answer at `former_ids`, of rows merged into it.
+    """
 
     id: _Slug
     name: str
@@ -74,6 +94,7 @@ class PublicComponent(Struct, frozen=True, kw_only=True):
     uptime: Annotated[float, Meta(ge=0, le=1)] | None
     uptime_text: str
     days: tuple[PublicDay, ...]
+    former_ids: tuple[_Slug, ...] = ()
 
 
 class PublicUpdate(Struct, frozen=True, kw_only=True):
@@ -95,9 +116,11 @@ class PublicIncident(Struct, frozen=True, kw_only=True):
 
 
 class PublicOutage(Struct, frozen=True, kw_only=True):
-    """A period in which monitoring saw a component fail. `ended_at` is null while it lasts.
+    """A period in which monitoring saw a component fail. `ended_at` is null until it has been seen to work.
 
     Once it has ended, `status` is its worst, and `incident` the posted incident that it is part of, if any.
+    Maintenance, a pause or a gap in the data hides an outage from `last_seen_at` on. If the component works
+    after that, this time becomes `ended_at`, and `recovered_at` is later.
     """
 
     id: _Slug
@@ -106,6 +129,8 @@ class PublicOutage(Struct, frozen=True, kw_only=True):
     started_at: datetime
     ended_at: datetime | None
     incident: _Slug | None = None
+    last_seen_at: datetime | None = None
+    recovered_at: datetime | None = None
 
 
 class PublicMaintenance(Struct, frozen=True, kw_only=True):
@@ -118,8 +143,22 @@ class PublicMaintenance(Struct, frozen=True, kw_only=True):
     ends_at: datetime
 
 
+class PublicAnnouncement(Struct, frozen=True, kw_only=True):
+    """An entry of the feed about maintenance, with the times that were planned."""
+
+    id: str
+    kind: AnnouncementKind
+    components: tuple[str, ...]
+    at: datetime
+    starts_at: datetime
+    ends_at: datetime
+
+
 class PublicPage(Struct, frozen=True, kw_only=True):
-    """A status page. `updated_at` is the time of its data, null if there never was any."""
+    """A status page. `updated_at` is the time of its data, null if there never was any.
+
+    The ids of its feed are made from `feed_base`.
+    """
 
     name: str
     title: str
@@ -137,3 +176,5 @@ class PublicPage(Struct, frozen=True, kw_only=True):
     incidents: tuple[PublicIncident, ...]
     outages: tuple[PublicOutage, ...]
     maintenance: tuple[PublicMaintenance, ...]
+    announcements: tuple[PublicAnnouncement, ...] = ()
+    feed_base: str = ""

@@ -17,6 +17,8 @@ from msgspec import Struct
 
 from watchtower.core.formatting import clean, duration_text
 from watchtower.core.keys import InvalidValue
+from watchtower.core.ledger.peers import version_of_all
+from watchtower.core.page_records import PAGE_RECORDS_SINCE
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot
 from watchtower.core.uptime import WINDOW_MAX_S
@@ -31,6 +33,7 @@ from watchtower.web.statuspage.publish import Publisher, service_status
 SVG: Final = "image/svg+xml"
 ROWS_PER_S: Final = 200
 """A longer page is kept for more than a second, which bounds the share of the CPU that it takes."""
+RECORD_WAIT_S: Final = 2.0
 _TYPES: Final = {
     "": "text/html; charset=utf-8",
     "html": "text/html; charset=utf-8",
@@ -70,6 +73,7 @@ class _Site(Struct, kw_only=True):
     names: frozenset[str]
     logo: bytes
     posts: object
+    record: object
     until_boot: float
     files: dict[str, asyncio.Future[_File]] = {}
 
@@ -88,6 +92,7 @@ class StatusPages:
         self._snapshot = snapshot
         self._settings: Settings | None = None
         self._sites: dict[str, _Site] = {}
+        self._waits_until: dict[str, float] = {}
 
     @route("GET", "/status/{page}", None, "text/html")
     @route("GET", "/status/{page}/", None, "text/html")
@@ -111,6 +116,7 @@ class StatusPages:
         return await self._serve(request, request.match_info["file"])
 
     async def _serve(self, request: web.Request, name: str) -> web.Response:
+        await self._await_record(request.match_info["page"])
         site = self._site(request.match_info["page"])
         if name not in site.names:
             raise NotFound("this status page has no such file")
@@ -132,6 +138,14 @@ class StatusPages:
             return web.Response(body=file.compressed, headers={**headers, "Content-Encoding": "gzip"})
         return web.Response(body=file.plain, headers=headers)
 
+    async def _await_record(self, name: str) -> None:
+        """A new page waits a moment for its record: an id that is handed out earlier could still change."""
+        loop = asyncio.get_running_loop()
+        while _is_being_recorded(self._snapshot(), name):
+            if loop.time() >= self._waits_until.setdefault(name, loop.time() + RECORD_WAIT_S):
+                return
+            await asyncio.sleep(RECORD_WAIT_S / 40)  # noqa: TID251 - once in the life of a page
+
     def _site(self, name: str) -> _Site:
         snap = self._snapshot()
         if snap.settings is not self._settings:
@@ -140,18 +154,36 @@ class StatusPages:
         if page is None or name in snap.settings.http.hidden_pages:
             # No suggestion: the names of the other pages may be meant for other customers.
             raise NotFound("there is no such status page")
-        if site is None or snap.now.boot >= site.until_boot or snap.state.posts is not site.posts:
-            publisher = site.publisher if site else Publisher(page, snap.settings)
+        posts, record = snap.state.posts, (snap.state.page_records or {}).get(name)
+        if (
+            site is None
+            or snap.now.boot >= site.until_boot
+            or posts is not site.posts
+            or record is not site.record
+        ):
+            publisher = site.publisher if site else Publisher(page)
             doc = publisher.document(snap)
             site = self._sites[name] = _Site(
                 publisher=publisher,
                 doc=doc,
-                names=site.names if site else frozenset(("", doc.logo, *render.file_names(doc))),
+                names=site.names
+                if site and record is site.record
+                else frozenset(("", doc.logo, *render.file_names(doc))),
                 logo=page.logo.content if page.logo else b"",
-                posts=snap.state.posts,
+                posts=posts,
+                record=record,
                 until_boot=snap.now.boot + max(1.0, len(doc.components) / ROWS_PER_S),
             )
         return site
+
+
+def _is_being_recorded(snap: Snapshot, name: str) -> bool:
+    state = snap.state
+    if name in (state.page_records or ()) or name not in snap.settings.status_pages:
+        return False
+    return (
+        snap.cluster.has_quorum and bool(state.lease.holder) and version_of_all(state) >= PAGE_RECORDS_SINCE
+    )
 
 
 class ServiceBadges:
@@ -168,20 +200,23 @@ class ServiceBadges:
     @route("GET", "/badge/{name}/{kind}.json", Scope.READ, query=_BADGE_QUERY)
     async def badge(self, request: web.Request) -> Badge:
         """A badge of a service in the endpoint format of shields.io."""
-        snap, name, kind = self._snapshot(), request.match_info["name"], request.match_info["kind"]
-        if name not in snap.settings.services and name not in snap.settings.paused:
+        snap, kind = self._snapshot(), request.match_info["kind"]
+        service = snap.settings.service_called(request.match_info["name"])
+        if service is None:
             raise NotFound("there is no such service")
         if kind not in ("status", "uptime", "latency"):
             raise NotFound("the badges are status, uptime and latency")
         label = clean(request.query.get("label", ""), 60)
         if kind == "status":
-            return badges.of_status(label or kind, service_status(snap, name))
+            return badges.of_status(label or kind, service_status(snap, service.name))
         try:
             window_s = _WINDOW.convert(request.query.get("window", "30d" if kind == "uptime" else "24h"))
         except InvalidValue as error:
             raise BadQuery(f"window: {error.what}; {error.fix}") from None
         label = label or f"{kind} {duration_text(window_s)}"
         if kind == "latency":
-            return badges.of_latency(label, (await snap.latency.by_peer(name, window_s)).merged.p50_ms)
-        period = snap.uptime.window(name, window_s)
+            return badges.of_latency(
+                label, (await snap.latency.by_peer(service.name, window_s)).merged.p50_ms
+            )
+        period = snap.uptime.window(service.name, window_s)
         return badges.of_uptime(label, period.ratio, period.percent)

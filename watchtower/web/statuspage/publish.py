@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-import hashlib
-import math
-import re
-import unicodedata
 from collections.abc import Iterable, Iterator, Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import lru_cache
 from typing import Final
 
@@ -16,16 +12,21 @@ from msgspec.structs import replace
 
 from watchtower.core import matching, schedules
 from watchtower.core.alerting import muting
-from watchtower.core.model import Level, Matcher, SilenceKind
+from watchtower.core.model import Incident, Level, Matcher
+from watchtower.core.page_records import AnnouncementKind, PageRecord
 from watchtower.core.posts import PostStatus, by_incident
-from watchtower.core.settings import Settings
+from watchtower.core.publishing import maintenance
+from watchtower.core.publishing.recording import record_of
+from watchtower.core.publishing.rows import Row, by_key, rows_of
 from watchtower.core.spans import DAY_S, Span, union
 from watchtower.core.status import Snapshot
 from watchtower.core.status_pages import StatusPage
-from watchtower.core.uptime import Period, Status, Uptime
+from watchtower.core.uptime import MergedOutage, Period, Uptime
 from watchtower.core.verdicts.quorum import is_current
 from watchtower.web.statuspage.document import (
     DAYS,
+    STATUSES,
+    PublicAnnouncement,
     PublicComponent,
     PublicDay,
     PublicIncident,
@@ -35,29 +36,18 @@ from watchtower.web.statuspage.document import (
     PublicStatus,
     PublicUpdate,
     combined,
+    public_time,
     worst,
 )
+from watchtower.web.statuspage.outages import outages_of
 
 NOTICE_S: Final = 7 * DAY_S
 """How long a notice stays at the top of the page."""
-ANNOUNCED_S: Final = 14 * DAY_S
-"""How early maintenance is shown."""
 COVERED_S: Final = DAY_S
 """A post covers the outages until the next one, at most for this long: incidents get forgotten."""
 RESOLVED_EARLY_S: Final = 300
 """An outage that outlasts a posted incident by more than this needs its own word that it has ended."""
 OUTAGES_MAX: Final = 50
-MAINTENANCE_MAX: Final = 10
-_STATUSES: Final[dict[str, PublicStatus]] = {
-    Status.UP: PublicStatus.OPERATIONAL,
-    Status.DEGRADED: PublicStatus.DEGRADED,
-    Status.PARTIAL: PublicStatus.PARTIAL,
-    Status.DOWN: PublicStatus.OUTAGE,
-    Status.MAINTENANCE: PublicStatus.MAINTENANCE,
-    Status.UNKNOWN: PublicStatus.NO_DATA,
-    Status.NO_DATA: PublicStatus.NO_DATA,
-}
-"""Also by Level, whose values are among these."""
 _HEADLINES: Final = {
     PublicStatus.OUTAGE: "Major outage",
     PublicStatus.PARTIAL: "Partial outage",
@@ -68,46 +58,37 @@ _HEADLINES: Final = {
 }
 
 
-class _Row(Struct, frozen=True):
-    id: str
-    title: str
-    services: tuple[str, ...]
-
-
 class _History(Struct, frozen=True):
     window: Period
     days: tuple[PublicDay, ...]
-    outages: list[PublicOutage]
-
-
-class _Work(Struct, frozen=True):
-    starts_wall: float
-    ends_wall: float
-    matchers: tuple[Matcher, ...]
-    created_wall: float
+    outages: tuple[MergedOutage, ...]
 
 
 class Publisher:
     """Publishes one page of one configuration. It keeps what changes rarely: rows, matches and history."""
 
-    def __init__(self, page: StatusPage, settings: Settings) -> None:
+    def __init__(self, page: StatusPage) -> None:
         self._page = page
-        self._rows = list(_rows(page, settings))
+        self._row_ids: dict[str, str] | None = None
+        self._rows: list[Row] = []
+        self._by_key: dict[str, Row] = {}
         self._uptime: Uptime | None = None
         self._histories: list[_History] = []
-        self._matched: dict[tuple[Matcher, ...], set[str]] = {}
+        self._works: list[maintenance.Work] | None = None
+        self._plans: maintenance.Plans = ()
+        self._rules: tuple[tuple[Matcher, ...], ...] = ()
+        self._muted: set[str] = set()
 
     def document(self, snap: Snapshot) -> PublicPage:
         """The page as of `snap`."""
         page, now_wall = self._page, snap.now.wall
-        if snap.uptime is not self._uptime:
-            self._uptime, self._histories = snap.uptime, [_history(row, snap.uptime) for row in self._rows]
-        works = self._match(snap)
-        covered = {
-            name for work in works if work.starts_wall <= now_wall for name in self._matched[work.matchers]
-        }
-        covered.update(one.service for one in muting.in_maintenance_by_cause(snap.state))
-        components, ongoing, ended = [], [], list[PublicOutage]()
+        record = record_of(snap.state, page)
+        self._refresh(snap, record)
+        covered = self._muted | {one.service for one in muting.in_maintenance_by_cause(snap.state)}
+        by_service: dict[str, list[Incident]] = {}
+        for incident in snap.state.incidents.values():
+            by_service.setdefault(incident.service, []).append(incident)
+        components, outages = [], list[PublicOutage]()
         for row, history in zip(self._rows, self._histories, strict=True):
             statuses = (_status(snap, name, is_in_maintenance=name in covered) for name in row.services)
             status = worst(one for one in statuses if one is not PublicStatus.NO_DATA)
@@ -115,6 +96,7 @@ class Publisher:
             components.append(
                 PublicComponent(
                     id=row.id,
+                    former_ids=row.former_ids,
                     name=row.title,
                     status=status,
                     uptime=window.ratio,
@@ -122,14 +104,11 @@ class Publisher:
                     days=_with_today(history.days, status),
                 )
             )
-            opened = (snap.state.open_incident(name) for name in row.services if name not in covered)
-            since_wall = min((one.since_wall for one in opened if one), default=math.inf)
-            if status.is_failing and since_wall < math.inf:
-                ongoing.append(_outage(row, status, since_wall, None))
-            # In the history an outage also ends where the data ends. That must not read as a recovery.
-            ended += (
-                one for one in history.outages if one.ended_at and one.ended_at.timestamp() <= since_wall
-            )
+            names = (one for name in row.services for one in snap.settings.names_of(name))
+            known = [one for name in names for one in by_service.get(name, ())]
+            outages += outages_of(row, status, history.outages, known, covered)
+        ongoing = (one for one in outages if not one.ended_at)
+        ended = (one for one in outages if one.ended_at)
         incidents = tuple(_incidents(snap, page.name))
         status, headline = _summary(components, incidents)
         # Only a majority can commit a report, so this time stands still without one.
@@ -144,43 +123,69 @@ class Publisher:
             logo=page.logo.file if page.logo else "",
             status=status,
             headline=headline,
-            updated_at=_time(min(reported_wall, now_wall)) if reported_wall else None,
+            updated_at=public_time(min(reported_wall, now_wall)) if reported_wall else None,
             stale_after_s=page.stale_after_s,
             today=datetime.fromtimestamp(last_wall, schedules.zone(snap.uptime.timezone)).date(),
             has_sample_history=snap.uptime.sample_until_wall > 0,
             components=tuple(components),
             incidents=incidents,
             outages=(*_newest_first(ongoing), *_folded(_newest_first(ended)[:OUTAGES_MAX], incidents)),
-            maintenance=tuple(self._maintenance(work, now_wall) for work in works[:MAINTENANCE_MAX]),
+            maintenance=tuple(self._maintenance(record, now_wall)),
+            announcements=tuple(self._announcements(record, now_wall)),
+            feed_base=record.feed_base,
         )
 
-    def _match(self, snap: Snapshot) -> list[_Work]:
-        """The maintenance that covers any service of the page, the earliest first."""
-        works, known = _works(snap), self._matched
-        names = [name for row in self._rows for name in row.services]
-        self._matched = {
-            work.matchers: known[work.matchers]
-            if work.matchers in known
-            else _covered(work, names, snap.settings)
-            for work in works
-        }
-        return [work for work in works if self._matched[work.matchers]]
+    def _refresh(self, snap: Snapshot, record: PageRecord) -> None:
+        state, settings = snap.state, snap.settings
+        if record.row_ids != self._row_ids:
+            self._row_ids, self._rows = record.row_ids, rows_of(self._page, settings, record.row_ids)
+            self._by_key, self._works = by_key(self._rows), None
+        if snap.uptime is not self._uptime:
+            self._uptime, self._histories = snap.uptime, [_history(row, snap) for row in self._rows]
+        if (works := maintenance.works_of(state, settings, snap.now.wall)) != self._works:
+            self._works, self._plans = works, maintenance.plans_of(works, self._rows, settings)
+        if (rules := muting.maintenance_rules(state, settings, snap.now.wall)) != self._rules:
+            self._rules, self._muted = rules, set(muting.muted_if_down(rules, settings))
 
-    def _maintenance(self, work: _Work, now_wall: float) -> PublicMaintenance:
-        covered = self._matched[work.matchers]
-        return PublicMaintenance(
-            components=tuple(row.title for row in self._rows if not covered.isdisjoint(row.services)),
-            state="in_progress" if work.starts_wall <= now_wall else "scheduled",
-            announced_at=_time(max(work.created_wall, work.starts_wall - ANNOUNCED_S)),
-            starts_at=_time(work.starts_wall),
-            ends_at=_time(work.ends_wall),
-        )
+    def _maintenance(self, record: PageRecord, now_wall: float) -> Iterator[PublicMaintenance]:
+        planned = [one for one in record.announcements.values() if one.kind is AnnouncementKind.PLANNED]
+        for work, rows in [plan for plan in self._plans if not plan[0].is_cancelled][: maintenance.SHOWN_MAX]:
+            told = (one.at_wall for one in planned if maintenance.times(one) == maintenance.times(work))
+            yield PublicMaintenance(
+                components=tuple(row.title for row in rows),
+                state="in_progress" if work.starts_wall <= now_wall else "scheduled",
+                announced_at=public_time(min(told, default=work.announced_wall)),
+                starts_at=public_time(work.starts_wall),
+                ends_at=public_time(work.ends_wall),
+            )
+
+    def _announcements(self, record: PageRecord, now_wall: float) -> Iterator[PublicAnnouncement]:
+        """Once there is a record, only what it has: nothing is announced that could not be withdrawn."""
+        known = record.announcements
+        if not record.basis:
+            known = maintenance.announcements(record, self._plans, self._rows, now_wall)
+        for id_, one in sorted(known.items(), key=lambda item: (item[1].starts_wall, item[0])):
+            titles = dict.fromkeys(self._by_key[key].title for key in one.rows if key in self._by_key)
+            is_planned = one.kind is AnnouncementKind.PLANNED
+            if titles and now_wall < (one.ends_wall if is_planned else one.at_wall + maintenance.WITHDRAWN_S):
+                yield PublicAnnouncement(
+                    id=id_,
+                    kind=one.kind,
+                    components=tuple(titles),
+                    at=public_time(one.at_wall),
+                    starts_at=public_time(one.starts_wall),
+                    ends_at=public_time(one.ends_wall),
+                )
 
 
 def service_status(snap: Snapshot, name: str) -> PublicStatus:
     """The status that a page would show for one service."""
-    active = (work for work in _works(snap) if work.starts_wall <= snap.now.wall)
-    is_covered = any(_covered(work, [name], snap.settings) for work in active)
+    service = snap.settings.services.get(name)
+    if service is None:
+        return PublicStatus.NO_DATA
+    rules = muting.maintenance_rules(snap.state, snap.settings, snap.now.wall)
+    facts = matching.facts(name, Level.DOWN, service.severity, snap.settings)
+    is_covered = any(matching.fits(rule, facts) for rule in rules)
     is_explained = any(one.service == name for one in muting.in_maintenance_by_cause(snap.state))
     return _status(snap, name, is_in_maintenance=is_covered or is_explained)
 
@@ -192,7 +197,7 @@ def _status(snap: Snapshot, name: str, *, is_in_maintenance: bool) -> PublicStat
     if is_in_maintenance:
         return PublicStatus.MAINTENANCE
     known = snap.state.open_incident(name) or snap.view.held_verdicts.get(name)
-    return _STATUSES[known.level] if known else PublicStatus.NO_DATA
+    return STATUSES[known.level] if known else PublicStatus.NO_DATA
 
 
 def _summary(
@@ -209,33 +214,11 @@ def _summary(
     return status, _HEADLINES[status]
 
 
-def _rows(page: StatusPage, settings: Settings) -> Iterator[_Row]:
-    by_group: dict[str, list[str]] = {}
-    for service in settings.watched:
-        by_group.setdefault(service.group, []).append(service.name)
-    by_title: dict[str, list[str]] = {}
-    for name, title in page.services:
-        by_title.setdefault(title, []).append(name)
-    for group, title in page.groups:
-        by_title.setdefault(title, []).extend(by_group.get(group, ()))
-    taken = set()
-    for title, names in by_title.items():
-        letters = unicodedata.normalize("NFKD", title.casefold()).encode("ascii", "ignore").decode()
-        slug = "-".join(re.findall("[a-z0-9]+", letters))[:60]
-        if not slug or slug in taken:
-            slug = f"{slug or 'service'}-{hashlib.sha256(title.encode()).hexdigest()[:6]}"
-        taken.add(slug)
-        yield _Row(slug, title, tuple(names))
-
-
-def _history(row: _Row, uptime: Uptime) -> _History:
+def _history(row: Row, snap: Snapshot) -> _History:
+    uptime, services = snap.uptime, filter(None, map(snap.settings.service_called, row.services))
     names = row.services[0] if len(row.services) == 1 else row.services
     days = tuple(map(_day, uptime.days(names, DAYS)))
-    outages = [
-        _outage(row, _STATUSES[one.status], one.from_wall, one.to_wall)
-        for one in uptime.merged_outages(names, DAYS * DAY_S, OUTAGES_MAX)
-        if not one.is_ongoing
-    ]
+    outages = uptime.merged_outages(services, DAYS * DAY_S, OUTAGES_MAX)
     return _History(uptime.window(names, DAYS * DAY_S), days, outages)
 
 
@@ -249,17 +232,7 @@ def _with_today(days: tuple[PublicDay, ...], status: PublicStatus) -> tuple[Publ
 def _day(period: Period) -> PublicDay:
     # In the order in which they decide the status.
     lasted_s = period.down_s or period.degraded_s or period.partial_s or period.maintenance_s
-    return PublicDay(_STATUSES[period.status], lasted_s)
-
-
-def _outage(row: _Row, status: PublicStatus, from_wall: float, to_wall: float | None) -> PublicOutage:
-    return PublicOutage(
-        id=f"{row.id}-{int(from_wall)}",
-        component=row.title,
-        status=status,
-        started_at=_time(from_wall),
-        ended_at=_time(to_wall) if to_wall else None,
-    )
+    return PublicDay(STATUSES[period.status], lasted_s)
 
 
 def _newest_first(outages: Iterable[PublicOutage]) -> list[PublicOutage]:
@@ -270,7 +243,10 @@ def _folded(outages: Iterable[PublicOutage], incidents: Sequence[PublicIncident]
     """The ended `outages`, each with the earliest posted incident that was open during it."""
     periods = sorted((span, one.id) for one in incidents for span in _open_spans(one))
     for outage in outages:
-        from_wall, to_wall = outage.started_at.timestamp(), (outage.ended_at or outage.started_at).timestamp()
+        from_wall, to_wall = (
+            outage.started_at.timestamp(),
+            (outage.recovered_at or outage.started_at).timestamp(),
+        )
         covering = (
             incident
             for (start, end), incident in periods
@@ -294,39 +270,9 @@ def _incidents(snap: Snapshot, page: str) -> Iterator[PublicIncident]:
         is_on_top = last.status.is_open or (last.status is PostStatus.NOTICE and age_s < NOTICE_S)
         if is_on_top or age_s < DAYS * DAY_S:
             updates = (
-                PublicUpdate(id=one.id, status=one.status, text=one.text, at=_time(one.at_wall))
+                PublicUpdate(id=one.id, status=one.status, text=one.text, at=public_time(one.at_wall))
                 for one in reversed(posts)
             )
             yield PublicIncident(
                 id=last.incident, title=last.title, is_current=is_on_top, updates=tuple(updates)
             )
-
-
-def _works(snap: Snapshot) -> list[_Work]:
-    """Maintenance that is in progress or announced, the earliest first. Its reason is internal."""
-    now_wall = snap.now.wall
-    works = [
-        _Work(one.starts_wall, one.ends_wall, one.matchers, one.created_wall)
-        for one in snap.state.silences.values()
-        if one.kind is SilenceKind.MAINTENANCE
-    ]
-    works += (
-        _Work(*schedules.open_or_next(one, now_wall), one.match, snap.state.config.at_wall)
-        for one in snap.settings.maintenance
-    )
-    shown = (one for one in works if one.ends_wall > now_wall > one.starts_wall - ANNOUNCED_S)
-    return sorted(shown, key=lambda work: (work.starts_wall, work.ends_wall))
-
-
-def _covered(work: _Work, names: Iterable[str], settings: Settings) -> set[str]:
-    """The services whose outage the maintenance would mute."""
-    services = (settings.services[name] for name in names if name in settings.services)
-    return {
-        one.name
-        for one in services
-        if matching.fits(work.matchers, matching.facts(one.name, Level.DOWN, one.severity, settings))
-    }
-
-
-def _time(wall: float) -> datetime:
-    return datetime.fromtimestamp(max(0, int(wall)), UTC)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import uuid
 from collections import Counter
 from collections.abc import Iterator
 from datetime import UTC, date, datetime, timedelta
@@ -23,12 +22,15 @@ from markupsafe import Markup
 from msgspec import Struct
 
 from watchtower.core.formatting import coarse_duration, listed, plural, rfc3339, utc
-from watchtower.core.posts import URL
+from watchtower.core.page_records import AnnouncementKind, feed_id
+from watchtower.core.post_text import split_links
+from watchtower.core.publishing.maintenance import planned_name
 from watchtower.core.status_pages import colour_on
 from watchtower.web import charts
 from watchtower.web.statuspage import badges
 from watchtower.web.statuspage.document import (
     DAYS,
+    PublicAnnouncement,
     PublicDay,
     PublicIncident,
     PublicOutage,
@@ -52,11 +54,27 @@ _ICONS: Final = {
     PublicStatus.MAINTENANCE: "M10 5.5V10l3 2",
     PublicStatus.NO_DATA: "M7.5 7.7c0-3 5-3 5 0 0 1.8-2.5 1.6-2.5 3.5m0 3.4v.1",
 }
+_ANNOUNCEMENTS: Final = {
+    AnnouncementKind.PLANNED: ("Planned maintenance", "From {start} to {end}."),
+    AnnouncementKind.CANCELLED: (
+        "Maintenance cancelled",
+        "It was planned for {start}, and will not take place then.",
+    ),
+    AnnouncementKind.ENDED_EARLY: (
+        "Maintenance ended early",
+        "It was planned until {end}, and ended at {at}.",
+    ),
+    AnnouncementKind.RESCHEDULED: (
+        "Maintenance rescheduled",
+        "The plan for {start} to {end} is cancelled. The new times have their own entry.",
+    ),
+}
 
 
 def file_names(page: PublicPage) -> list[str]:
     """All files but the logo."""
-    rows = (f"badge/{one.id}/{kind}" for one in page.components for kind in ("status", "uptime"))
+    ids = (id_ for one in page.components for id_ in (one.id, *one.former_ids))
+    rows = (f"badge/{id_}/{kind}" for id_ in ids for kind in ("status", "uptime"))
     return [
         DOCUMENT,
         FEED,
@@ -82,7 +100,7 @@ def _badge(page: PublicPage, stem: str) -> badges.Badge:
     if stem == "badge":
         return badges.of_status(page.title, page.status)
     _, wanted, kind = stem.split("/")
-    row = next(one for one in page.components if one.id == wanted)
+    row = next(one for one in page.components if wanted in (one.id, *one.former_ids))
     if kind == "status":
         return badges.of_status(row.name, row.status)
     return badges.of_uptime(f"{row.name} {DAYS}d", row.uptime, row.uptime_text)
@@ -99,7 +117,7 @@ def html(page: PublicPage, folder: str) -> bytes:
     )
     others = [one for one in page.components if not one.status.is_failing]
     past: list[PublicIncident | PublicOutage] = [one for one in page.incidents if not one.is_current]
-    past += (one for one in page.outages if one.ended_at and not one.incident)
+    past += (one for one in page.outages if (one.ended_at or one.last_seen_at) and not one.incident)
     past.sort(
         key=lambda one: one.started_at if isinstance(one, PublicOutage) else one.updates[0].at, reverse=True
     )
@@ -111,7 +129,9 @@ def html(page: PublicPage, folder: str) -> bytes:
         is_long=is_long,
         components=failing + others if is_long else page.components,
         failing=failing,
-        since={one.component: one.started_at for one in page.outages if one.ended_at is None},
+        since={
+            one.component: one.started_at for one in page.outages if not (one.ended_at or one.last_seen_at)
+        },
         past=past,
         folded=_by_incident(page),
         policy=policy(page.accent),
@@ -135,7 +155,15 @@ def _lasted(outage: PublicOutage) -> str:
 
 
 def _summary(outage: PublicOutage) -> str:
-    return f"{outage.component}: {outage.status.text}, lasted {_lasted(outage)}"
+    title = f"{outage.component}: {outage.status.text}"
+    if not outage.ended_at:
+        return f"{title}, recovery not confirmed"
+    return f"{title}, lasted {'at least ' * bool(_seen_later(outage))}{_lasted(outage)}"
+
+
+def _seen_later(outage: PublicOutage) -> datetime | None:
+    """When the row was seen to work again, if the end itself was not seen."""
+    return outage.recovered_at if outage.recovered_at != outage.ended_at else None
 
 
 @lru_cache(maxsize=128)
@@ -179,7 +207,7 @@ def _bar(days: tuple[PublicDay, ...], today: date) -> Markup:
 
 def _linked(text: str) -> Markup:
     link = Markup('<a href="{0}" rel="noreferrer">{0}</a>')
-    return Markup().join(link.format(part) if at % 2 else part for at, part in enumerate(URL.split(text)))
+    return Markup().join(link.format(part) if at % 2 else part for at, part in enumerate(split_links(text)))
 
 
 def _day(day: date) -> str:
@@ -208,8 +236,12 @@ def _feed(page: PublicPage) -> bytes:
         page=page,
         entries=entries,
         updated_at=entries[0].at if entries else page.updated_at or _NEVER,
-        urn=lambda name: uuid.uuid5(uuid.NAMESPACE_URL, f"{page.url or page.title}/{page.name}/{name}").urn,
+        id=_urn(page, ""),
     )
+
+
+def _urn(page: PublicPage, name: str) -> str:
+    return feed_id(page.feed_base or f"{page.url or page.title}/{page.name}", name)
 
 
 def _entries(page: PublicPage) -> Iterator[_Entry]:
@@ -223,18 +255,44 @@ def _entries(page: PublicPage) -> Iterator[_Entry]:
             outages = folded[incident.id] if one is incident.updates[0] else ()
             text = "\n".join((one.text, *(f"{_summary(outage)}." for outage in outages)))
             title = f"{one.status.capitalize()}: {incident.title}"
-            yield _Entry(one.id, f"i{incident.id}", one.at, title, text)
-    for outage in page.outages:
-        title, start, end = f"{outage.component}: {outage.status.text}", outage.started_at, outage.ended_at
-        if end is None:
-            yield _Entry(f"{outage.id}/{outage.status}", "summary", start, title, f"Since {_utc(start)}.")
-        elif not outage.incident:
-            title += f", ended after {_lasted(outage)}"
-            yield _Entry(outage.id, f"i{outage.id}", end, title, f"From {_utc(start)} to {_utc(end)}.")
+            yield _Entry(_urn(page, one.id), f"i{incident.id}", one.at, title, text)
+    yield from (_of_outage(page, outage) for outage in page.outages if not outage.incident)
+    yield from map(_of_maintenance, page.announcements if page.feed_base else _announced_before(page))
+
+
+def _of_outage(page: PublicPage, outage: PublicOutage) -> _Entry:
+    title, start, end = f"{outage.component}: {outage.status.text}", outage.started_at, outage.ended_at
+    if end is None:
+        text = f"Since {_utc(start)}."
+        if outage.last_seen_at:
+            text += f" Last seen at {_utc(outage.last_seen_at)}. A recovery is not confirmed."
+        return _Entry(_urn(page, f"{outage.id}/{outage.status}"), "summary", start, title, text)
+    id_, anchor = _urn(page, outage.id), f"i{outage.id}"
+    if seen := _seen_later(outage):
+        text = f"From {_utc(start)} to at least {_utc(end)}. Confirmed to work again at {_utc(seen)}."
+        return _Entry(id_, anchor, seen, f"{title}, ended after at least {_lasted(outage)}", text)
+    text = f"From {_utc(start)} to {_utc(end)}."
+    return _Entry(id_, anchor, end, f"{title}, ended after {_lasted(outage)}", text)
+
+
+def _of_maintenance(one: PublicAnnouncement) -> _Entry:
+    heading, text = _ANNOUNCEMENTS[one.kind]
+    text = text.format(start=_utc(one.starts_at), end=_utc(one.ends_at), at=_utc(one.at))
+    return _Entry(one.id, "current", one.at, f"{heading}: {listed(one.components, 6)}", text)
+
+
+def _announced_before(page: PublicPage) -> Iterator[PublicAnnouncement]:
+    """For an export from a peer of an earlier release, whose document has no announcements."""
     for work in page.maintenance:
-        title = f"Planned maintenance: {listed(work.components, 6)}"
-        text = f"From {_utc(work.starts_at)} to {_utc(work.ends_at)}."
-        yield _Entry(title + text, "current", work.announced_at, title, text)
+        name = planned_name(work.components, work.starts_at.timestamp(), work.ends_at.timestamp())
+        yield PublicAnnouncement(
+            id=_urn(page, name),
+            kind=AnnouncementKind.PLANNED,
+            components=work.components,
+            at=work.announced_at,
+            starts_at=work.starts_at,
+            ends_at=work.ends_at,
+        )
 
 
 # Templates

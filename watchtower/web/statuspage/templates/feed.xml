@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="utf-8"?>
 <feed xmlns="http://www.w3.org/2005/Atom">
-<id>{{ urn("") }}</id>
+<id>{{ id }}</id>
 <title>{{ page.title }} status</title>
 <updated>{{ updated_at|stamp }}</updated>
 <author><name>{{ page.title }}</name></author>
@@ -8,7 +8,7 @@
 <link rel="self" type="application/atom+xml" href="{{ page.url.removesuffix('index.html').rstrip('/') or '.' }}/feed.atom"/>
 {% for entry in entries %}
 <entry>
-<id>{{ urn(entry.id) }}</id>
+<id>{{ entry.id }}</id>
 <title>{{ entry.title }}</title>
 <updated>{{ entry.at|stamp }}</updated>
 <link rel="alternate" type="text/html" href="{{ page.url or './' }}#{{ entry.anchor }}"/>

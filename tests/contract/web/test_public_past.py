@@ -1,0 +1,257 @@
+"""What a status page has published stays true when the configuration changes."""
+
+from __future__ import annotations
+
+import asyncio
+import uuid
+from pathlib import Path
+from typing import Any
+from xml.etree import ElementTree as ET
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+from support.web.world import NOW, World, http_service, serving, settings
+
+from watchtower.config.loader import load
+from watchtower.core.alerting.context import Context
+from watchtower.core.batches import BATCH_BYTES_MAX
+from watchtower.core.commands import RecordPage
+from watchtower.core.formatting import utc
+from watchtower.core.ledger.posts import record_page
+from watchtower.core.matching import read_text
+from watchtower.core.model import ConfigInForce, Silence, SilenceKind
+from watchtower.core.page_records import PAGE_RECORDS_SINCE
+from watchtower.core.publishing.recording import page_records
+from watchtower.core.spans import DAY_S
+from watchtower.core.uptime import Status, Uptime, sample_spans
+from watchtower.errors import ConfigError
+from watchtower.web.statuspage import render
+from watchtower.web.statuspage.document import PublicPage
+from watchtower.web.statuspage.publish import Publisher
+
+PAUSED = {"eu": {"enabled": False}, "us": {}}
+RENAMED = {"europe": {"formerly": "eu"}, "us": {}}
+DOWN = (Status.DOWN, -900, -600)
+
+
+class Site(World):
+    """A page whose record is kept as the alerter keeps it. Times are seconds from NOW."""
+
+    def __init__(self, folder: Path, gate: int = PAGE_RECORDS_SINCE) -> None:
+        super().__init__(settings(*map(http_service, ("eu", "us", "europe"))))
+        self._file, self._spans = folder / "watchtower.yaml", sample_spans({}, 0, 0)
+        self.turn(state=replace(self.snap.state, gate=gate))
+
+    def configure(self, entries: Any = None, work: tuple[int, int] | None = None, **page: Any) -> None:
+        """Put a file in force. All services are of the group `internal`, and `work` is for `eu`."""
+        common = {"url": "https://a.test", "group": "internal"}
+        times = {key: utc(NOW + at)[:-4] for key, at in zip(("start", "end"), work or (), strict=False)}
+        content = {
+            "notify": {"ops": "json://ops.test"},
+            "services": {name: common | keys for name, keys in (entries or {"eu": {}, "us": {}}).items()},
+            "status_pages": {"pub": {"title": "Shop", **(page or {"groups": {"internal": "API"}})}},
+            "maintenance": [{"match": {"group": "internal", "service": "eu*"}, **times}] if work else [],
+        }
+        self._file.write_bytes(msgspec.json.format(msgspec.json.encode(content)))
+        new = load(self._file, peer=None, environ={})
+        self.turn(
+            settings=replace(new, me="a", cluster=self.snap.settings.cluster, http=self.snap.settings.http),
+            uptime=Uptime(self._spans, NOW, former_names=new.former_names),
+        )
+        self._record(config=ConfigInForce(hash=new.config_hash, at_wall=self.snap.now.wall))
+
+    def had(self, **troubles: list[tuple[Status, int, int]]) -> None:
+        """The history, from the next `configure` on."""
+        walls = {name: [(one, NOW + a, NOW + b) for one, a, b in some] for name, some in troubles.items()}
+        self._spans = sample_spans({"us": [], **walls}, NOW - DAY_S, NOW)
+
+    def plan(self, start: float, end: float) -> None:
+        """Set or change maintenance of `eu` by a command."""
+        times = {"starts_wall": NOW + start, "ends_wall": NOW + end, "created_wall": NOW}
+        match = read_text("service=eu")
+        one = Silence(id="1", kind=SilenceKind.MAINTENANCE, matchers=match, author="", reason="", **times)
+        self._record(silences={"1": one})
+
+    def _record(self, **changes: Any) -> None:
+        snap, state = self.snap, replace(self.snap.state, **changes)
+        while command := next(page_records(Context(state, snap.settings, snap.view, snap.now)), None):
+            assert isinstance(command, RecordPage)
+            assert len(msgspec.json.encode(command)) < BATCH_BYTES_MAX
+            state, answer = record_page(state, command)
+            assert answer.ok
+        self.turn(state=state)
+
+    def doc(self) -> PublicPage:
+        """As an export reads it."""
+        raw = msgspec.json.encode(Publisher(self.snap.settings.status_pages["pub"]).document(self.snap))
+        assert b"internal" not in raw
+        return msgspec.json.decode(raw, type=PublicPage)
+
+    def feed(self, tag: str = "title") -> dict[str, str]:
+        """One element of each entry, by its id."""
+        tree = ET.fromstring(render.file(self.doc(), render.FEED))  # noqa: S314 - our own output
+        entries = tree.iterfind("{*}entry")
+        return {one.findtext("{*}id", ""): one.findtext(f"{{*}}{tag}", "") for one in entries}
+
+    def get(self, path: str) -> Any:
+        """The JSON at a path, or the status of an error."""
+
+        async def main() -> Any:
+            async with serving(self) as (_, http), http.get(path) as answer:
+                return await answer.json() if answer.ok else answer.status
+
+        return asyncio.run(main())
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Site:
+    """Without a file yet."""
+    return Site(tmp_path)
+
+
+@pytest.mark.parametrize("entries", [None, PAUSED, RENAMED], ids=["retitled", "paused", "renamed"])
+def test_history_and_feed_outlast_a_change(site: Site, entries: Any) -> None:
+    """Of a service and of its group, while all titles and the address change too."""
+    site.had(eu=[DOWN])
+    site.configure(work=(600, 900), services={"eu": "Europe"}, groups={"internal": "API"})
+    feed, rows = site.feed("updated"), [(one.id, one.days) for one in site.doc().components]
+    page = {"services": {next(iter(entries or ["eu"])): "EMEA"}, "groups": {"internal": "REST"}}
+    site.configure(entries, (600, 900), title="Store", url="https://status.test", **page)
+    assert (site.feed("updated"), len(feed)) == (feed, 3)
+    assert [(one.id, one.days) for one in site.doc().components] == rows
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "labels"),
+    [
+        ({"eu": "支付 API", "us": "登录 API"}, {"us": "登录 API", "eu": "支付 API"}, {"api": "支付 API"}),
+        ({"eu": "支付 API"}, {"us": "登录 API"}, {"api": 404}),
+        ({"eu": "A", "us": "B"}, {"eu": "B", "us": "A"}, {"a": "B", "b": "A"}),
+        ({"eu": "A", "us": "B"}, {"eu": "C", "us": "C"}, {"a": "C", "b": "C"}),
+        ({"eu": "B", "us": "B"}, {"eu": "A", "us": "B"}, {"a": "A", "b": "B"}),
+        ({"eu": "A"}, {"us": "A", "eu": "B"}, {"a": "B"}),
+        ({"eu": "A"}, {"us": "A"}, {"a": "A"}),
+    ],
+    ids=["reordered", "removed", "swapped", "merged", "split", "title reused", "service replaced"],
+)
+def test_a_badge_keeps_its_row(site: Site, before: Any, after: Any, labels: dict[str, object]) -> None:
+    """And never shows another."""
+    site.configure(services=before)
+    site.configure(services=after)
+    badges = {id_: site.get(f"/status/pub/badge/{id_}/status.json") for id_ in labels}
+    assert {id_: one if one == 404 else one["label"] for id_, one in badges.items()} == labels
+
+
+@pytest.mark.parametrize("gate", [PAGE_RECORDS_SINCE - 1, PAGE_RECORDS_SINCE])
+def test_the_ids_of_earlier_releases_stay(tmp_path: Path, gate: int) -> None:
+    """During an upgrade, after it, and in an export from an older peer."""
+    site = Site(tmp_path, gate)
+    site.had(eu=[DOWN])
+    site.configure(work=(600, 900))
+    names = ("api-1789999100", "Planned maintenance: APIFrom 2026-09-21 14:23 UTC to 2026-09-21 14:28 UTC.")
+    assert set(site.feed()) == {uuid.uuid5(uuid.NAMESPACE_URL, f"Shop/pub/{name}").urn for name in names}
+    assert bool(site.snap.state.page_records) is (gate == PAGE_RECORDS_SINCE)
+    older = replace(site.doc(), announcements=(), feed_base="")
+    assert render.file(older, render.FEED) == render.file(site.doc(), render.FEED)
+    site.plan(DAY_S, 1)
+    assert "Maintenance cancelled: API" in site.feed().values()
+
+
+@pytest.mark.parametrize("is_in_file", [True, False])
+@pytest.mark.parametrize(
+    ("start", "after", "news"),
+    [
+        (600, None, ["Maintenance cancelled"]),
+        (-60, None, ["Maintenance ended early"]),
+        (600, (1_200, 1_500), ["Maintenance rescheduled", "Planned maintenance"]),
+        (-60, (-60, 1_500), ["Planned maintenance"]),
+        (600, (20 * DAY_S, 21 * DAY_S), ["Maintenance cancelled"]),
+    ],
+    ids=["cancelled", "ended early", "moved", "extended", "postponed for weeks"],
+)
+def test_changed_maintenance_is_told(
+    site: Site, start: int, after: Any, news: list[str], *, is_in_file: bool
+) -> None:
+    """In new entries, also when the first plan returns."""
+    site.configure()
+    seen, found = dict[str, str](), []
+    for work in ((start, 900), after, (start, 900)):
+        if is_in_file:
+            site.configure(work=work)
+        else:
+            site.plan(*(work or (start, site.snap.now.wall - NOW + 1)))
+        found.append(sorted(title[: -len(": API")] for id_, title in site.feed().items() if id_ not in seen))
+        seen |= site.feed()
+    assert found[:2] == [["Planned maintenance"], news]
+    assert "Planned maintenance" in found[2]
+
+
+def test_the_longest_page_is_recorded_in_parts(site: Site) -> None:
+    """Each fits into an entry of the log."""
+    rows = {f"eu{n}": f"Region {n}" for n in range(2_000)}
+    for work in ((600, 900), None):
+        site.configure({name: {} for name in rows}, work, services=rows)
+    assert [(one.kind, len(one.components)) for one in site.doc().announcements] == [("cancelled", 2_000)]
+
+
+@pytest.mark.parametrize("hidden_by", [Status.MAINTENANCE, Status.NO_DATA, Status.UNKNOWN])
+def test_an_outage_ends_only_when_its_service_works(site: Site, hidden_by: Status) -> None:
+    """That the rest of its group works is not enough. Until then its entry keeps its id."""
+    site.configure()
+    site.open("eu", 1)
+    announced = site.feed()
+    site.close(1)
+    site.had(eu=[(Status.DOWN, -58, -30), (hidden_by, -30, 0)])
+    site.configure(PAUSED)
+    assert (site.feed(), list(announced.values())) == (announced, ["API: outage"])
+    assert b"API: outage, recovery not confirmed" in render.html(site.doc(), "")
+    site.had(eu=[DOWN, (hidden_by, -600, -300)])
+    site.configure()
+    assert list(site.feed().values()) == ["API: outage, ended after at least 5 min"]
+
+
+def test_being_up_before_the_first_probe_is_no_recovery(site: Site) -> None:
+    """After a pause, and under a new name."""
+    site.had(eu=[DOWN, (Status.NO_DATA, -600, -5)])
+    site.configure()
+    assert list(site.feed().values()) == ["API: outage"]
+    site.had(
+        eu=[DOWN, (Status.NO_DATA, -600, 0)],
+        europe=[(Status.NO_DATA, -DAY_S, -600), (Status.DOWN, -590, -300)],
+    )
+    site.configure(RENAMED)
+    assert list(site.feed().values()) == ["API: outage, ended after 10 min"]
+
+
+def test_uptime_and_budget_follow_a_former_name(site: Site) -> None:
+    """The old addresses answer too."""
+    site.had(eu=[DOWN])
+    site.configure({"europe": {"formerly": ["eu", "west"], "slo": "99% over 1d"}})
+    doc = site.get("/api/v1/uptime/eu")
+    assert (doc["service"], doc["windows"]["24h"]["down_s"], doc["slo"]["left_s"]) == ("europe", 300, 564)
+    assert site.get("/badge/eu/uptime.json")["message"] == "99.65 %"
+
+
+@pytest.mark.parametrize(
+    ("former", "error"),
+    [("us", "still has"), ("europe", "still has"), ("eu", "already"), ("peer/a", "not a valid name")],
+)
+def test_a_former_name_belongs_to_one_service(site: Site, former: str, error: str) -> None:
+    """Or two would share a history."""
+    with pytest.raises(ConfigError, match=error):
+        site.configure({**RENAMED, "us": {"formerly": former}})
+
+
+def test_uptime_is_paged_on_request(site: Site) -> None:
+    """A reload between two pages skips nothing."""
+
+    def page(query: str) -> tuple[str, str | None]:
+        doc = site.get(f"/api/v1/uptime?{query}")
+        return "".join(one["service"] for one in doc["services"]), doc["next"]
+
+    site.configure({name: {} for name in "dbca"})
+    assert (page(""), page("limit=2")) == (("dbca", None), ("ab", "b"))
+    site.configure({name: {} for name in "dc"})
+    assert page("limit=2&cursor=b") == ("cd", None)
+    assert {site.get(f"/api/v1/uptime?{query}") for query in ("limit=0", "limit=x", "cursor=!")} == {400}

@@ -1,0 +1,49 @@
+"""What the ledger remembers of a status page, because readers keep it: ids, and announced maintenance."""
+
+from __future__ import annotations
+
+import uuid
+from enum import StrEnum
+from typing import Final
+
+from msgspec import Struct
+
+PAGE_RECORDS_SINCE: Final = 10
+"""The first command version with these records."""
+
+
+class AnnouncementKind(StrEnum):
+    """What a feed says about maintenance. All but the first withdraw an earlier announcement."""
+
+    PLANNED = "planned"
+    CANCELLED = "cancelled"
+    ENDED_EARLY = "ended_early"
+    RESCHEDULED = "rescheduled"
+
+
+class Announcement(Struct, frozen=True, kw_only=True):
+    """An entry of a feed about maintenance, with the times that were planned. `rows` are by `Row.key`."""
+
+    kind: AnnouncementKind
+    rows: tuple[str, ...]
+    starts_wall: float
+    ends_wall: float
+    at_wall: float
+
+
+class PageRecord(Struct, frozen=True, kw_only=True):
+    """The record of one page.
+
+    `basis`: a digest of what it was made from. `feed_base`: the page's first address or title, and its name.
+    `row_ids`: by `service/<name>`, `group/<name>` and `title/<title>`. `announcements`: by `feed_id`.
+    """
+
+    basis: str = ""
+    feed_base: str = ""
+    row_ids: dict[str, str] = {}
+    announcements: dict[str, Announcement] = {}
+
+
+def feed_id(base: str, name: str) -> str:
+    """The id of an entry of a feed; without a name, of the feed itself."""
+    return uuid.uuid5(uuid.NAMESPACE_URL, f"{base}/{name}").urn

@@ -1,0 +1,1 @@
+"""What status pages publish that must outlast a change of the configuration."""
