@@ -175,10 +175,15 @@ def _effects(answers: dict[str, DryRun | None], *, is_return: bool) -> Iterator[
     restarts: dict[str, list[str]] = {}
     for peer, answer in sorted(answers.items()):
         for found, names in ((grants, answer.grants), (restarts, answer.restart)) if answer else ():
-            for name in names:
+            for name in names or ():
                 found.setdefault(clean(name), []).append(peer)
     for name, peers in grants.items():
         yield f"this {'revives' if is_return else 'allows'} {name} on {_joined(peers)}"
+    untold = sorted(
+        peer for peer, one in answers.items() if not one or (one.grants is None and not one.lacks)
+    )
+    if untold and is_return:
+        yield f"it is not known which tokens this revives on {_joined(untold)}"
     for key, peers in restarts.items():
         yield f"{key} takes effect only after a restart of {_joined(peers)}"
 

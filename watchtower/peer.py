@@ -361,7 +361,7 @@ class Peer:
             settings = replace(settings, http=replace(settings.http, base_path=self._started.http.base_path))
         try:
             self._reconfigure(settings)
-        except Exception as error:
+        except Exception as error:  # whichever part has failed, all go back
             log.exception("internal error while switching to the configuration")
             self._reconfigure(before)
             why = f"switching to it failed ({type(error).__name__}), see the log of this peer"

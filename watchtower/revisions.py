@@ -78,7 +78,8 @@ class DryRun(Struct, frozen=True):
 
     lacks: str = ""
     result: Result | None = None
-    grants: tuple[str, ...] = ()
+    grants: tuple[str, ...] | None = None
+    """None from a peer of an earlier release."""
     restart: tuple[str, ...] = ()
 
 

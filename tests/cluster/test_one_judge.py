@@ -83,10 +83,10 @@ def by_reload(peer, text: str) -> str:
 def by_editor(peer, text: str) -> str:
     """The page that comes back from the editor."""
     form = urllib.parse.urlencode({"text": text, "base": 0}).encode()
-    request = urllib.request.Request(  # noqa: S310 - http
+    request = urllib.request.Request(  # noqa: S310 - it begins with http
         f"{peer.url}/config/file", form, {"Authorization": f"Bearer {ADMIN_TOKEN}"}
     )
-    with urllib.request.urlopen(request, timeout=30) as page:  # noqa: S310 - http
+    with urllib.request.urlopen(request, timeout=30) as page:  # noqa: S310 - it begins with http
         return html.unescape(re.sub("<[^>]*>", "", page.read().decode()))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from support.cli.commands import in_process
 
 from watchtower.cluster.texts import Current
 from watchtower.config.masking import parsed
@@ -181,3 +182,34 @@ def test_maintenance_for_ever_is_valid_in_every_zone(host, zone) -> None:
     window = f"match: {{service: db}}, start: 0001-01-01 00:00, end: 9999-12-31 23:59, tz: {zone}"
     (found,) = host.load(f"{LOCAL}maintenance: [{{{window}}}]\n").maintenance
     assert found.start_wall < 0 < 2**37 < found.end_wall
+
+
+def test_a_restore_sends_no_password_to_another_host(host) -> None:
+    """The revision has moved the service, and the local file has the login for the old place."""
+    text = LOCAL + "  api: http://u:second@new.test/\n"
+    local = LOCAL + "  api: http://u:first@old.test/\n"
+    start = started(host, restored(mask_for_backup(text, "salt"), "salt", local, text.__eq__))
+    assert ("first" in start.text, start.settings.paused) == (False, ("api",))
+
+
+def test_the_secret_is_not_sent_by_a_peer_that_was_away_when_the_revision_came(host) -> None:
+    """The others had something else in that variable."""
+    assert "secret of the cluster" in started(host, LOCAL + "  leak: http://127.0.0.1/${COPY}\n").trouble
+
+
+def test_a_misspelled_key_closes_reading(host) -> None:
+    """The local files are in force again, and this one is invalid."""
+    running = host.load(None)
+    host.path.write_text(LOCAL.replace("http:\n", "http:\n  anonymous_raed: false\n"))
+    rules = host.rules(Current(newer=(8, "")), None, running)
+    assert (rules.anonymous_read, rules.tokens) == (False, running.http.tokens)
+
+
+def test_the_way_back_in_needs_no_secret(host) -> None:
+    """Those are in the environment of the service, not in the operator's shell."""
+    host.path.write_text(LOCAL.replace(SECRET, "${GONE}") + UNRUNNABLE)
+    (folder := host.path.parent / "data" / "a").mkdir(parents=True)
+    done = in_process("cluster", "token", "--peer", "a", cwd=host.path.parent)
+    assert done.stdout.startswith("host-")
+    assert done.stdout.strip() in (folder / "host-token.json").read_text()
+    assert (folder / "host-token.json").stat().st_mode & 0o077 == 0

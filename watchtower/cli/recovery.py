@@ -20,11 +20,13 @@ from watchtower.cli.options import FILE, combine, config_option, confirm, json_o
 from watchtower.cli.output import fail, print_json
 from watchtower.cluster import offline, snapshot
 from watchtower.cluster.host_token import HostTokenFile
-from watchtower.cluster.storage import disk_name
+from watchtower.cluster.storage import disk_name, located
 from watchtower.cluster.texts import Current, TextStore, hash_of_text
+from watchtower.config.access import load_location
+from watchtower.config.loader import PEER_VARIABLE
 from watchtower.config.placeholders import restored
 from watchtower.core.formatting import listed, to_datetime
-from watchtower.core.revisions import Revision, in_force
+from watchtower.core.revisions import Revision, base_of, in_force
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 from watchtower.host_file import HostFile, Start
@@ -76,11 +78,19 @@ def rescue(*, yes: bool, config_path: Path, peer: str | None, as_json: bool) -> 
     This stopped peer becomes the only member. Its old files are kept as *.before-rescue1. Afterwards start
     it, start the other peers with empty data folders, and add them with `watchtower cluster resize`.
     """
-    start = _host_file(config_path, peer).start()
+    host = _host_file(config_path, peer)
+    start = host.start()
     settings = start.settings
     risk = _RESCUE.format(me=settings.me, folder=offline.folder_of(settings))
     confirm(f"Make {settings.me} the only member?", "\n".join((risk, *_outlook(start))), yes=yes)
-    _print_result(settings, offline.rescue(settings, new_id=_new_id), as_json=as_json)
+    result = offline.rescue(settings, new_id=_new_id)
+    revision, number = in_force(result.state.revisions), base_of(result.state.revisions)
+    if number != start.current.latest[0]:
+        current = Current(number=number, text_hash=revision.text_hash if revision else "")
+        outlook = _outlook(host.start(lambda _: (current, TextStore(settings).read)))
+        changed = "Warning: the rescued journal has another revision in force than the peer ran last."
+        result = replace(result, findings=(*result.findings, changed, *outlook))
+    _print_result(settings, result, as_json=as_json)
 
 
 @click.command
@@ -133,14 +143,15 @@ def token(*, config_path: Path, peer: str | None, as_json: bool) -> None:
     This is the way back in when no token works. Only this peer accepts it, for one hour, whether or not it
     has a quorum. It replaces the previous one. Run it as the peer's user or as root.
     """
-    settings = _host_file(config_path, peer).local_keys()
+    settings = located(
+        load_location(config_path, os.environ, peer or os.environ.get(PEER_VARIABLE)), config_path
+    )
     made = HostTokenFile(settings).make(time.time())
     if as_json:
         print_json({"peer": settings.me, "token": made.token, "until": to_datetime(made.until_wall)})
         return
-    url = settings.cluster.peer(settings.me).http_url
     click.echo(
-        f"Only {settings.me} accepts it, for one hour. Put it in WATCHTOWER_TOKEN, and add --url {url}",
+        f"Only {settings.me} accepts it, for one hour: set WATCHTOWER_TOKEN, and name that peer with --url.",
         err=True,
     )
     click.echo(made.token)

@@ -87,13 +87,13 @@ class TextStore:
 
         The number falls if the ledger has lost entries. The newer text may be the only copy, so it is saved.
         """
-        before = self.current()
-        if before.number > current.number and (text := self.read(before.text_hash)) is not None:
-            name = f"lost-{before.number}.yaml"
+        number, text_hash = self.current().latest
+        if number > current.latest[0] and (text := self.read(text_hash)) is not None:
+            name = f"lost-{number}.yaml"
             self._write(name, text)
             _log.error(
                 "the cluster has lost revision %d, which this peer ran: `watchtower apply %s` brings it back",
-                before.number,
+                number,
                 self.path / name,
             )
         self._write(_CURRENT, msgspec.json.encode(current))

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from watchtower.config.document import Problem, Table, Tree, parse
 from watchtower.config.loader import expand, load, own_name
 from watchtower.config.masking import InvalidConfig
-from watchtower.config.schema import FILE, build_settings, file_content
+from watchtower.config.schema import FILE, HTTP, build_settings, file_content
 from watchtower.config.sources import Faults, Sources
 from watchtower.config.tolerated import without_placeholders
 from watchtower.core.access_rules import AccessRules
@@ -61,10 +61,16 @@ def load_rules(path: Path, environ: Mapping[str, str], revision: str | None) -> 
         values = FILE.read({"http": {key: value}}, (), [])
         return without_placeholders(values["http"]) if values else HttpSettings(anonymous_read=False)
 
+    # A misspelled key may have been meant to close it.
+    is_clear = (
+        content.get("http", {}) == http
+        and http.keys() <= HTTP.keys.keys()
+        and content.keys() <= FILE.keys.keys()
+    )
     tokens = sorted(_mapping(http.get("tokens")).items())
     return AccessRules(
         tokens=tuple(token for name, one in tokens for token in read("tokens", {name: one}).tokens),
-        anonymous_read=read("anonymous_read", http.get("anonymous_read", "true")).anonymous_read,
+        anonymous_read=is_clear and read("anonymous_read", http.get("anonymous_read", "true")).anonymous_read,
         ping_key=read("ping_key", http.get("ping_key", "")).ping_key,
         trusted_proxies=read("trusted_proxies", http.get("trusted_proxies", [])).trusted_proxies,
         route53=read("route53", http.get("route53", [])).route53,
@@ -74,6 +80,20 @@ def load_rules(path: Path, environ: Mapping[str, str], revision: str | None) -> 
             if isinstance(page, dict)
         },
     )
+
+
+def load_location(path: Path, environ: Mapping[str, str], peer: str | None) -> Settings:
+    """Settings that only locate a peer's data folder. Needs none of its secrets. Raises ConfigError."""
+    sources = Sources(path, environ, None, _needed_sections)
+    tree, expansion, _ = expand(sources, environ)
+    content, faults = file_content(tree, Faults(tree, set())), Faults(tree, set())
+    me = own_name(content, peer, faults, is_peer=True)
+    values = FILE.read({"storage": content.get("storage", {})}, (), [])
+    if values is None or faults.problems or any(at[0] == "storage" for at in expansion.failed):
+        return load(path, peer=peer, environ=environ)  # raises, with all errors of the file
+    settings = build_settings(values, me, "")
+    name = _mapping(content.get("cluster")).get("name", settings.cluster.name)
+    return replace(settings, cluster=replace(settings.cluster, name=name))
 
 
 def _mapping(content: object) -> dict[str, Any]:

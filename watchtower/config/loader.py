@@ -212,7 +212,8 @@ class Loader:
         found = zip(faults.paths, faults.problems, strict=True)
         faults.tolerated.update(problem for at, problem in found if at and tolerated.depends_on_peers(at))
         for path in tolerated.uses_of_secrets(tree, expansion, self._secrets):
-            faults.at(path, InvalidValue(*SECRET_NOT_ALLOWED), is_tolerated=True)
+            # As a token it does not leave the peer.
+            faults.at(path, InvalidValue(*SECRET_NOT_ALLOWED), is_tolerated=path[:2] == ("http", "tokens"))
         ignored = tolerated.errors_in_local_keys(sources)
         faults.tolerated.update(ignored)
         return ignored

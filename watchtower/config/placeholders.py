@@ -121,12 +121,14 @@ def mask_for_backup(text: str, salt: str, parse: Parse = parse) -> str:
 def restored(masked: str, salt: str, local: str, is_original: Callable[[str], bool]) -> str:
     """The text in a backup with the secrets that the `local` text has. The other placeholders stay."""
     tree, known = parsed(masked), list(_masked(parsed(local)))
-    by_value = [_named_by_value(one, salt) for one in known]
+    by_value = [_named_by_value(one, salt) for one in known if not _is_cluster_secret(one.paths)]
     # Earlier releases kept the cluster's secret in a revision, and named tokens by their keys in a backup.
-    whole, _ = _put_back(masked, tree, local, known + by_value)
-    if is_original(whole):
-        return whole
-    return _put_back(masked, tree, local, [one for one in by_value if not _is_cluster_secret(one.paths)])[0]
+    for secrets in (by_value, known + by_value):
+        if is_original(whole := _put_back(masked, tree, local, secrets)[0]):
+            return whole
+    # Nothing proves them, so a password must at least not go to another address than in the local file.
+    written = {scalar.written for _, scalar in scalars(tree)}
+    return _put_back(masked, tree, local, [one for one in by_value if one.value in written])[0]
 
 
 def _named_by_value(one: _Masked, salt: str) -> _Masked:

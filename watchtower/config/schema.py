@@ -226,7 +226,7 @@ _WINDOW: Final = Section(
 
 _TOKEN: Final = Section(Token, build=partial(Token, name=""))
 
-_HTTP: Final = Section(
+HTTP: Final = Section(
     HttpSettings,
     Key(
         Value(parse_listen, "host:port or :port"),
@@ -351,7 +351,7 @@ FILE: Final = _File(
         default={},
     ),
     Key(Section(Alerting), name="alerting", default={}),
-    Key(_HTTP, name="http", default={}),
+    Key(HTTP, name="http", default={}),
     Key(_STORAGE, name="storage", default={}),
     Key(Section(ProbeSettings), name="probe", default={}),
     Key(Section(DnsSettings), name="dns", default={}),

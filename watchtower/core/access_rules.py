@@ -84,6 +84,7 @@ def recalled(http: HttpSettings, hashes: Collection[str]) -> AccessRules:
         tokens=tuple(one for one in http.tokens if _hash(one.scope, one.token) in hashes),
         anonymous_read=_hash("read", None) in hashes,
         ping_key=http.ping_key if _hash("ping", http.ping_key) in hashes else None,
+        route53=http.route53,  # a health path: a failover must not depend on the text
     )
 
 
@@ -91,8 +92,8 @@ def new_grants(old: HttpSettings, new: HttpSettings) -> Iterator[str]:
     """What `new` accepts and `old` does not, by name."""
     kept = recalled(new, grant_hashes(old))
     yield from (f"token {one.name} ({one.scope})" for one in new.tokens if one not in kept.tokens)
-    if new.ping_key and old.ping_key and not kept.ping_key:
-        yield "another ping key"
+    if new.ping_key and not kept.ping_key:
+        yield "a ping key"
     if new.anonymous_read and not kept.anonymous_read:
         yield "reading without a token"
 

@@ -116,8 +116,11 @@ class Access:
             self._host_token = found if found and found.until_wall > self._now_wall() else None
             if self._host_token and _same(presented, self._host_token.token):
                 return
-        has_token = presented or COOKIE in request.cookies
-        awaited = (Knowledge.CHANGING, Knowledge.JOINING) if has_token else (Knowledge.CHANGING,)
+        await self.settle(needs_ledger=bool(presented) or COOKIE in request.cookies)
+
+    async def settle(self, *, needs_ledger: bool) -> None:
+        """Wait a moment for rules that are on their way. Raises Denied while a revision is being read."""
+        awaited = (Knowledge.CHANGING, Knowledge.JOINING) if needs_ledger else (Knowledge.CHANGING,)
         for _ in range(round(RULES_WITHIN_S / _RULES_STEP_S)):
             if self._knowledge() not in awaited:
                 return

@@ -69,6 +69,11 @@ class Heartbeats:
         # Uptime Kuma's push monitors send `?status=up` or `?status=down`.
         default = "fail" if request.query.get("status", "").lower() == "down" else ""
         parsed = _parse_signal(request.match_info.get("signal") or default)
+        await self._access.settle(needs_ledger=True)
+        if not self._access.has_ledger:
+            return error_response(
+                503, "not ready", "this peer does not know the ping key in force", {"Retry-After": "1"}
+            )
         is_known = self._access.is_ping_key(request.match_info["ping_key"])
         if parsed is None or not (self._is_heartbeat(service) and is_known):
             raise NotFound("no heartbeat service of that name under that key")

@@ -274,6 +274,8 @@ class WebServer:
     async def _admit(self, route: Route, request: web.Request) -> None:
         if route.scope:
             await self._access.prepare(request)
+        elif self._is_public(request):
+            await self._access.settle(needs_ledger=False)
         request[PERSON] = self._access.person(request)
         request[CALLER] = self._access.admit(request, route.scope) if route.scope else ""
 
