@@ -129,7 +129,13 @@ def build(
     boot_id = _new_id()
     replica = Replica()
     raft = RaftThread(settings, clock, replica, _new_id)
-    faults = OwnFaults(clock, peer.settings, raft.cut)
+    faults = OwnFaults(
+        clock,
+        peer.settings,
+        raft.cut,
+        has_quorum=lambda: peer.snapshot().view.has_quorum,
+        on_repair=lambda name: dispatcher.paths.reset(name, clock.now()),
+    )
 
     def on_applied(state: State, index: int) -> None:
         peer.on_applied(state, index)

@@ -123,6 +123,13 @@ class Breaker:
         if self._end(call, now) and call.is_trial:
             self._is_trial_free = self.position is Position.HALF_OPEN
 
+    def reset(self, now: float) -> None:
+        """Close it and forget the failures, because their cause is known to be gone."""
+        self.advance(now)
+        self._clear_window()
+        if self.position is not Position.CLOSED:
+            self._move(Position.CLOSED, Event.CLOSE, now)
+
     def fell_back(self, now: float) -> None:
         """Count a use of the caller's fallback."""
         self.advance(now)

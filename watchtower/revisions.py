@@ -21,6 +21,7 @@ from watchtower.config.changes import changes
 from watchtower.config.placeholders import mask_for_backup
 from watchtower.config.sources import normalized
 from watchtower.core.access_rules import AccessRules, new_grants
+from watchtower.core.chaos.restores import revision_refusal
 from watchtower.core.commands import ProposeRevision
 from watchtower.core.formatting import clean, listed
 from watchtower.core.ledger.revisions import proposal_refusal
@@ -250,6 +251,8 @@ class Revisions:
     async def _runnable(self, text: str | None) -> Settings:
         """As `load`, but a program or certificate that only the new text misses is an error too."""
         running, new = self._settings(), await self.load(text)
+        if refusal := revision_refusal(self._cluster.state, running, new):
+            raise ConfigError(refusal)
 
         def newly_missing() -> list[str]:
             now, then = ({*missing_programs(one), *unreadable_files(one)} for one in (running, new))

@@ -22,12 +22,14 @@ LATE = "FAILED. Expected: a new incident is sent within 5 s"
 
 
 @contextmanager
-def peers(folder: Path, *, has_fallback: bool = False) -> Iterator[tuple[Cluster, HttpSink]]:
+def peers(folder: Path, *, has_fallback: bool = False, extra: str = "") -> Iterator[tuple[Cluster, HttpSink]]:
     """A healthy cluster without `chaos:`, and the receiver of its alerts."""
     with HttpSink() as sink:
         url = f"json://127.0.0.1:{sink.port}/"
         notify = f"hook: {{url: '{url}', fallback: spare}}\nspare: {url}2" if has_fallback else f"hook: {url}"
-        with running(Cluster(folder, services=f"db: tcp://127.0.0.1:{sink.port}", notify=notify)) as cluster:
+        with running(
+            Cluster(folder, services=f"db: tcp://127.0.0.1:{sink.port}", notify=notify, extra=extra)
+        ) as cluster:
             for name in cluster.names:
                 cluster.wait_verdict(f"peer/{name}", "up")
                 # Two votes make a verdict, but an experiment starts only when all three peers have reported.
@@ -90,6 +92,24 @@ def test_a_broken_channel_loses_nothing(tmp_path: Path, *, has_fallback: bool) -
     with peers(tmp_path, has_fallback=has_fallback) as (cluster, sink):
         assert run(cluster, "break-channel").returncode == 0
         assert kinds(sink, "chaos/").count("firing") == 1 + has_fallback
+
+
+def test_a_real_alert_repairs_the_channel_without_a_runner(tmp_path: Path) -> None:
+    """The fault has opened every breaker by then, and each would stay open for minutes."""
+    extra = "prometheus: {}\nbreakers: {volume: 1, reset: 5m}"
+    with peers(tmp_path, has_fallback=True, extra=extra) as (cluster, sink):
+        planned = cluster.get("a", "/api/v1/chaos/builtin/break-channel")["run"]
+        cluster.act("a", "/api/v1/chaos/runs", planned | {"id": "1"})
+        wait_for(
+            lambda: all("breaker of channel hook" in cluster.log(one) for one in cluster.names), 30, "open"
+        )
+        cluster.act("a", "/api/v2/alerts", [{"labels": {"alertname": "DiskFull", "severity": "warning"}}])
+        wait_for(
+            lambda: any("DiskFull" in one.body and one.path == "/" for one in sink.received), 30, "the alert"
+        )
+        assert cluster.get("a", "/api/v1/chaos/runs/1")["abort"].startswith(
+            "a real alert about alert DiskFull"
+        )
 
 
 def test_a_frozen_peer_thaws_when_everything_else_is_dead(tmp_path: Path) -> None:

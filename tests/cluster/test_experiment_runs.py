@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -35,7 +36,7 @@ def _restored(cluster: Cluster, number: int) -> Any:
     def found() -> list[Any]:
         answers = (cluster.get(peer, RUNS) for peer in cluster.names)
         runs = next(filter(None, answers), {"runs": []})["runs"]
-        return [run for run in runs[number:] if run["restored"] == "yes"]
+        return [run for run in runs[number:] if run["restored"] in ("yes", "unchecked")]
 
     return wait_for(found, 200, "the run is restored", every_s=0.5)[0]
 
@@ -66,8 +67,25 @@ def test_a_failed_run_is_alerted_and_shown(tmp_path: Path) -> None:
         assert "start &lt;redis&gt;" in _text(cluster, "/experiments")
         assert 'watchtower_experiment_held{experiment="redis-down"} 0' in _text(cluster, "/metrics")
         cluster.act("a", "/api/v1/silences", {"matchers": ["service=experiment/redis-down"], "for": "1h"})
-        cluster.act("c", f"{RUNS}/1/restored", {})
+        assert cluster.act("a", f"{RUNS}/1/restored", {"checked": False})["restored"] == "unchecked"
         arrived("[RECOVERED] restore of redis-down")
+        older = urllib.request.Request(
+            f"http://127.0.0.1:{cluster.http['a']}{RUNS}/1", headers={"User-Agent": "watchtower-cli"}
+        )
+        with urllib.request.urlopen(older, timeout=30) as answer:
+            assert json.load(answer)["restored"] == "yes"
+
+
+def test_a_revision_that_changes_a_running_experiment_is_refused(tmp_path: Path) -> None:
+    """Already in the dry run."""
+    chaos = "chaos: {flag: {action: 'POST SINK/on', restore: 'POST SINK/redis', expect: [shop is up]}}"
+    with _peers(tmp_path, chaos) as (cluster, _):
+        cluster.act("a", RUNS, {"id": "1", "experiment": "flag", "deadline_s": 60})
+        changed = tmp_path / "changed.yaml"
+        changed.write_text(cluster.file("a").read_text().replace("/redis", "/payments"))
+        done = cluster.verb("apply", str(changed), "--dry-run")
+        assert done.returncode == 1
+        assert "it changes the experiment flag" in done.stdout + done.stderr
 
 
 def test_another_peer_undoes_what_a_killed_alerter_has_scheduled(tmp_path: Path, is_timed: bool) -> None:

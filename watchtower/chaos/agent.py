@@ -105,7 +105,7 @@ class Agent:
         experiment = self._experiments.get(request.experiment)
         if experiment is None:
             raise FaultError(f"the agent's file has no experiment {clean(request.experiment)} for this host")
-        if request.step == "arm" and request.digest != _digest(experiment):
+        if request.digest != _digest(experiment):
             raise FaultError(
                 f"{experiment.name} differs in the agent's file: update it and restart the agent"
             )

@@ -1,6 +1,6 @@
 """What the alerter does for experiments: end the runs of dead runners, see them restored, start due ones.
 
-It acts only on experiments of its own file. Of a run in the ledger it takes the name, never a command.
+It acts only on experiments of its own configuration. Of a run it takes the name and hashes, never a command.
 """
 
 from __future__ import annotations
@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from watchtower.clock import next_tick
-from watchtower.core.chaos import builtin_runs
+from watchtower.core.chaos import builtin_runs, proposals, restores
 from watchtower.core.chaos.alerts import due_wall, may_start
+from watchtower.core.chaos.builtin import BREAK_CHANNEL
 from watchtower.core.chaos.experiments import BUILT_IN, AwsAction, Experiment
 from watchtower.core.chaos.runs import (
     CHAOS_SINCE,
@@ -24,10 +25,9 @@ from watchtower.core.chaos.runs import (
     RunUpdate,
     active_run,
 )
-from watchtower.core.commands import InterruptRun, SetRestored, UpdateRun
+from watchtower.core.commands import AbortRun, InterruptRun
 from watchtower.core.formatting import clean, listed
-from watchtower.core.ledger.runs import TEXT_MAX, cleaned
-from watchtower.core.model import Level
+from watchtower.core.ledger.runs import TEXT_MAX
 from watchtower.core.selfcheck import BY_SCHEDULE
 from watchtower.core.status import Snapshot, Submit
 
@@ -42,6 +42,8 @@ GUARDIAN_S: Final = 5.0
 RECOVER_S: Final = 120.0
 """How long services may take to be up again, unless this peer's file has the experiment."""
 _NOT_UP: Final = "not up after the deadline: "
+_NO_MATCH: Final = "the runner is gone, and peer {} has no restore that is known to match this run"
+_Found = tuple[Restored, str]
 
 
 @dataclass(kw_only=True)
@@ -53,7 +55,8 @@ class _Watch:
     first_boot: float
     rev_boot: float
     failures: int = 0
-    undone: SetRestored | None = None
+    problem: str = ""
+    undone_boot: float | None = None
     retry_boot: float = float("-inf")
 
 
@@ -84,7 +87,11 @@ class Duties:
                 await self._start_due(snap)
             return
         watch = self._watched(run, snap.now.boot)
-        if run.outcome is RunOutcome.RUNNING and run.experiment in BUILT_IN and run.by == BY_SCHEDULE:
+        is_built_in = run.outcome is RunOutcome.RUNNING and run.experiment in BUILT_IN
+        if is_built_in and not run.abort and (cause := builtin_runs.stopped_by(run, snap)):
+            log.warning("experiment %s is stopped by %s", run.experiment, cause)
+            await self._submit(AbortRun(id=run.id, by=clean(cause, TEXT_MAX)))
+        elif is_built_in and (run.by == BY_SCHEDULE or (run.abort and _is_abandoned(run, watch, snap))):
             await self._follow(run, snap)
         elif run.outcome is not RunOutcome.RUNNING:
             await self._restore(run, watch, snap)
@@ -106,12 +113,18 @@ class Duties:
     # Restoring
 
     async def _restore(self, run: Run, watch: _Watch, snap: Snapshot) -> None:
-        experiment = _undoable(run, snap)
-        found = await _undo(experiment, run, watch, snap) if experiment else _observed(run, watch, snap)
-        if found and (found.is_restored or run.restored is Restored.PENDING):
-            how = "restored" if found.is_restored else "NOT restored"
-            log.warning("experiment %s is %s: %s", run.experiment, how, found.detail)
-            await self._submit(found)
+        if experiment := _undoable(run, snap):
+            await _undo(experiment, run, watch, snap)
+            found = _undone(experiment, run, watch, snap)
+        elif restores.has_no_guardian(run):
+            found = Restored.FAILED, _NO_MATCH.format(snap.settings.me)
+        else:
+            found = _observed(run, watch, snap)
+        if found and found[0] is not run.restored:
+            command = proposals.set_restored(run.id, *found, snap)
+            how = "restored" if command.is_restored else "NOT restored"
+            log.warning("experiment %s is %s: %s", run.experiment, how, command.detail)
+            await self._submit(command)
 
     # The schedule
 
@@ -138,23 +151,23 @@ class Duties:
             log.info("experiment %s is due and waits: %s", name, refusal)
 
     async def _follow(self, run: Run, snap: Snapshot) -> None:
-        """Record a scheduled built-in run. The peer that began it may be the one that is frozen."""
+        """Record a built-in run that has no runner. The peer that began it may be the one that is frozen."""
         now = builtin_runs.progress(run, snap)
-        update = cleaned(
-            RunUpdate(
-                rev=run.rev + 1,
-                outcome=now.outcome,
-                summary=now.summary,
-                events=now.events,
-                checks=now.checks,
-            )
+        update = RunUpdate(
+            rev=run.rev + 1, outcome=now.outcome, summary=now.summary, events=now.events, checks=now.checks
         )
-        if (update.outcome, update.events) != (run.outcome, run.events):
-            await self._submit(UpdateRun(id=run.id, update=update, at_wall=snap.now.wall))
+        command = proposals.update(run.id, update, snap)
+        if (command.update.outcome, command.update.events) != (run.outcome, run.events):
+            await self._submit(command)
 
 
 def _is_abandoned(run: Run, watch: _Watch, snap: Snapshot) -> bool:
-    if run.experiment in BUILT_IN and _elapsed_s(run, watch, snap) < run.deadline_s + SILENT_MAX_S:
+    is_repaired = run.experiment == BREAK_CHANNEL and run.abort
+    if (
+        run.experiment in BUILT_IN
+        and not is_repaired
+        and _elapsed_s(run, watch, snap) < run.deadline_s + SILENT_MAX_S
+    ):
         return False  # its runner may reach only the peer that is frozen
     return snap.now.boot - watch.rev_boot >= SILENT_MAX_S
 
@@ -172,19 +185,17 @@ def _elapsed_s(run: Run, watch: _Watch, snap: Snapshot) -> float:
 
 
 def _undoable(run: Run, snap: Snapshot) -> Experiment | None:
-    """The run's experiment, if a peer can undo it and this file means the same action as the runner's."""
-    experiment = snap.settings.chaos.get(run.experiment)
-    if experiment is None or run.experiment in BUILT_IN or not experiment.peers_can_run:
-        return None
-    return experiment if clean(experiment.action.text, TEXT_MAX) == run.action else None
+    """The run's experiment, if a peer can undo it and has the same steps as the runner."""
+    experiment = restores.matching_experiment(run, snap.settings)
+    return experiment if experiment and run.experiment not in BUILT_IN and experiment.peers_can_run else None
 
 
-async def _undo(experiment: Experiment, run: Run, watch: _Watch, snap: Snapshot) -> SetRestored | None:
-    """Make an attempt if one is due. Returns the result so far, or None while it is open."""
+async def _undo(experiment: Experiment, run: Run, watch: _Watch, snap: Snapshot) -> None:
+    """Make an attempt if one is due."""
     from watchtower.chaos.faults import undo  # noqa: PLC0415 - most peers never need this memory
 
     if snap.now.boot < watch.retry_boot:
-        return watch.undone
+        return
     watch.retry_boot = snap.now.boot + UNDO_EVERY_S
     try:
         problem = await undo(experiment, snap.settings, run.id)
@@ -195,41 +206,51 @@ async def _undo(experiment: Experiment, run: Run, watch: _Watch, snap: Snapshot)
     is_failover = isinstance(action, AwsAction) and action.kind != "route53"
     if not problem:
         watch.retry_boot = float("inf")
-        watch.undone = _found(run, f"undone by peer {snap.settings.me}", is_restored=True)
+        watch.undone_boot = snap.now.boot
     elif not is_failover or _elapsed_s(run, watch, snap) >= run.deadline_s:  # AWS needs minutes
         watch.failures += 1
         if watch.failures >= RESTORE_TRIES:
             watch.retry_boot = snap.now.boot + RETRY_S
-            watch.undone = _found(
-                run, f"the restore failed {watch.failures} times: {problem}", is_restored=False
-            )
-    return watch.undone
+            watch.problem = f"the restore failed {watch.failures} times: {problem}"
 
 
-def _observed(run: Run, watch: _Watch, snap: Snapshot) -> SetRestored | None:
+def _undone(experiment: Experiment, run: Run, watch: _Watch, snap: Snapshot) -> _Found | None:
+    """The result of this peer's attempts; None while that is open. A restore can succeed without effect."""
+    if watch.undone_boot is None:
+        return (Restored.FAILED, watch.problem) if watch.problem else None
+    if unwell := restores.not_up(run, snap):
+        if snap.now.boot - watch.undone_boot < experiment.recover_s:
+            return None
+        if broken := [name for name in unwell if name in run.broken]:
+            return Restored.FAILED, f"not up after the restore: {listed(broken, 5)}"
+    is_checked = experiment.has_check or restores.was_seen_to_end(run, snap)
+    return _gone(f"undone by peer {snap.settings.me}", is_checked=is_checked)
+
+
+def _observed(run: Run, watch: _Watch, snap: Snapshot) -> _Found | None:
     """What the verdicts say of a fault that only its guardian can end; None while that is open."""
     if run.experiment in BUILT_IN and builtin_runs.progress(run, snap).is_gone:
-        return _found(run, "its timer has ended it", is_restored=True)
+        return Restored.YES, "the peers have ended it"
     late_s = _elapsed_s(run, watch, snap) - run.deadline_s - GUARDIAN_S
     # A runner that saw the restore fail knows more than the probes.
     if late_s < 0 or (run.restored is Restored.FAILED and not run.restore_detail.startswith(_NOT_UP)):
         return None
     if not run.services:
-        return _found(
-            run, "the runner is gone, and no probe shows whether it was restored", is_restored=False
-        )
-    held = snap.view.held_verdicts
-    unwell = [name for name in run.services if name not in held or held[name].verdict.level is not Level.UP]
+        return Restored.FAILED, "the runner is gone, and no probe shows whether it was restored"
+    unwell = restores.not_up(run, snap)
     if not unwell:
-        return _found(run, f"up after the guardian's deadline: {listed(run.services, 5)}", is_restored=True)
+        is_checked = run.restored is Restored.FAILED or restores.was_seen_to_end(run, snap)
+        return _gone(f"up after the guardian's deadline: {listed(run.services, 5)}", is_checked=is_checked)
     experiment = snap.settings.chaos.get(run.experiment)
     # A peer that has just started has no verdicts yet.
     if min(late_s, snap.now.boot - snap.view.started_boot) < (
         experiment.recover_s if experiment else RECOVER_S
     ):
         return None
-    return _found(run, _NOT_UP + listed(unwell, 5), is_restored=False)
+    return Restored.FAILED, _NOT_UP + listed(unwell, 5)
 
 
-def _found(run: Run, detail: str, *, is_restored: bool) -> SetRestored:
-    return SetRestored(id=run.id, is_restored=is_restored, detail=clean(detail, TEXT_MAX))
+def _gone(detail: str, *, is_checked: bool) -> _Found:
+    if is_checked:
+        return Restored.YES, detail
+    return Restored.UNCHECKED, f"{detail} (not checked: no probe saw the fault come and go)"

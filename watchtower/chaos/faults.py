@@ -12,7 +12,7 @@ from watchtower.chaos import calls, guardian
 from watchtower.chaos.agent import AgentFault
 from watchtower.chaos.fault import Fault, FaultError
 from watchtower.core.chaos.experiments import AwsAction, BlockPort, Command, Experiment, HttpCall, StopProcess
-from watchtower.core.formatting import HIDDEN
+from watchtower.core.chaos.masking import masked_output
 from watchtower.core.settings import Settings
 
 __all__ = ["Fault", "FaultError", "direct_fault", "fault_of", "undo"]
@@ -85,8 +85,8 @@ def _script(argv: tuple[str, ...]) -> str:
 
 
 def _hide(experiment: Experiment, text: str) -> str:
-    # By line, because only the last lines of an output are shown.
-    lines = [line.strip() for secret in experiment.secrets for line in secret.reveal().splitlines()]
-    for line in sorted(filter(None, lines), key=len, reverse=True):
-        text = text.replace(line, HIDDEN)
-    return text
+    steps = (experiment.action, experiment.restore, experiment.check)
+    arguments = [word for step in steps if isinstance(step, Command) for word in step.argv[1:]]
+    # A whole command may have been written as the one word of a list.
+    arguments += [step.argv[0].partition(" ")[2] for step in steps if isinstance(step, Command)]
+    return masked_output(text, [*arguments, *(secret.reveal() for secret in experiment.secrets)])

@@ -11,6 +11,7 @@ import ctypes
 import logging
 import math
 from collections.abc import Callable
+from typing import Final
 
 from watchtower.core.chaos.builtin import BREAK_CHANNEL, LEAD_S, OwnFault, wanted_fault
 from watchtower.core.model import State
@@ -19,11 +20,26 @@ from watchtower.core.status import Clock
 
 log = logging.getLogger(__name__)
 
+WATCH_EVERY_S: Final = 0.25
+
 
 class OwnFaults:
-    """Follows the applied states, on the app loop. `cut` cuts the links to other peers for some seconds."""
+    """Follows the applied states, on the app loop. `cut` cuts the links to other peers for some seconds.
 
-    def __init__(self, clock: Clock, settings: Callable[[], Settings], cut: Callable[[float], None]) -> None:
+    `on_repair` is called with a channel that is no longer broken.
+    """
+
+    def __init__(
+        self,
+        clock: Clock,
+        settings: Callable[[], Settings],
+        cut: Callable[[float], None],
+        *,
+        has_quorum: Callable[[], bool],
+        on_repair: Callable[[str], None],
+    ) -> None:
+        self._has_quorum = has_quorum
+        self._on_repair = on_repair
         self._clock = clock
         self._settings = settings
         self._cut = cut
@@ -62,10 +78,19 @@ class OwnFaults:
         log.warning("experiment %s: %s fails on purpose for %.0f s", fault.name, fault.subject, left_s)
         if fault.name == BREAK_CHANNEL:
             self._broken_until_boot = now.boot + left_s
+            self._watch_channel(fault.target)
         elif fault.is_freeze:
             _freeze(left_s)
         else:
             self._cut(left_s)
+
+    def _watch_channel(self, channel: str) -> None:
+        # Without a quorum no abort can be recorded, and that loss is itself a real alert.
+        if self.is_broken(channel) and self._has_quorum():
+            asyncio.get_running_loop().call_later(WATCH_EVERY_S, self._watch_channel, channel)
+            return
+        self._broken_until_boot = 0.0
+        self._on_repair(channel)
 
 
 def _freeze(for_s: float) -> None:

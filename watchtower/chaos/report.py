@@ -15,10 +15,12 @@ EXIT_NOT_RESTORED: Final = 4
 
 
 def exit_code(run: Run) -> int:
-    """0 held, 1 failed, 3 aborted. A fault that may remain outranks them all."""
-    if run.restored is not Restored.YES:
+    """0 held or inconclusive, 1 failed, 3 aborted. A fault that may remain outranks them all."""
+    if not run.restored.is_done:
         return EXIT_NOT_RESTORED
-    return {RunOutcome.HELD: 0, RunOutcome.FAILED: 1}.get(run.outcome, EXIT_ABORTED)
+    return {RunOutcome.HELD: 0, RunOutcome.INCONCLUSIVE: 0, RunOutcome.FAILED: 1}.get(
+        run.outcome, EXIT_ABORTED
+    )
 
 
 def event_line(event: RunEvent) -> str:

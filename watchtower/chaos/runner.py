@@ -18,8 +18,10 @@ from watchtower.chaos.faults import Fault, FaultError, fault_of, undo
 from watchtower.clock import wait_event
 from watchtower.core.chaos import safety
 from watchtower.core.chaos.builtin_runs import Progress
-from watchtower.core.chaos.experiments import AwsAction, Command, Experiment, HttpCall
+from watchtower.core.chaos.experiments import AwsAction, Experiment
 from watchtower.core.chaos.judgement import Judge
+from watchtower.core.chaos.masking import masked_progress
+from watchtower.core.chaos.restores import hashes_of
 from watchtower.core.chaos.runs import (
     RENEW_EVERY_S,
     RESTORE_TRIES,
@@ -29,6 +31,7 @@ from watchtower.core.chaos.runs import (
     RunEvent,
     RunOutcome,
     RunUpdate,
+    in_version,
 )
 from watchtower.core.chaos.snapshot import ClusterSnapshot
 from watchtower.core.chaos.timeline import Timeline
@@ -73,8 +76,9 @@ class Ledger(Protocol):
 
 def new_run(experiment: Experiment, settings: Settings, by: str, forced: str = "") -> Run:
     """The record of an experiment of the file, before it starts."""
+    run_id = secrets.token_hex(4)
     return Run(
-        id=secrets.token_hex(4),
+        id=run_id,
         experiment=experiment.name,
         deadline_s=experiment.deadline_s,
         by=by,
@@ -85,6 +89,7 @@ def new_run(experiment: Experiment, settings: Settings, by: str, forced: str = "
         forced=forced,
         services=tuple(safety.steady_services(experiment, settings)),
         broken=experiment.breaks,
+        hashes=(hashes_of(experiment, run_id),),
     )
 
 
@@ -136,7 +141,7 @@ class Runner:
         self._stopped: RunUpdate | None = None
         self._wake = asyncio.Event()
         self._tasks = TaskSupervisor()
-        self._rev = 0
+        self._rev = self._gate = 0
         self._fault_boot = self._written_boot = self._seen_boot = clock.now().boot
 
     def abort(self, reason: str, outcome: RunOutcome = RunOutcome.ABORTED) -> None:
@@ -150,6 +155,7 @@ class Runner:
         """Run an experiment of the file. Raises LedgerError only while nothing has been touched."""
         before = await self._ledger.observe()
         check_refusals(experiment, settings, before, forced)
+        self._gate = before.gate
         run = new_run(experiment, settings, by, forced)
         if isinstance(experiment.action, AwsAction):
             await _check_resource(fault_of(experiment, settings, run.id))
@@ -205,7 +211,7 @@ class Runner:
         try:
             await fault.arm(experiment.deadline_s)
         except FaultError as error:
-            self.abort(f"it could not be prepared: {error}")
+            self._fail(f"it could not be prepared: {error}")
         # A login by ssh can take long, so the times of the peer and of this host are paired only now.
         latest = None if self._stopped else await self._observe()
         if self._stopped or latest is None:
@@ -225,7 +231,7 @@ class Runner:
         found = judge.result()
         result = self._stopped or RunUpdate(
             rev=0,
-            outcome=RunOutcome.HELD if found.held else RunOutcome.FAILED,
+            outcome=found.outcome,
             summary=found.summary,
             fell=found.fell,
             proves=found.proves,
@@ -235,15 +241,22 @@ class Runner:
             if not result.fell:  # without a recovery there is no result
                 result = self._stopped or RunUpdate(rev=0, outcome=RunOutcome.ABORTED)
             return replace(result, restored=Restored.FAILED, restore_detail=trouble)
-        return replace(result, restored=Restored.YES, restore_detail=_restored_text(experiment, judge))
+        is_seen = experiment.has_check or (judge.was_noticed and judge.is_all_up)
+        restored = Restored.YES if is_seen else Restored.UNCHECKED
+        return replace(result, restored=restored, restore_detail=_restored_text(experiment, judge))
 
     async def _inject(self, experiment: Experiment, fault: Fault) -> None:
         self._event("fault", f"fault: {experiment.action.text}")
         try:
             await fault.inject()
         except FaultError as error:  # it may have done half of its work, so it is restored all the same
-            self.abort(f"the action failed: {error}")
+            self._fail(f"the action failed: {error}")
         self._seen_boot = self._now()
+
+    def _fail(self, reason: str) -> None:
+        """As an event too, which is how the terminal gets the output that the record leaves out."""
+        self._event("action_failed", reason)
+        self.abort(reason)
 
     async def _watch(
         self,
@@ -372,17 +385,23 @@ class Runner:
 
     async def _write(self, run: Run, update: RunUpdate) -> Run:
         self._rev += 1
+        # A peer of an older release would store the output of a command, and refuse a newer result.
+        update = in_version(masked_progress(update), self._gate)
         kept = await self._ledger.update(run.id, replace(update, rev=self._rev))
         self._written_boot = self._now()
         return kept
 
     async def _finish(self, run: Run, result: RunUpdate) -> Run:
-        result = replace(result, events=self._timeline())
+        result = masked_progress(replace(result, events=self._timeline()))
         until_boot = self._now() + RECORD_WITHIN_S
         while self._now() < until_boot:
             with contextlib.suppress(LedgerError):
                 kept = await self._write(run, result)
                 self.is_recorded = True
+                if result.outcome is RunOutcome.INCONCLUSIVE and kept.outcome is RunOutcome.ABORTED:
+                    return replace(
+                        kept, outcome=result.outcome
+                    )  # the exit code is the same during an upgrade
                 return kept
             await _pause(POLL_S)
         changes = {name: value for name, value in asdict(result).items() if value is not None}
@@ -408,9 +427,7 @@ def _still_down(down: list[str]) -> str:
 
 def _is_checked(experiment: Experiment, judge: Judge) -> bool:
     """Whether anything but the restore's own success would tell that the fault has remained."""
-    return (
-        judge.was_noticed or bool(experiment.check) or not isinstance(experiment.action, Command | HttpCall)
-    )
+    return judge.was_noticed or experiment.has_check
 
 
 def _restored_text(experiment: Experiment, judge: Judge) -> str:

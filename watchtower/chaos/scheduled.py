@@ -11,11 +11,12 @@ from msgspec.structs import replace
 from watchtower.chaos.fault import FaultError
 from watchtower.chaos.runner import LedgerError, Runner, RunRefusedError, check_refusals
 from watchtower.clock import SystemClock
-from watchtower.core.chaos import builtin_runs
+from watchtower.core.chaos import builtin_runs, proposals
 from watchtower.core.chaos.experiments import BuiltIn, Experiment
+from watchtower.core.chaos.masking import without_output
 from watchtower.core.chaos.runs import Run, RunUpdate
 from watchtower.core.chaos.snapshot import ClusterSnapshot, snapshot_of
-from watchtower.core.commands import Answer, Command, StartRun, UpdateRun
+from watchtower.core.commands import Answer, Command
 from watchtower.core.ledger import runs
 from watchtower.core.selfcheck import BY_SCHEDULE
 from watchtower.core.status import Snapshot, Submit
@@ -39,7 +40,7 @@ async def run_scheduled(experiment: Experiment, snapshot: Callable[[], Snapshot]
         run = await Runner(ledger, SystemClock()).run(experiment, snap.settings, by=BY_SCHEDULE)
     except (LedgerError, FaultError) as error:
         return str(error)
-    log.info("experiment %s %s: %s", run.experiment, run.outcome, run.summary)
+    log.info("experiment %s %s: %s", run.experiment, run.outcome, without_output(run.summary))
     return ""
 
 
@@ -54,15 +55,15 @@ class _OwnLedger:
         return snapshot_of(self._snapshot())
 
     async def start(self, run: Run) -> Run:
-        run = runs.cleaned(replace(run, started_wall=self._snapshot().now.wall))
-        answer = await self._commit(StartRun(run=run))
+        command = proposals.start(run, self._snapshot())
+        answer = await self._commit(command)
         if not answer.ok:
             raise RunRefusedError(answer.reason)
         log.info("experiment %s starts as scheduled, run %s", run.experiment, run.id)
-        return run
+        return command.run
 
     async def update(self, run_id: str, update: RunUpdate) -> Run:
-        command = UpdateRun(id=run_id, update=runs.cleaned(update), at_wall=self._snapshot().now.wall)
+        command = proposals.update(run_id, update, self._snapshot())
         answer, kept = await self._commit(command), self._kept(run_id)
         if kept.is_active and kept.rev < update.rev:
             raise LedgerError(answer.reason)

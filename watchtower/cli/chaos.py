@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import os
 import signal
@@ -27,7 +28,8 @@ from watchtower.clock import SystemClock
 from watchtower.core.chaos import safety
 from watchtower.core.chaos.builtin_runs import BuiltinPlan
 from watchtower.core.chaos.experiments import BUILT_IN, BuiltIn, Experiment
-from watchtower.core.chaos.runs import Restored, Run, RunEvent, RunOutcome, active_run
+from watchtower.core.chaos.restores import Match
+from watchtower.core.chaos.runs import Restored, Run, RunEvent, RunOutcome, active_run, conclusive_runs
 from watchtower.core.chaos.timeline import FIRST_PEER
 from watchtower.core.formatting import clean, rfc3339, shown_key, suggestion, utc
 from watchtower.core.model import REASON_MAX
@@ -66,7 +68,7 @@ def run_experiment(
 
     Built in: kill-alerter, kill-peer, cut-network, break-channel. Others stand under `chaos:` in the file.
 
-    Exits with 0 held, 1 failed, 2 called wrongly, 3 refused or aborted, 4 not everything restored.
+    Exits with 0 held or inconclusive, 1 failed, 2 called wrongly, 3 refused or aborted, 4 not restored.
     """
     forced = clean(force or "", REASON_MAX)
     if force is not None and (not forced or forced.startswith("-")):
@@ -97,7 +99,17 @@ def run_experiment(
     if settings:
         remember_run(settings, run)
     _print_result(run, _write_report(run, before.cluster, report_path), as_json=as_json)
+    if report.exit_code(run) == 0 and (not run.is_conclusive or run.restored is Restored.UNCHECKED):
+        _note_earlier_failure(ledger, run)
     raise click.exceptions.Exit(report.exit_code(run))
+
+
+def _note_earlier_failure(ledger: HttpLedger, run: Run) -> None:
+    with contextlib.suppress(LedgerError):
+        result = conclusive_runs(asyncio.run(ledger.runs())).get(run.experiment, run)
+        if result.outcome is RunOutcome.FAILED:
+            fix = "Monitor what it breaks, or add `check:`." if run.is_conclusive else "Check the action."
+            _say(f"The failure of run {clean(result.id)} stands, as nothing saw this fault. {fix}", err=True)
 
 
 def _settings(client: Client) -> Settings | None:
@@ -230,7 +242,7 @@ def _print_result(run: Run, file: str, *, as_json: bool) -> None:
         for line in report.check_lines(run):
             _say(line)
         _say(report.conclusion(run) + (f" Report: {file}" if file else ""))
-    if run.restored is not Restored.YES:
+    if not run.restored.is_done:
         _say("To try again: watchtower chaos restore. After a repair by hand, add --by-hand.", err=True)
 
 
@@ -349,28 +361,50 @@ def restore_run(*, client: Client, is_by_hand: bool, yes: bool, as_json: bool) -
         return
     if run.outcome is RunOutcome.RUNNING:
         fail(f"{clean(run.experiment)} is still running: watchtower chaos abort")
-    if not is_by_hand:
-        _undo(client, run, yes=yes)
+    is_checked = is_by_hand or _undo(client, run, yes=yes).has_check
     detail = "restored by hand" if is_by_hand else "the restore was run again"
-    run = asyncio.run(HttpLedger(client.peers("admin")).restored(run.id, user_name(), detail))
+    run = asyncio.run(
+        HttpLedger(client.peers("admin")).restored(run.id, user_name(), detail, is_checked=is_checked)
+    )
     if as_json:
         print_json(msgspec.to_builtins(run))
     else:
-        click.echo(f"{clean(run.experiment)} is recorded as restored.")
+        doubt = ", but not checked" if run.restored is Restored.UNCHECKED else ""
+        click.echo(f"{clean(run.experiment)} is recorded as restored{doubt}.")
 
 
-def _undo(client: Client, run: Run, *, yes: bool) -> None:
+def _undo(client: Client, run: Run, *, yes: bool) -> Experiment:
     experiment, settings = _experiment(client, run.experiment, "")
     if settings is None or isinstance(experiment.action, BuiltIn):
         raise click.UsageError(f"restart peer {clean(run.target)} if it is not back, then add --by-hand")
     if run.on != experiment.on.text:
         raise click.UsageError(f"it ran on {clean(run.on)}, but your file says {experiment.on.text}")
+    if doubt := _doubt(client, run, experiment):
+        click.echo(f"Note: {doubt}.", err=True)
     # The ledger has chosen the experiment, and a local action may have run on somebody else's machine.
     where = f"{experiment.name}, run by {clean(run.by)}. Restore ({experiment.on.text})"
     confirm("Run it?", f"{where}: {experiment.restore_text}", yes=yes)
     if trouble := asyncio.run(restore_again(HttpLedger(client.peers("admin")), experiment, settings, run)):
         click.echo(f"NOT RESTORED: {trouble}", err=True)
         raise click.exceptions.Exit(report.EXIT_NOT_RESTORED)
+    return experiment
+
+
+def _doubt(client: Client, run: Run, experiment: Experiment) -> str:
+    """Why this restore may not undo the run, or "". A person may run a repaired one, unlike a peer."""
+    try:
+        found = asyncio.run(HttpLedger(client.peers("admin")).compare(run.id, experiment))
+    except LedgerError:  # the fault may be what has cost the quorum
+        found = Match.UNKNOWN
+    if found is Match.OTHER_ACTION:
+        raise click.UsageError(
+            f"{experiment.name} has another action than when it ran, so its restore may undo something else: "
+            "use the file that it ran with, or end the fault yourself and add --by-hand"
+        )
+    return {
+        Match.OTHER_RESTORE: "the restore or its check has changed since the run began",
+        Match.UNKNOWN: "the peers cannot tell whether the experiment has changed since the run began",
+    }.get(found, "")
 
 
 def _runs(client: Client) -> Sequence[Run]:

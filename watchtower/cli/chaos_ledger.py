@@ -11,7 +11,9 @@ import msgspec
 from watchtower.chaos.runner import LedgerError, RunRefusedError
 from watchtower.cli.client import READ_TIMEOUT_S, NoAnswerError, Peers, RefusedError
 from watchtower.core.chaos.builtin_runs import BuiltinPlan, Progress
-from watchtower.core.chaos.runs import Run, RunUpdate
+from watchtower.core.chaos.experiments import Experiment
+from watchtower.core.chaos.restores import Match, hashes_of
+from watchtower.core.chaos.runs import HASHES_SINCE, Run, RunUpdate
 from watchtower.core.chaos.snapshot import ClusterSnapshot
 from watchtower.core.formatting import clean
 
@@ -22,6 +24,10 @@ _Answer = TypeVar("_Answer")
 
 class _RunList(msgspec.Struct):
     runs: tuple[Run, ...]
+
+
+class _Comparison(msgspec.Struct):
+    match: Match
 
 
 def run_path(run_id: str) -> str:
@@ -61,13 +67,27 @@ class HttpLedger:
         query = f"?target={quote(target, safe='')}" if target else ""
         return await self._ask(BuiltinPlan, f"{CHAOS}/builtin/{name}{query}")
 
-    async def restored(self, run_id: str, author: str, detail: str) -> Run:
+    async def restored(self, run_id: str, author: str, detail: str, *, is_checked: bool) -> Run:
         """Record that the fault of a run that has ended is gone."""
-        return await self._ask(Run, f"{run_path(run_id)}/restored", {"author": author, "detail": detail})
+        doubt = {} if is_checked or await self._is_older() else {"checked": False}
+        return await self._ask(
+            Run, f"{run_path(run_id)}/restored", {"author": author, "detail": detail, **doubt}
+        )
+
+    async def compare(self, run_id: str, experiment: Experiment) -> Match:
+        """How the experiment compares with the one that the run has started."""
+        if await self._is_older():
+            return Match.UNKNOWN
+        return (
+            await self._ask(_Comparison, f"{run_path(run_id)}/compare", hashes_of(experiment, run_id))
+        ).match
 
     async def runs(self) -> tuple[Run, ...]:
         """The runs, oldest first."""
         return (await self._ask(_RunList, f"{CHAOS}/runs")).runs
+
+    async def _is_older(self) -> bool:
+        return (await self.observe()).gate < HASHES_SINCE
 
     async def _ask(self, kind: type[_Answer], path: str, body: object = None) -> _Answer:
         reasons = []

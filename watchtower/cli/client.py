@@ -24,6 +24,7 @@ from urllib.parse import urlencode, urlsplit
 import click
 import msgspec
 
+from watchtower import __version__
 from watchtower.cli.demo_socket import Access, find_demo
 from watchtower.cli.options import (
     CONFIG_VARIABLE,
@@ -291,7 +292,7 @@ class Peers:
         return _json(self._send(self._request(url), RESPONSE_BYTES_MAX, timeout_s))
 
     def _request(self, url: str) -> urllib.request.Request:
-        headers = {"Accept": "application/json", "User-Agent": "watchtower-cli"}
+        headers = {"Accept": "application/json", "User-Agent": f"watchtower-cli/{__version__}"}
         if self._token:
             headers["Authorization"] = f"Bearer {self._token}"
         return urllib.request.Request(url, headers=headers)  # noqa: S310 - the opener handles http(s) only

@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from watchtower.config.chaos_grammar import FAULT_MAX_S, ActionType, HarmType, read_expectation, read_place
-from watchtower.config.command_text import command_text
+from watchtower.config.command_text import command_outline
 from watchtower.config.values import read_hours
 from watchtower.core.chaos.experiments import (
     BUILT_IN,
@@ -161,7 +161,7 @@ def with_variables(experiment: Experiment, values: Iterable[str]) -> Experiment:
     def hidden(step: Step) -> Step:
         if not isinstance(step, Command):
             return step
-        return replace(step, text=command_text(step.argv, secrets))
+        return replace(step, outline=command_outline(step.argv, secrets))
 
     return replace(
         experiment,
@@ -203,7 +203,7 @@ def _broken_part(experiment: Experiment, settings: Settings) -> tuple[str, ...]:
     survivors = {name for name, some in levels.items() if Level.DOWN not in some}
     alerted = {one.service for one in expect if isinstance(one, AlertExpectation) and one.count}
     expected = ((alerted | levels.keys()) - survivors) & graph.parts.keys()
-    text = f"{experiment.name} {action.text}"
+    text = f"{experiment.name} {action.outline if isinstance(action, Command) else action.text}"
     named = {name for name in graph.parts if name in text and re.search(rf"\b{re.escape(name)}\b", text)}
     if isinstance(action, BlockPort):
         named |= {one.name for one in settings.watched if getattr(one.target, "port", 0) == action.port}

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from watchtower.config.command_text import SHELL, command_text
+from watchtower.config.command_text import SHELL, command_outline
 from watchtower.core.addresses import checked_host, parse_http_url, split_url
 from watchtower.core.chaos.experiments import (
     BUILT_IN,
@@ -97,7 +97,7 @@ def read_action(text: str) -> Action:
 def _command(argv: Sequence[str]) -> Command:
     if not argv or not argv[0]:
         raise InvalidValue("the command is empty", "write it like `systemctl stop redis`")
-    return Command(argv=tuple(argv), text=command_text(tuple(argv)))
+    return Command(argv=tuple(argv), outline=command_outline(tuple(argv)))
 
 
 def _read_aws(kind: Any, words: str) -> AwsAction:

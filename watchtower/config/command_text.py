@@ -1,4 +1,8 @@
-"""A command of an experiment as plans, records and reports show it: whole, but without secrets."""
+"""The outline of a command: its words without variables, the paths of URLs and the usual passwords.
+
+It may still hold a password, so only its program is shown. The default of `breaks:` is looked for in it, and
+agents of every release compare its hash with the runner's, so it must not change.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ _SECRET: Final = re.compile(f"({'|'.join(_BEFORE_SECRET)}){_WORD}")
 _URL: Final = re.compile(r"""://(?:\S*@)?([^\s/?'"]*)([/?][^\s'"]*)?""")
 
 
-def command_text(argv: tuple[str, ...], secrets: Iterable[str] = ()) -> str:
+def command_outline(argv: tuple[str, ...], secrets: Iterable[str] = ()) -> str:
     """Hides `secrets`, what stands where passwords usually do, and all of a URL but its host."""
     text = argv[2] if argv[:-1] == SHELL else shlex.join(argv)
     # Splitting the command into words may have taken a secret apart.

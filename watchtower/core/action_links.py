@@ -22,7 +22,7 @@ _SALT: Final = b"watchtower acting links"
 
 def code(settings: Settings, incident: int, mark: str) -> str:
     """The code for an incident; "" if there is no secret to derive a key from."""
-    keys = _keys(settings)
+    keys = signing_keys(settings)
     return _code(keys[0], settings.cluster.name, incident, mark) if keys else ""
 
 
@@ -30,7 +30,7 @@ def is_code(settings: Settings, incident: int, mark: str, presented: str) -> boo
     """True if `presented` is the incident's code under any current secret. Constant time."""
     offered = presented.encode("utf-8", "replace")[: CODE_CHARS + 1]
     found = False
-    for key in _keys(settings):
+    for key in signing_keys(settings):
         known = _code(key, settings.cluster.name, incident, mark).encode()
         found |= hmac.compare_digest(known, offered)
     return found
@@ -47,7 +47,7 @@ def _code(key: bytes, cluster: str, incident: int, mark: str) -> str:
     return base64.urlsafe_b64encode(full[:CODE_BYTES]).decode()
 
 
-def _keys(settings: Settings) -> list[bytes]:
+def signing_keys(settings: Settings) -> list[bytes]:
     """One key per cluster secret, or without any per token that may act. The first one signs."""
     known = [secret.reveal() for secret in settings.cluster.secrets]
     if not known:

@@ -510,6 +510,7 @@ class SetRestored(Struct, frozen=True, kw_only=True, tag="set_restored"):
     id: str
     is_restored: bool
     detail: str
+    is_checked: bool | UnsetType = UNSET
 
 
 # Revisions

@@ -470,6 +470,10 @@ class Paths:
         exceptions = self.breakers.not_closed(Purpose.CHANNEL, now.boot)
         return {name: f"{breaker.position.value}: {breaker.why}" for name, breaker in exceptions}
 
+    def reset(self, channel: str, now: Instant) -> None:
+        """Forget the failures that an experiment has caused, which would delay real alerts."""
+        self.breakers.get(Purpose.CHANNEL, channel, now.boot).reset(now.boot)
+
     def views(self, now: Instant) -> tuple[BreakerView, ...]:
         """All breakers, for display."""
         return self.breakers.views(now)

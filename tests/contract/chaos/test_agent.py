@@ -106,6 +106,7 @@ def test_it_runs_only_its_own_file_for_its_own_cluster(host) -> None:
             with pytest.raises(FaultError, match=why):
                 await fault.arm(60)
             await fault.close()
+            assert why in await undo(experiment, known, "1")
         fault = fault_of(own, settings, "1")
         with pytest.raises(FaultError, match="guardian is not started"):
             await fault.inject()

@@ -14,7 +14,8 @@ from support.web.world import World
 
 from watchtower.chaos.duties import Duties
 from watchtower.core.chaos.experiments import Experiment, HttpCall
-from watchtower.core.chaos.runs import Restored, RunOutcome
+from watchtower.core.chaos.restores import hashes_of, keyed
+from watchtower.core.chaos.runs import HASHES_SINCE, Restored, RunOutcome
 from watchtower.core.commands import Answer, Command
 from watchtower.core.secret import Secret
 from watchtower.core.status import Snapshot
@@ -25,6 +26,7 @@ class _Alerter(RunBook):
 
     def __init__(self, sink: HttpSink) -> None:
         super().__init__()
+        self.state = replace(self.state, gate=HASHES_SINCE)
         on, off = (HttpCall(method="POST", url=Secret(f"{sink.url}/{to}"), text=to) for to in ("on", "off"))
         self.settings = settings(
             service("web"), chaos={"flag": Experiment(name="flag", action=on, restore=off)}
@@ -47,6 +49,11 @@ class _Alerter(RunBook):
     async def _submit(self, command: Command, *, timeout_s: float = 2.0) -> Answer:
         return self.do("a", command)
 
+    def start_flag(self, **fields: object) -> None:
+        """A run of `flag` as this peer's file has it now."""
+        hashes = keyed(hashes_of(self.settings.chaos["flag"], "1"), self.settings)
+        self.must("b", starting("1", "flag", action=f"POST {self.sink.url}/...", hashes=hashes, **fields))
+
     def until(self, boot: int) -> str:
         """The state of the run after a step each second."""
         while self.boot < boot:
@@ -65,19 +72,19 @@ def alerter() -> Iterator[_Alerter]:
 def test_a_restore_that_fails_three_times_pages_and_is_tried_again(alerter: _Alerter) -> None:
     """The runner is silent from the start."""
     alerter.sink.set_mode("500")
-    alerter.must("b", starting("1", "flag", action="on"))
+    alerter.start_flag()
     assert alerter.until(15) == "running pending"
     assert alerter.until(25) == "interrupted pending"
     assert alerter.until(50) == "interrupted failed"
     assert [one.path for one in alerter.sink.received] == ["/off"] * 3
     assert alerter.decided(alerter.settings, 50)[1].held_verdicts["restore/flag"].level == "down"
     alerter.sink.set_mode("ok")
-    assert alerter.until(100) == "interrupted yes"
+    assert alerter.until(100) == "interrupted unchecked"
 
 
 def test_a_call_is_undone_at_its_deadline_before_the_runner_is_given_up(alerter: _Alerter) -> None:
     """An HTTP action has no guardian but the peers."""
-    alerter.must("b", starting("1", "flag", action="on", deadline_s=5.0))
+    alerter.start_flag(deadline_s=5.0)
     alerter.until(4)
     assert alerter.sink.received == []
     assert alerter.until(14) == "running pending"
@@ -102,7 +109,7 @@ def test_neither_updates_nor_time_without_an_alerter_interrupt(alerter: _Alerter
     alerter.is_alerter = True
     assert alerter.until(50) == "running pending"
     assert alerter.until(64) == "interrupted pending"
-    assert alerter.until(65) == "interrupted yes"
+    assert alerter.until(65) == "interrupted unchecked"
 
 
 def test_a_service_that_stays_down_pages_until_it_is_up(alerter: _Alerter) -> None:
@@ -120,3 +127,28 @@ def test_probes_do_not_overrule_a_runner_that_saw_the_restore_fail(alerter: _Ale
     alerter.must("b", starting("1", services=("web",)))
     alerter.update(outcome=RunOutcome.HELD, restored=Restored.FAILED, restore_detail="exit 1")
     assert alerter.until(100) == "held failed"
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_changed_restore_pages_until_it_is_put_back(alerter: _Alerter, *, is_removed: bool) -> None:
+    """As after a reload. That the services are up says nothing, because a call has no guardian."""
+    alerter.start_flag(services=("web",))
+    before, other = alerter.settings, HttpCall(method="POST", url=Secret(f"{alerter.sink.url}/other"))
+    changed = {} if is_removed else {"flag": replace(before.chaos["flag"], restore=other)}
+    alerter.settings = replace(before, chaos=changed)
+    assert alerter.until(17) == alerter.until(100) == "interrupted failed"
+    alerter.settings = before
+    assert alerter.until(101) == "interrupted unchecked"
+    assert [one.path for one in alerter.sink.received] == ["/off"]
+
+
+def test_a_call_that_succeeds_without_effect_pages(alerter: _Alerter) -> None:
+    """Until the probes see the fault go."""
+    alerter.start_flag(services=("web",), broken=("web",))
+    alerter.fails()
+    for command in alerter.decided(alerter.settings, 100)[0]:
+        alerter.do("a", command)
+    assert alerter.until(130) == "interrupted pending"
+    assert alerter.until(140) == "interrupted failed"
+    alerter.recovers()
+    assert alerter.until(141) == "interrupted yes"

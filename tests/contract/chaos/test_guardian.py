@@ -19,7 +19,6 @@ from support.servers.sshd import ssh_login
 from watchtower.chaos import guardian
 from watchtower.chaos.faults import FaultError, direct_fault
 from watchtower.core.chaos.experiments import Command, Experiment, Place, StopProcess
-from watchtower.core.secret import Secret
 
 
 def sh(script: str) -> Command:
@@ -108,8 +107,8 @@ def test_a_mistyped_restore_breaks_nothing(bench: _Bench) -> None:
 
 def test_a_failed_action_is_restored_and_shows_no_secret(bench: _Bench) -> None:
     """Not in its output, and not in the arguments of the guardian or of ssh."""
-    with pytest.raises(FaultError, match=r"^exit code 3: wrong \*\*\*$"):
-        bench.inject(action=sh("echo wrong hunter2 >&2; exit 3"), secrets=(Secret("hunter2"),))
+    with pytest.raises(FaultError, match=r"^exit code 3: WRONG \*\*\*$"):
+        bench.inject(action=sh("echo $(echo wrong | tr a-z A-Z) hunter2 >&2; exit 3"))
     assert "hunter2" not in Path(f"/proc/{bench.fault._process.pid}/cmdline").read_text()
     assert bench.close() == ["restore"]
 

@@ -17,7 +17,7 @@ from watchtower.clock import SystemClock
     [
         (["", "redis=down"], "4s", "failed", "still down"),
         (["", "redis=down", ""], "1m", "yes", "runs again (checked)"),
-        ([""], "1s", "yes", "not checked"),
+        ([""], "1s", "unchecked", "not checked"),
     ],
 )
 def test_a_verdict_from_before_the_fault_checks_nothing(

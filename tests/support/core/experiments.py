@@ -11,7 +11,7 @@ from support.cli.config_files import load_text
 
 from watchtower.core.chaos.runs import Restored, Run, RunOutcome
 from watchtower.core.chaos.snapshot import ClusterSnapshot
-from watchtower.core.model import Level
+from watchtower.core.model import COMMAND_VERSION, Level
 from watchtower.core.settings import Settings
 
 MONDAY_NOON_WALL = 1_767_614_400.0
@@ -54,4 +54,6 @@ def seen(changes: str = "", **fields: Any) -> ClusterSnapshot:
     levels = dict.fromkeys(("redis", "login", "shop", "mail", "blog"), Level.UP)
     levels |= {name: Level(level) for name, level in (one.split("=") for one in changes.split())}
     critical = tuple(name for name, level in levels.items() if level is Level.DOWN and name != "blog")
-    return ClusterSnapshot(at_wall=MONDAY_NOON_WALL, levels=levels, critical_down=critical, **fields)
+    return ClusterSnapshot(
+        at_wall=MONDAY_NOON_WALL, levels=levels, critical_down=critical, gate=COMMAND_VERSION, **fields
+    )

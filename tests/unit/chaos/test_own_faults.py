@@ -18,10 +18,13 @@ BREAK = replace(CUT, experiment="break-channel", target="chat")
 class Host:
     """Peer a with its clock, at the moment when the fault is due."""
 
-    def __init__(self, started_s: float = 0.0) -> None:
+    def __init__(self, started_s: float = 0.0, *, has_quorum: bool = True) -> None:
         self.at_s = started_s
         self.cuts: list[float] = []
-        self.faults = OwnFaults(self, settings, self.cuts.append)
+        self.repaired: list[str] = []
+        self.faults = OwnFaults(
+            self, settings, self.cuts.append, has_quorum=lambda: has_quorum, on_repair=self.repaired.append
+        )
         self.at_s = 12.0
 
     def now(self) -> Instant:
@@ -62,3 +65,9 @@ def test_a_channel_is_repaired_by_time_alone_or_by_an_abort() -> None:
     host.at_s += 65
     assert not host.faults.is_broken("chat")
     assert not Host().apply(BREAK).apply(replace(BREAK, abort="jane")).faults.is_broken("chat")
+
+
+def test_a_channel_is_repaired_without_a_quorum() -> None:
+    """No abort could be recorded then."""
+    host = Host(has_quorum=False).apply(BREAK)
+    assert (host.faults.is_broken("chat"), host.repaired) == (False, ["chat"])

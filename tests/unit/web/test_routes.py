@@ -56,4 +56,5 @@ def test_what_is_open_is_exactly_what_the_reference_says() -> None:
         "/api/v1/config", "/api/v1/config/check", "/api/v1/config/revisions",
         "/config", "/config/file", "/config/service",
         "/api/v1/chaos/runs", "/api/v1/chaos/runs/{id}", "/api/v1/chaos/runs/{id}/restored",
+        "/api/v1/chaos/runs/{id}/compare",
     }  # fmt: skip

@@ -69,7 +69,9 @@ def experiment_verdicts(state: State, settings: Settings, now: Instant) -> Itera
                 Verdict(level=Level.DOWN, reason=reason, since_wall=active.started_wall),
             )
         elif state.service(RESTORE_PREFIX + name).open:
-            yield RESTORE_PREFIX + name, Verdict(level=Level.UP, reason="the fault is gone")
+            latest = next((run.restored for run in runs[::-1] if run.experiment == name), None)
+            reason = "restored, but not checked" if latest is Restored.UNCHECKED else "the fault is gone"
+            yield RESTORE_PREFIX + name, Verdict(level=Level.UP, reason=reason)
 
 
 def _of_experiment(

@@ -6,6 +6,7 @@ Both follow from one peer's snapshot, so any peer can judge a run that another h
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain, pairwise
 from typing import Final
 
 from msgspec import Struct
@@ -38,6 +39,7 @@ FALLBACK_S: Final = 60.0
 """Guarantee 20."""
 RECOVERY_S: Final = 120.0
 """How long after the fault recoveries are waited for: a backoff, and an open circuit breaker."""
+_NO_NEWS: Final = (NoticeKind.DIGEST, NoticeKind.TEST, NoticeKind.AUDIT)
 
 
 class BuiltinPlan(Struct, frozen=True, kw_only=True):
@@ -70,9 +72,7 @@ def plan(name: str, snap: Snapshot, target: str = "") -> BuiltinPlan:
     run = Run(id="", experiment=name, target=target, deadline_s=0.0, environment="production")
     fault = own_fault(run, snap.settings)
     if name == BREAK_CHANNEL:
-        text = (
-            f"Channel {target} will be {_done(fault)} for {fault.for_s:g} s. Alerts wait or use its fallback."
-        )
+        text = f"Channel {target} will be {_done(fault)} for {fault.for_s:g} s. A real alert ends that."
     else:
         others = " and ".join(peer for peer in snap.state.members if peer != target)
         role = " alerts now and" if target == snap.state.lease.holder else ""
@@ -148,7 +148,8 @@ def progress(run: Run, snap: Snapshot) -> Progress:
     fault = own_fault(run, snap.settings)
     seen = _Seen(fault, snap)
     checks = tuple(seen.checks())
-    abort = f"Stopped by {run.abort}." if run.abort else seen.real_outage()
+    stopper = run.abort or stopped_by(run, snap)
+    abort = stopper and f"Stopped by {stopper}."
     if run.outcome in (RunOutcome.ABORTED, RunOutcome.INTERRUPTED):
         abort = run.summary or "Stopped."
     # A channel is repaired by the end of the run; a peer that is frozen or cut off cannot learn of that.
@@ -161,6 +162,36 @@ def progress(run: Run, snap: Snapshot) -> Progress:
         outcome, summary = _judged(checks, seen.in_flight())
     events = tuple(sorted(seen.events(), key=lambda event: event.at_s))
     return Progress(events=events, checks=checks, outcome=outcome, summary=summary, is_gone=is_gone)
+
+
+def stopped_by(run: Run, snap: Snapshot) -> str:
+    """What ends the run without a result, or "". It stays so once the alert has been delivered."""
+    if run.started_wall < snap.state.founded_wall <= snap.now.wall:
+        return "a restore or rescue of the cluster"
+    fault = own_fault(run, snap.settings)
+    subjects = chain(_critical_subjects(fault, snap), _waiting_subjects(fault, snap))
+    real = next((one for one in subjects if one != fault.subject and not one.startswith(TEST_OUTAGE)), None)
+    return "" if real is None else f"a real alert about {_title(real) or 'several services'}"
+
+
+def _critical_subjects(fault: OwnFault, snap: Snapshot) -> Iterator[str]:
+    """The services, peers and alerts from Prometheus that have become critical during the fault."""
+    for one in snap.state.incidents.values():
+        if one.severity is Severity.CRITICAL and (one.alert or one.service in snap.settings.services):
+            steps = pairwise(one.timeline)
+            fell = (step.at_wall for last, step in steps if last.level is not step.level is Level.DOWN)
+            if any(fault.from_wall <= wall < fault.until_wall for wall in (one.opened_wall, *fell)):
+                yield one.service
+
+
+def _waiting_subjects(fault: OwnFault, snap: Snapshot) -> Iterator[str]:
+    """The subjects of the messages for a broken channel, of any severity. A digest counts by its members."""
+    items = snap.state.notifications
+    for one in items.values() if fault.name == BREAK_CHANNEL else ():
+        if one.channel == fault.target and one.kind not in _NO_NEWS and one.created_wall < fault.until_wall:
+            sent = items.get(one.digest, one)
+            if not sent.stage.finished or sent.settled_wall >= fault.from_wall:
+                yield one.service
 
 
 def _judged(checks: tuple[RunCheck, ...], in_flight: list[Notification]) -> tuple[RunOutcome, str]:
@@ -182,18 +213,10 @@ class _Seen:
         is_alone = fault.name == BREAK_CHANNEL and len(snap.settings.alert_channels) == 1
         self._subjects = (fault.outage,) if is_alone else (fault.subject, fault.outage)
 
-    def real_outage(self) -> str:
-        """The reason to abort if something critical has gone down during the fault, or ""."""
-        for one in self._since:
-            is_other = one.service in self._snap.settings.services and one.service != self._fault.subject
-            if is_other and one.severity is Severity.CRITICAL and one.opened_wall < self._fault.until_wall:
-                return f"{_title(one.service)} went down during the experiment."
-        return ""
-
     def is_gone(self) -> bool:
         """True when the time is over and a peer has reported again."""
         fault, snap = self._fault, self._snap
-        if fault.name == BREAK_CHANNEL:
+        if fault.name == BREAK_CHANNEL or fault.target not in snap.state.members:
             return snap.now.wall >= fault.until_wall
         return snap.state.row(fault.target).reported_wall >= fault.until_wall
 

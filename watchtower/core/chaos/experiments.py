@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from typing import Final, Literal
 
-from msgspec import Struct
+from msgspec import Struct, field
 
+from watchtower.core.chaos.masking import without_arguments
 from watchtower.core.hours import Hours
 from watchtower.core.model import Level
 from watchtower.core.secret import Secret
@@ -18,10 +19,18 @@ STAGING: Final = "staging"
 
 
 class Command(Struct, frozen=True, kw_only=True, tag=True):
-    """A program with its arguments. `shell:` is read as `/bin/sh -c`."""
+    """A program with its arguments. `shell:` is read as `/bin/sh -c`.
+
+    `outline` is never shown (config/command_text.py). Agents hash it under the name `text`.
+    """
 
     argv: tuple[str, ...]
-    text: str = "a command"
+    outline: str = field(default="", name="text")
+
+    @property
+    def text(self) -> str:
+        """Its program alone."""
+        return without_arguments(self.outline)
 
     def __repr__(self) -> str:
         return f"Command({self.text})"
@@ -162,6 +171,11 @@ class Experiment(Struct, frozen=True, kw_only=True):
         return self.on.kind == "agent" or not any(
             isinstance(step, Command | BlockPort | StopProcess) for step in steps
         )
+
+    @property
+    def has_check(self) -> bool:
+        """Whether it can tell without the probes that its fault is gone."""
+        return bool(self.check) or not isinstance(self.action, Command | HttpCall)
 
     @property
     def restore_text(self) -> str:

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from watchtower.core import oncall
 from watchtower.core.chaos.experiments import AlertExpectation, AwsAction, Experiment, LevelExpectation
-from watchtower.core.chaos.runs import RunCheck
+from watchtower.core.chaos.runs import RunCheck, RunOutcome
 from watchtower.core.chaos.safety import NAMES_MAX, predict, steady_services
 from watchtower.core.chaos.snapshot import ClusterSnapshot, is_service
 from watchtower.core.formatting import listed, plural
@@ -25,6 +25,14 @@ class Judgement(Struct, frozen=True, kw_only=True):
     fell: tuple[str, ...] = ()
     proves: tuple[str, ...] = ()
     checks: tuple[RunCheck, ...] = ()
+    is_conclusive: bool = True
+
+    @property
+    def outcome(self) -> RunOutcome:
+        """As the run records it."""
+        if not self.held:
+            return RunOutcome.FAILED
+        return RunOutcome.HELD if self.is_conclusive else RunOutcome.INCONCLUSIVE
 
 
 class Judge:
@@ -102,11 +110,16 @@ class Judge:
         return f"the status of {unknown[0]} is unknown" if unknown and not self._refuted else ""
 
     @property
+    def is_all_up(self) -> bool:
+        """Whether the services are up again."""
+        return not self._not_up()
+
+    @property
     def has_recovered(self) -> bool:
         """Whether the services are up again, and that has been notified."""
         now = self._latest
         return (
-            not self._not_up()
+            self.is_all_up
             and not any(
                 one.is_open and not one.is_flapping and one.service in self._steady for one in now.incidents
             )
@@ -128,6 +141,9 @@ class Judge:
         if not wrong:
             doubt = self._why_unproven()
             summary = listed([one.text for one in self._experiment.expect], NAMES_MAX) + "."
+            if why := self._why_inconclusive():
+                summary = f"{summary} The run proved nothing: {why}."
+                return Judgement(held=True, summary=summary, checks=checks, is_conclusive=False)
             if doubt:
                 return Judgement(
                     held=True, summary=f"{summary} No mitigation is proven: {doubt}.", checks=checks
@@ -182,6 +198,14 @@ class Judge:
             return f"the status of {listed(unknown, NAMES_MAX)} was unknown"
         if self._unobserved:
             return f"the fault was shorter than the interval of {listed(self._unobserved, NAMES_MAX)}"
+        return ""
+
+    def _why_inconclusive(self) -> str:
+        """Why the expectations would have been met whatever the fault does, or ""."""
+        experiment, services = self._experiment, self._settings.services
+        named = (services[name] for name in experiment.named if name in services)
+        if seldom := [one.name for one in named if one.interval_s > experiment.duration_s]:
+            return f"the fault was shorter than the interval of {listed(seldom, NAMES_MAX)}"
         # AWS confirms a failover itself, and a component has no status.
         must_show = not isinstance(experiment.action, AwsAction) and any(
             name in self._before.levels for name in experiment.breaks

@@ -1,19 +1,22 @@
 """Runs of experiments as the ledger keeps them. core/ledger/runs.py changes them.
 
 `action`, `restore` and `on` are descriptions without secrets. Nothing in a run is ever executed: a peer that
-undoes a fault looks the experiment up in its own file.
+undoes a fault looks the experiment up in its own configuration, and compares the hashes (restores.py).
 """
 
 from __future__ import annotations
 
 from collections.abc import Container, Iterable
 from enum import StrEnum
-from typing import Final
+from typing import Final, TypeVar
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
 
 CHAOS_SINCE: Final = 4
 """The first command version with experiments."""
+HASHES_SINCE: Final = 10
+"""The first in which a run has hashes, can be `inconclusive` or `unchecked`, and waits for a revision."""
 RENEW_EVERY_S: Final = 3.0
 SILENT_MAX_S: Final = 15.0
 """A run whose runner has written nothing for this long is interrupted."""
@@ -25,21 +28,42 @@ RESTORE_PREFIX: Final = "restore/"
 
 
 class RunOutcome(StrEnum):
-    """How a run ended. Only `held` and `failed` say something about the hypothesis."""
+    """How a run ended. Only `held` and `failed` say something about the hypothesis.
+
+    `inconclusive`: every expectation was met, but would have been without the fault too.
+    """
 
     RUNNING = "running"
     HELD = "held"
     FAILED = "failed"
+    INCONCLUSIVE = "inconclusive"
     ABORTED = "aborted"
     INTERRUPTED = "interrupted"
 
 
 class Restored(StrEnum):
-    """Whether the fault is gone. `pending` from before it is injected."""
+    """Whether the fault is gone. `pending` from before it is injected.
+
+    `unchecked`: nothing says that the restore has failed, and nothing has seen the fault go.
+    """
 
     PENDING = "pending"
     YES = "yes"
+    UNCHECKED = "unchecked"
     FAILED = "failed"
+
+    @property
+    def is_done(self) -> bool:
+        """True if nothing is left to try."""
+        return self in (Restored.YES, Restored.UNCHECKED)
+
+
+class StepHashes(Struct, frozen=True, kw_only=True):
+    """The hashes of an action, and of its restore and check. `key` identifies their key, if they have one."""
+
+    action: str
+    restore: str
+    key: str = ""
 
 
 class RunEvent(Struct, frozen=True, kw_only=True):
@@ -69,6 +93,7 @@ class Run(Struct, frozen=True, kw_only=True):
     `proves`: the services whose mitigation is proven if the run holds.
     `forced`: the reason given with `--force`. `abort`: who asked the runner to stop.
     `rev`: the number of the runner's latest update.
+    `hashes`: the runner sends one without a key, the ledger keeps keyed ones, and no answer has any.
     """
 
     id: str
@@ -95,11 +120,12 @@ class Run(Struct, frozen=True, kw_only=True):
     restore_detail: str = ""
     events: tuple[RunEvent, ...] = ()
     checks: tuple[RunCheck, ...] = ()
+    hashes: tuple[StepHashes, ...] | UnsetType = UNSET
 
     @property
     def is_active(self) -> bool:
         """True until it has ended and its fault is gone. No other run can start meanwhile."""
-        return self.outcome is RunOutcome.RUNNING or self.restored is not Restored.YES
+        return self.outcome is RunOutcome.RUNNING or not self.restored.is_done
 
     @property
     def is_conclusive(self) -> bool:
@@ -122,14 +148,35 @@ class RunUpdate(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_un
     checks: tuple[RunCheck, ...] | None = None
 
 
+_Record = TypeVar("_Record", Run, RunUpdate)
+
+
+def in_version(record: _Record, version: int) -> _Record:
+    """The record with the nearest results that a release of this command version can read."""
+    if version >= HASHES_SINCE:
+        return record
+    if record.outcome is RunOutcome.INCONCLUSIVE:
+        record = replace(record, outcome=RunOutcome.ABORTED)
+    return replace(record, restored=Restored.YES) if record.restored is Restored.UNCHECKED else record
+
+
 def active_run(runs: Iterable[Run]) -> Run | None:
     """The run that is in progress or not restored."""
     return next((run for run in runs if run.is_active), None)
 
 
 def conclusive_runs(runs: Iterable[Run]) -> dict[str, Run]:
-    """By experiment, the latest run that held or failed. `runs` are oldest first."""
-    return {run.experiment: run for run in runs if run.is_conclusive}
+    """By experiment, the latest run that held or failed. `runs` are oldest first.
+
+    An unchecked run replaces no failure: nothing has seen its fault, so its action may have done nothing.
+    """
+    latest: dict[str, Run] = {}
+    for run in runs:
+        has_failed = latest.get(run.experiment, run).outcome is RunOutcome.FAILED
+        is_unseen = run.outcome is RunOutcome.HELD and run.restored is Restored.UNCHECKED
+        if run.is_conclusive and not (has_failed and is_unseen):
+            latest[run.experiment] = run
+    return latest
 
 
 def deciding_runs(runs: Iterable[Run], experiments: Container[str]) -> dict[str, Run]:

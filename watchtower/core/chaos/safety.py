@@ -15,7 +15,7 @@ from watchtower.core.chaos.snapshot import ClusterSnapshot
 from watchtower.core.dependency_map import Loss, map_of
 from watchtower.core.formatting import duration_text, listed
 from watchtower.core.model import Level, unless_ahead
-from watchtower.core.settings import Settings
+from watchtower.core.settings import CHANNEL_PREFIX, Settings
 
 NAMES_MAX: Final = 8
 
@@ -143,6 +143,25 @@ def abort_reason(
         foreseen = {*experiment.named, *predict(experiment, settings).down}
         if surprises := [name for name in critical if name not in foreseen]:
             return f"{listed(surprises, NAMES_MAX)} went down, which neither `expect` nor the map foresaw"
+    return _held_back(experiment, settings, before, now)
+
+
+def _held_back(
+    experiment: Experiment, settings: Settings, before: ClusterSnapshot, now: ClusterSnapshot
+) -> str:
+    """The fault may be what keeps a real alert from its channel, as when it has stopped the mail relay."""
+    known = {one.channel for one in before.notifications if one.failures and not one.stage.finished}
+    failing = {one.channel for one in now.notifications if one.failures and not one.stage.finished} - known
+    if not failing:
+        return ""
+    loss = predict(experiment, settings)
+    own = {*experiment.breaks, *experiment.named, *loss.down, *loss.degraded}
+    own |= {CHANNEL_PREFIX + name for name in settings.channels}
+    by_id = {one.id: one for one in now.notifications}
+    for one in now.notifications:
+        is_waiting = one.channel in failing and not by_id.get(one.digest, one).stage.finished
+        if is_waiting and one.kind.is_alert and one.service not in own:
+            return f"a real alert about {one.service} does not reach {one.channel}"
     return ""
 
 

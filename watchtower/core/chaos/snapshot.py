@@ -19,7 +19,7 @@ _RECENT_S: Final = 60.0
 class ClusterSnapshot(Struct, frozen=True, kw_only=True):
     """`at_wall` is by the clock of the peer. `levels` are the verdicts, with peers as `peer/b`.
 
-    `lost`: why redundancy is lost. `runs`: the latest one.
+    `lost`: why redundancy is lost. `runs`: the latest one. `gate`: the command version in force.
     `incidents`, `notifications`, `swaps`: those that are open or recent, and all since the active run began.
     """
 
@@ -35,6 +35,7 @@ class ClusterSnapshot(Struct, frozen=True, kw_only=True):
     notifications: tuple[Notification, ...] = ()
     runs: tuple[Run, ...] = ()
     swaps: tuple[Swap, ...] = ()
+    gate: int = 0
 
     def level(self, service: str) -> Level:
         """Unknown for a service that the peers do not monitor."""
@@ -82,5 +83,6 @@ def snapshot_of(snap: Snapshot) -> ClusterSnapshot:
         ),
         notifications=tuple(one for one in state.notifications.values() if one.created_wall >= since_wall),
         runs=runs[-1:],
+        gate=state.gate,
         swaps=tuple(one for one in state.swaps or () if one.ends_wall >= since_wall),
     )

@@ -13,6 +13,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core import commands as c
+from watchtower.core.chaos.masking import masked_run
+from watchtower.core.chaos.runs import HASHES_SINCE
 from watchtower.core.commands import Answer, Entry
 from watchtower.core.model import (
     EVIDENCE_TEXT_MAX,
@@ -206,6 +208,8 @@ def gate(state: State, command: c.Gate) -> Applied:
     """Raise the command version."""
     if not state.gate < command.version <= version_of_all(state):
         return state, refuse(f"version {command.version} is in force already, or not every member knows it")
+    if state.runs and state.gate < HASHES_SINCE <= command.version:
+        state = replace(state, runs=tuple(map(masked_run, state.runs)))
     return replace(state, gate=command.version), DONE
 
 

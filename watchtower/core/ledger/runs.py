@@ -9,6 +9,7 @@ from msgspec.structs import asdict, replace
 from watchtower.core import commands as c
 from watchtower.core.chaos.runs import (
     CHAOS_SINCE,
+    HASHES_SINCE,
     Restored,
     Run,
     RunCheck,
@@ -21,6 +22,7 @@ from watchtower.core.chaos.runs import (
 from watchtower.core.formatting import clean
 from watchtower.core.ledger.peers import DONE, Applied, refuse
 from watchtower.core.model import State
+from watchtower.core.revisions import pending
 
 RECENT_KEPT: Final = 30
 """Of older runs only each experiment's latest and its latest result are kept, without their timelines."""
@@ -62,6 +64,9 @@ def start_refusal(state: State, run: Run) -> str:
         return "a run with this id exists already"
     if run.outcome is not RunOutcome.RUNNING or run.restored is not Restored.PENDING:
         return "a new run has no result yet"
+    # The peers may have accepted it already, and it may change this experiment.
+    if state.gate >= HASHES_SINCE and (revision := pending(state.revisions)):
+        return f"revision {revision.number} by {revision.by} is being applied: wait for it, then try again"
     other = active_run(state.runs or ())
     if other is None:
         return ""
@@ -125,6 +130,8 @@ def set_restored(state: State, command: c.SetRestored) -> Applied:
     if run.outcome is RunOutcome.RUNNING:
         return state, refuse("it is still running: abort it")
     restored = Restored.YES if command.is_restored else Restored.FAILED
+    if command.is_restored and command.is_checked is False and state.gate >= HASHES_SINCE:
+        restored = Restored.UNCHECKED
     if run.restored is restored:
         return state, refuse("it is so already")
     return _with(state, replace(run, restored=restored, restore_detail=command.detail))

@@ -41,7 +41,7 @@ class BuiltinApi(Resource):
                 checks=run.checks,
                 outcome=run.outcome,
                 summary=run.summary,
-                is_gone=run.restored is Restored.YES,
+                is_gone=run.restored.is_done,
             )
         if not snap.cluster.has_quorum:
             raise HttpError(503, "no majority", "this peer has no quorum and may be behind: ask another peer")

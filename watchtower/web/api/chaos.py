@@ -7,15 +7,14 @@ from collections.abc import Callable
 from typing import Final
 
 from aiohttp import web
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from watchtower.core.chaos import builtin_runs
+from watchtower.core.chaos import builtin_runs, proposals, restores
 from watchtower.core.chaos.experiments import BUILT_IN
-from watchtower.core.chaos.runs import Run, RunUpdate
+from watchtower.core.chaos.runs import CHAOS_SINCE, Restored, Run, RunUpdate, StepHashes, in_version
 from watchtower.core.chaos.snapshot import ClusterSnapshot, snapshot_of
-from watchtower.core.commands import AbortRun, Command, SetRestored, StartRun, UpdateRun
-from watchtower.core.formatting import clean
+from watchtower.core.commands import AbortRun, Command
 from watchtower.core.ledger import runs
 from watchtower.core.status import Snapshot
 from watchtower.web.auth import Scope, author
@@ -49,9 +48,22 @@ class AbortBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RestoredBody(AbortBody, frozen=True, forbid_unknown_fields=True):
-    """Who saw that the fault is gone, and how."""
+    """Who saw that the fault is gone, and how. With `checked: false`, only the probes can confirm it."""
 
     detail: LongText = ""
+    checked: bool = True
+
+
+class Comparison(Struct, frozen=True):
+    """How the caller's experiment compares with the one that the run has started."""
+
+    match: restores.Match
+
+
+def _shown(run: Run, request: web.Request) -> Run:
+    """The commands of older releases name no version, and reject a whole answer for one unknown result."""
+    is_older = request.headers.get("User-Agent") == "watchtower-cli"
+    return replace(in_version(run, CHAOS_SINCE) if is_older else run, hashes=UNSET)
 
 
 def _start_refusal(run: Run, snap: Snapshot) -> str:
@@ -64,19 +76,20 @@ class ChaosApi(Resource):
     """Handlers for runs. Every write may be repeated at any peer, because the runner's peer may be frozen."""
 
     @route("GET", "/api/v1/chaos/snapshot", Scope.READ)
-    async def chaos_snapshot(self, _request: web.Request) -> ClusterSnapshot:
+    async def chaos_snapshot(self, request: web.Request) -> ClusterSnapshot:
         """The verdicts, incidents and notifications by which a runner judges its experiment."""
-        return snapshot_of(self._snapshot())
+        found = snapshot_of(self._snapshot())
+        return replace(found, runs=tuple(_shown(run, request) for run in found.runs))
 
     @route("GET", RUNS, Scope.READ)
-    async def list_runs(self, _request: web.Request) -> RunList:
+    async def list_runs(self, request: web.Request) -> RunList:
         """The runs of experiments, oldest first."""
-        return RunList(self._snapshot().state.runs or ())
+        return RunList(tuple(_shown(run, request) for run in self._snapshot().state.runs or ()))
 
     @route("GET", RUNS + "/{id}", Scope.READ)
     async def get_run(self, request: web.Request) -> Run:
         """One run with its timeline."""
-        return self._run(request.match_info["id"])
+        return _shown(self._run(request.match_info["id"]), request)
 
     @route("POST", RUNS, Scope.ADMIN, status=201, body=Run, errors=(409,))
     async def start_run(self, request: web.Request) -> Run:
@@ -86,37 +99,53 @@ class ChaosApi(Resource):
             raise BadBody("id and experiment are names of letters, digits, `-`, `_` and `.`")
         if not 0 < body.deadline_s <= DEADLINE_MAX_S:
             raise BadBody(f"deadline_s is above 0 and at most {DEADLINE_MAX_S:.0f}")
-        run = runs.cleaned(replace(body, by=author(request, body.by), started_wall=snap.now.wall))
+        command = proposals.start(replace(body, by=author(request, body.by)), snap)
+        run = command.run
         # Checked before it is proposed: a peer of an older release could not read the entry.
         if not runs.find(snap.state, run.id) and (refusal := _start_refusal(run, snap)):
             raise HttpError(409, "not started", refusal)
         return await self._write(
-            StartRun(run=run), run.id, lambda kept: kept == replace(run, started_wall=kept.started_wall)
+            request,
+            command,
+            run.id,
+            lambda kept: kept == replace(run, started_wall=kept.started_wall, hashes=kept.hashes),
         )
 
     @route("POST", RUNS + "/{id}", Scope.ADMIN, body=RunUpdate, errors=(409,))
     async def update_run(self, request: web.Request) -> Run:
         """Record the runner's progress. A run without an update for 15 s is interrupted."""
-        update, run = runs.cleaned(await json_body(request, RunUpdate)), await self.get_run(request)
-        command = UpdateRun(id=run.id, update=update, at_wall=self._snapshot().now.wall)
-        return await self._write(command, run.id, lambda kept: kept.rev >= update.rev or not kept.is_active)
+        update, run = await json_body(request, RunUpdate), await self.get_run(request)
+        command = proposals.update(run.id, update, self._snapshot())
+        return await self._write(
+            request, command, run.id, lambda kept: kept.rev >= update.rev or not kept.is_active
+        )
 
     @route("POST", RUNS + "/{id}/abort", Scope.WRITE, body=AbortBody, errors=(409,))
     async def abort_run(self, request: web.Request) -> Run:
         """Ask the runner to restore and stop."""
         body, run = await json_body(request, AbortBody), await self.get_run(request)
         command = AbortRun(id=run.id, by=author(request, body.author))
-        return await self._write(command, run.id, lambda kept: bool(kept.abort))
+        return await self._write(request, command, run.id, lambda kept: bool(kept.abort))
 
     @route("POST", RUNS + "/{id}/restored", Scope.ADMIN, body=RestoredBody, errors=(409,))
     async def set_run_restored(self, request: web.Request) -> Run:
         """Record that the fault of a run that has ended is gone. That resolves its alert."""
         body, run = await json_body(request, RestoredBody), await self.get_run(request)
         detail = f"confirmed by {author(request, body.author)}{body.detail and f': {body.detail}'}"
-        command = SetRestored(id=run.id, is_restored=True, detail=clean(detail, runs.TEXT_MAX))
-        return await self._write(command, run.id, lambda kept: not kept.is_active)
+        snap = self._snapshot()
+        restored = Restored.YES if body.checked or restores.was_seen_to_end(run, snap) else Restored.UNCHECKED
+        command = proposals.set_restored(run.id, restored, detail, snap)
+        return await self._write(request, command, run.id, lambda kept: not kept.is_active)
 
-    async def _write(self, command: Command, run_id: str, is_done: Callable[[Run], bool]) -> Run:
+    @route("POST", RUNS + "/{id}/compare", Scope.ADMIN, body=StepHashes)
+    async def compare_run(self, request: web.Request) -> Comparison:
+        """Whether the steps with these hashes are those of the run. Changes nothing."""
+        hashes, run = await json_body(request, StepHashes), self._run(request.match_info["id"])
+        return Comparison(restores.compare(run, hashes, self._snapshot().settings))
+
+    async def _write(
+        self, request: web.Request, command: Command, run_id: str, is_done: Callable[[Run], bool]
+    ) -> Run:
         """The run after the command. A refusal is no error if it `is_done` by an earlier request."""
         try:
             await self._propose(command, "not recorded")
@@ -124,7 +153,7 @@ class ChaosApi(Resource):
             kept = runs.find(self._snapshot().state, run_id)
             if error.status != 409 or kept is None or not is_done(kept):
                 raise
-        return self._run(run_id)
+        return _shown(self._run(run_id), request)
 
     def _run(self, run_id: str) -> Run:
         run = runs.find(self._snapshot().state, run_id)

@@ -10,7 +10,7 @@ from support.core.builders import Book, down, instant, peer_services, settings
 from support.web.world import NOW, world
 
 from watchtower.core.chaos.builtin import LEAD_S, TEST_OUTAGE, outage_verdicts
-from watchtower.core.chaos.builtin_runs import RECOVERY_S, plan, progress
+from watchtower.core.chaos.builtin_runs import RECOVERY_S, plan, progress, stopped_by
 from watchtower.core.chaos.runs import Run, RunOutcome
 from watchtower.core.commands import Open
 from watchtower.core.model import (
@@ -100,6 +100,33 @@ def test_a_fault_that_nobody_noticed_fails() -> None:
 def test_a_real_outage_aborts() -> None:
     """Even if every expectation is met."""
     assert progress(RUN, after(subjects=("peer/b", TEST_OUTAGE, "shop"))).outcome is RunOutcome.ABORTED
+
+
+@pytest.mark.parametrize("kind", [one for one in NoticeKind if one.is_of_incident])
+@pytest.mark.parametrize("subject", ["shop", "alert/DiskFull", "peer/c", "channel/mail", "cluster"])
+def test_any_real_message_repairs_its_channel(kind: NoticeKind, subject: str) -> None:
+    """Also one from before the run, and one in a digest."""
+    run = replace(RUN, experiment="break-channel", target="chat")
+    waiting = sent(9, kind, -9, service=subject, stage=Stage.PENDING, created_wall=FAULT - 10)
+    digest = sent(0, NoticeKind.DIGEST, 0, stage=Stage.PENDING)
+
+    def cause(**fields: Any) -> str:
+        return stopped_by(run, after(digest, replace(waiting, **fields), subjects=()))
+
+    assert (
+        cause()
+        == cause(stage=Stage.DIGESTED, digest=digest.id)
+        == f"a real alert about {subject.replace('/', ' ')}"
+    )
+    assert cause(channel="mail") == cause(stage=Stage.DELIVERED) == ""
+    assert cause(service="channel/chat") == cause(service=f"{TEST_OUTAGE}/chat") == ""
+
+
+def test_a_run_from_a_backup_has_no_result() -> None:
+    """Nor does it wait for a peer that the restored cluster does not have."""
+    snap = after(subjects=())
+    found = progress(replace(RUN, target="x"), replace(snap, state=replace(snap.state, founded_wall=NOW - 1)))
+    assert (found.outcome, found.is_gone) == (RunOutcome.ABORTED, True)
 
 
 def test_a_peer_that_stays_away_is_not_restored() -> None:

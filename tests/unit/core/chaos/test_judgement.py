@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from support.core.experiments import seen, shop_settings
 
 from watchtower.core.chaos.judgement import Judge
+from watchtower.core.chaos.safety import abort_reason
 from watchtower.core.chaos.snapshot import ClusterSnapshot
 from watchtower.core.model import Attempt, Level, Notice, NoticeKind, Notification, Outcome, Stage
 from watchtower.core.rotations import Rotation, Swap
@@ -86,11 +87,14 @@ def test_alerts(tmp_path: Path, expect: str, alerts: list[dict[str, Any]], *, he
     assert _judged(tmp_path, expect, seen(), seen(notifications=sent)).result().held is held
 
 
-@pytest.mark.parametrize("changes", ["", "redis=down login=down"])
-def test_a_run_can_hold_and_prove_nothing(tmp_path: Path, changes: str) -> None:
+@pytest.mark.parametrize(
+    ("changes", "outcome"),
+    [("", "inconclusive"), ("login=unknown", "inconclusive"), ("redis=down login=down", "held")],
+)
+def test_a_run_can_hold_and_prove_nothing(tmp_path: Path, changes: str, outcome: str) -> None:
     """The action did nothing, or took along a service that `expect` leaves out."""
     found = _judged(tmp_path, "shop is up", seen(changes)).result()
-    assert (found.held, found.proves) == (True, ())
+    assert (found.outcome, found.proves) == (outcome, ())
 
 
 def test_a_dependent_that_was_not_probed_is_no_proof(tmp_path: Path) -> None:
@@ -153,3 +157,12 @@ def test_an_alert_to_a_rotation(tmp_path: Path, created_wall: float, *, held: bo
     swap = Swap(id="1", rotation="web", person="chat", starts_wall=100, ends_wall=200)
     judge.see(0, seen(notifications=(replace(_ALERT, created_wall=created_wall),), swaps=(swap,)))
     assert judge.result().held is held
+
+
+@pytest.mark.parametrize(("service", "aborts"), [("blog", True), ("alert/DiskFull", True), ("login", False)])
+def test_a_real_alert_that_cannot_be_sent_aborts(tmp_path: Path, service: str, *, aborts: bool) -> None:
+    """Unless the experiment has caused the alert, or the channel was failing before."""
+    settings = shop_settings(tmp_path)
+    now = seen(notifications=(replace(_ALERT, service=service, stage=Stage.PENDING, failures=1),))
+    assert bool(abort_reason(settings.chaos["trial"], settings, seen(), now)) is aborts
+    assert not abort_reason(settings.chaos["trial"], settings, now, now)

@@ -3,11 +3,19 @@
 from __future__ import annotations
 
 import msgspec
+from msgspec.structs import replace
 from support.core.builders import WALL, Book
 from support.core.runs import RunBook, starting
 
 from watchtower.core import commands as c
-from watchtower.core.chaos.runs import Restored, RunEvent, RunOutcome, RunUpdate, conclusive_runs
+from watchtower.core.chaos.runs import (
+    HASHES_SINCE,
+    Restored,
+    RunEvent,
+    RunOutcome,
+    RunUpdate,
+    conclusive_runs,
+)
 from watchtower.core.ledger.runs import ITEMS_MAX, RECENT_KEPT, RUNS_MAX, TEXT_MAX, cleaned
 
 
@@ -75,3 +83,23 @@ def test_texts_are_cleaned_and_a_long_timeline_keeps_both_ends() -> None:
     assert update.events
     assert (len(update.events), update.events[0].at_s, update.events[-1].at_s) == (ITEMS_MAX, 0, 299)
     assert (update.events[0].text, len(update.summary or "")) == ("http://***@db", TEXT_MAX)
+
+
+def test_no_run_starts_while_a_revision_is_being_applied() -> None:
+    """The peers have checked the revision without this run."""
+    book = RunBook()
+    book.state = replace(book.state, gate=HASHES_SINCE)
+    book.must("a", c.ProposeRevision(id="r", base=0, text_hash="h", by="jane", summary="", at_wall=0.0))
+    assert "revision 1 by jane is being applied" in book.do("b", starting("1")).reason
+
+
+def test_a_run_that_nothing_saw_clears_no_failure_and_blocks_no_run() -> None:
+    """However many there are."""
+    book = RunBook()
+    book.ran(RunOutcome.FAILED)
+    for _ in range(20):
+        book.ran(RunOutcome.INCONCLUSIVE)
+        book.ran(RunOutcome.HELD, restored=Restored.UNCHECKED)
+    assert conclusive_runs(book.state.runs or ())["redis-down"].outcome is RunOutcome.FAILED
+    book.ran(RunOutcome.HELD)
+    assert conclusive_runs(book.state.runs or ())["redis-down"] == book.last

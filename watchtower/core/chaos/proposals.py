@@ -1,0 +1,36 @@
+"""The commands by which a peer records a run: without secrets, within limits, and readable by every peer."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from watchtower.core.chaos.masking import masked_progress, masked_run, without_output
+from watchtower.core.chaos.restores import keyed
+from watchtower.core.chaos.runs import HASHES_SINCE, Restored, Run, RunUpdate, in_version
+from watchtower.core.commands import SetRestored, StartRun, UpdateRun
+from watchtower.core.formatting import clean
+from watchtower.core.ledger.runs import TEXT_MAX, cleaned
+from watchtower.core.status import Snapshot
+
+
+def start(run: Run, snap: Snapshot) -> StartRun:
+    """Begin the run now."""
+    hashes = keyed(run.hashes[0], snap.settings) if run.hashes and snap.state.gate >= HASHES_SINCE else UNSET
+    return StartRun(run=masked_run(cleaned(replace(run, started_wall=snap.now.wall, hashes=hashes))))
+
+
+def update(run_id: str, progress: RunUpdate, snap: Snapshot) -> UpdateRun:
+    """Record its progress."""
+    progress = in_version(masked_progress(cleaned(progress)), snap.state.gate)
+    return UpdateRun(id=run_id, update=progress, at_wall=snap.now.wall)
+
+
+def set_restored(run_id: str, restored: Restored, detail: str, snap: Snapshot) -> SetRestored:
+    """Record what has become of its fault."""
+    return SetRestored(
+        id=run_id,
+        is_restored=restored.is_done,
+        detail=without_output(clean(detail, TEXT_MAX)),
+        is_checked=False if restored is Restored.UNCHECKED and snap.state.gate >= HASHES_SINCE else UNSET,
+    )
