@@ -96,7 +96,7 @@ def test_a_broken_channel_loses_nothing(tmp_path: Path, *, has_fallback: bool) -
 
 def test_a_real_alert_repairs_the_channel_without_a_runner(tmp_path: Path) -> None:
     """The fault has opened every breaker by then, and each would stay open for minutes."""
-    extra = "prometheus: {}\nbreakers: {volume: 1, reset: 5m}"
+    extra = "prometheus: {}\nbreakers: {volume: 5, window: 2m, reset: 5m}"
     with peers(tmp_path, has_fallback=True, extra=extra) as (cluster, sink):
         planned = cluster.get("a", "/api/v1/chaos/builtin/break-channel")["run"]
         cluster.act("a", "/api/v1/chaos/runs", planned | {"id": "1"})

@@ -72,7 +72,7 @@ def test_a_failed_run_is_alerted_and_shown(tmp_path: Path) -> None:
         older = urllib.request.Request(
             f"http://127.0.0.1:{cluster.http['a']}{RUNS}/1", headers={"User-Agent": "watchtower-cli"}
         )
-        with urllib.request.urlopen(older, timeout=30) as answer:
+        with urllib.request.urlopen(older, timeout=30) as answer:  # noqa: S310 - a peer on loopback
             assert json.load(answer)["restored"] == "yes"
 
 
@@ -81,11 +81,10 @@ def test_a_revision_that_changes_a_running_experiment_is_refused(tmp_path: Path)
     chaos = "chaos: {flag: {action: 'POST SINK/on', restore: 'POST SINK/redis', expect: [shop is up]}}"
     with _peers(tmp_path, chaos) as (cluster, _):
         cluster.act("a", RUNS, {"id": "1", "experiment": "flag", "deadline_s": 60})
-        changed = tmp_path / "changed.yaml"
-        changed.write_text(cluster.file("a").read_text().replace("/redis", "/payments"))
-        done = cluster.verb("apply", str(changed), "--dry-run")
-        assert done.returncode == 1
-        assert "it changes the experiment flag" in done.stdout + done.stderr
+        text = cluster.file("a").read_text().replace("/redis", "/payments")
+        assert "it changes the experiment flag" in str(
+            cluster.act("a", "/api/v1/config/check", {"text": text})
+        )
 
 
 def test_another_peer_undoes_what_a_killed_alerter_has_scheduled(tmp_path: Path, is_timed: bool) -> None:

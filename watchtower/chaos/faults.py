@@ -61,8 +61,8 @@ def _request(call: HttpCall) -> calls.Request:
 def _scripts(experiment: Experiment) -> guardian.Scripts:
     mixed = FaultError("action, restore and check must be all commands or all HTTP calls")
     match experiment.action:
-        case Command(argv=argv):
-            scripts = guardian.Scripts(prepare=guardian.require(argv[0]), inject=_script(argv), restore=":")
+        case Command(argv=argv) as action:
+            scripts = guardian.Scripts(prepare=_require(action), inject=_script(argv), restore=":")
         case BlockPort(port=port):
             scripts = guardian.block_port(port)
         case StopProcess(process=process):
@@ -74,10 +74,14 @@ def _scripts(experiment: Experiment) -> guardian.Scripts:
             raise mixed
         if step:
             # A mistyped restore must show before anything is broken.
-            prepare = guardian.require(step.argv[0]) + scripts.prepare
+            prepare = _require(step) + scripts.prepare
             script = f"( {getattr(scripts, name)} ) && {_script(step.argv)}"
             scripts = replace(scripts, prepare=prepare, **{name: script})
     return scripts
+
+
+def _require(command: Command) -> str:
+    return guardian.require(command.argv[0], command.text.partition(" ")[0])
 
 
 def _script(argv: tuple[str, ...]) -> str:

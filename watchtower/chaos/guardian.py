@@ -57,9 +57,9 @@ def through_ssh(host: str, user: str, port: int) -> tuple[str, ...]:
     return (*words, "--", host, f"exec {shlex.join(LOCAL)}")
 
 
-def require(program: str) -> str:
-    """A script that fails unless `program` can be run."""
-    missing = shlex.quote(f"{program}: command not found")
+def require(program: str, shown: str = "") -> str:
+    """A script that fails unless `program` can be run. Its error names it as `shown`."""
+    missing = shlex.quote(f"{shown or program}: command not found")
     return f"command -v -- {shlex.quote(program)} >/dev/null || {{ printf %s {missing} >&2; exit 127; }}\n"
 
 
@@ -136,7 +136,9 @@ class GuardedFault:
         self._is_untouched = True
         self._variables["deadline_s"] = math.ceil(deadline_s)
         await self._connect()
-        await self._run("arm")
+        status, output = await self._ask("arm")
+        if status:  # none of the user's commands has run, so these words can be recorded
+            raise FaultError(clean(output.decode(errors="replace")) or f"exit code {status}")
 
     async def inject(self) -> None:
         """Run the action, but only by the guardian that was armed."""

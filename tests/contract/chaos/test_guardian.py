@@ -100,7 +100,7 @@ def test_arguments_arrive_as_written(bench: _Bench, tmp_path: Path) -> None:
 def test_a_mistyped_restore_breaks_nothing(bench: _Bench) -> None:
     """It shows before the action."""
     with pytest.raises(FaultError, match="sytemctl: command not found"):
-        bench.arm(restore=Command(argv=("sytemctl", "start")))
+        bench.arm(restore=Command(argv=("sytemctl", "start"), outline="sytemctl start"))
     assert bench.restore()
     assert bench.close() == []
 
