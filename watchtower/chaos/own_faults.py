@@ -20,7 +20,9 @@ from watchtower.core.status import Clock
 
 log = logging.getLogger(__name__)
 
-WATCH_EVERY_S: Final = 0.25
+WATCH_EVERY_S: Final = 0.5
+ELECTION_S: Final = 5.0
+"""A channel stays broken through a shorter loss of the quorum, or an election would fail the run."""
 
 
 class OwnFaults:
@@ -84,10 +86,12 @@ class OwnFaults:
         else:
             self._cut(left_s)
 
-    def _watch_channel(self, channel: str) -> None:
+    def _watch_channel(self, channel: str, quorum_boot: float = -math.inf) -> None:
+        now_boot = self._clock.now().boot
+        quorum_boot = now_boot if self._has_quorum() else quorum_boot
         # Without a quorum no abort can be recorded, and that loss is itself a real alert.
-        if self.is_broken(channel) and self._has_quorum():
-            asyncio.get_running_loop().call_later(WATCH_EVERY_S, self._watch_channel, channel)
+        if self.is_broken(channel) and now_boot - quorum_boot < ELECTION_S:
+            asyncio.get_running_loop().call_later(WATCH_EVERY_S, self._watch_channel, channel, quorum_boot)
             return
         self._broken_until_boot = 0.0
         self._on_repair(channel)
