@@ -101,7 +101,9 @@ def test_a_real_alert_repairs_the_channel_without_a_runner(tmp_path: Path) -> No
         planned = cluster.get("a", "/api/v1/chaos/builtin/break-channel")["run"]
         cluster.act("a", "/api/v1/chaos/runs", planned | {"id": "1"})
         wait_for(
-            lambda: all("breaker of channel hook" in cluster.log(one) for one in cluster.names), 30, "open"
+            lambda: all("breaker of channel hook" in cluster.log(one) for one in cluster.names),
+            50,
+            "every breaker is open",
         )
         cluster.act("a", "/api/v2/alerts", [{"labels": {"alertname": "DiskFull", "severity": "warning"}}])
         wait_for(

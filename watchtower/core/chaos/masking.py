@@ -38,7 +38,7 @@ def masked_output(output: str, arguments: Collection[str]) -> str:
     """What a command has printed, without any word that repeats an argument or a part of one."""
     words = {word for one in arguments for word in (*one.split(), *_WORD.findall(one))}
     words |= {word[2:] for word in words if word.startswith("-")}  # as in `-pPASSWORD`
-    long, whole = [word for word in words if len(word) >= _PART_MIN], " ".join(arguments)
+    long, whole = [word for word in sorted(words) if len(word) >= _PART_MIN], " ".join(arguments)
 
     def shown(found: re.Match[str]) -> str:
         parts = (found[0], *_WORD.findall(found[0]))
