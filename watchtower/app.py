@@ -31,6 +31,7 @@ from watchtower.cluster.host_token import HostTokenFile
 from watchtower.cluster.lease import Lease
 from watchtower.cluster.raft import Cluster, RaftThread
 from watchtower.cluster.replica import Replica
+from watchtower.cluster.snapshot import AttachedHistory, with_history
 from watchtower.cluster.storage import holds_journal
 from watchtower.core.chaos.runs import active_run
 from watchtower.core.model import State
@@ -164,15 +165,17 @@ def build(
         # Redact the secrets of channel URLs from the output of every logger.
         handler.addFilter(dispatcher.redactor)
     watchdog = _watchdog(clock, peer, dispatcher, calls)
-    others, shared = OtherPeers(), None
-    if isinstance(history, History):
-        seal = Seal(settings.cluster, "history")
-        shared = SharedHistory(settings, peer.snapshot, history, seal, others.ask_history)
+    others, kept = OtherPeers(), history if isinstance(history, History) else None
+    shared = SharedHistory(
+        settings, peer.snapshot, kept, Seal(settings.cluster, "history"), others.ask_history
+    )
+    if kept:
+        replica.on_archive = shared.take
         cleanup.push_async_callback(shared.close)
 
     def snapshot() -> Snapshot:
         snap = replace(peer.snapshot(), watchdog=watchdog.stats, revision=follower.running)
-        return shared.added_to(snap) if shared else without_history(snap)
+        return shared.added_to(snap) if kept else without_history(snap)
 
     control = _control(peer, cluster, scheduler, shared, follower=follower, revisions=revisions)
     peer.attach(
@@ -221,7 +224,7 @@ def build(
             "the watch on foreign data", partial(ForeignData(settings).watch, vantage.note_foreign_data)
         )
         tasks.restarted("trimming the heap", _trim_heap)
-        if shared:
+        if kept:
             tasks.restarted("the uptime history", shared.run)
 
     cleanup.push_async_callback(tasks.stop)
@@ -250,7 +253,7 @@ def _control(
     peer: Peer,
     cluster: Cluster,
     scheduler: ProbeScheduler,
-    shared: SharedHistory | None,
+    shared: SharedHistory,
     *,
     follower: RevisionFollower,
     revisions: Revisions,
@@ -263,12 +266,18 @@ def _control(
         host_token=HostTokenFile(peer.settings()).read,
         probe_now=scheduler.probe_now,
         transfer=cluster.transfer,
-        backup=revisions.backup,
+        backup=partial(_backup, revisions, shared),
         drain=peer.drain,
         undrain=peer.undrain,
-        share_history=shared.answer if shared else None,
+        share_history=shared.answer,
         editor=ConfigEditor(peer.settings().me, lambda: cluster.state, revisions),
     )
+
+
+async def _backup(revisions: Revisions, shared: SharedHistory) -> bytes:
+    """The state comes first: an incident that leaves it meanwhile is then in the history."""
+    raw = await revisions.backup()
+    return await asyncio.to_thread(with_history, raw, AttachedHistory(*await shared.backup()))
 
 
 def _new_id() -> str:

@@ -17,7 +17,7 @@ from simulation.receivers import Delivery
 
 from watchtower.core.commands import Answer, Entry
 from watchtower.core.ledger import state_machine as ledger_apply
-from watchtower.core.model import Level, State
+from watchtower.core.model import Incident, Level, State
 from watchtower.core.quorum_loss import ASK_EVERY_S
 
 
@@ -267,10 +267,20 @@ class History:
             after, answer = ledger_apply.apply(state, entry)
             if after.entries not in self.log:
                 self.members = after.members
+                self._check_archived(state, after, answer)
             self.applied(process, after.entries, entry, ok=answer.ok)
             return after, answer
 
         return apply
+
+    def _check_archived(self, before: State, after: State, answer: Answer) -> None:
+        """Exactly the incidents that leave the ledger go to the archive, and only when they have ended."""
+        if before.incidents is not after.incidents:
+            left = before.incidents.keys() - after.incidents.keys()
+            if left != {
+                one.number for one in answer.for_archive if isinstance(one, Incident) and not one.is_open
+            }:
+                self.clash(f"entry {after.entries}: the archive does not get incidents {sorted(left)}")
 
     def applied(self, process: str, number: int, entry: Entry, *, ok: bool) -> None:
         """An entry was applied by a process, at a place of its log."""

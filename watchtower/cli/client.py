@@ -17,6 +17,7 @@ import sys
 import urllib.error
 import urllib.request
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlencode, urlsplit
@@ -33,19 +34,21 @@ from watchtower.cli.options import (
     Callback,
     combine,
     json_option,
+    parse_time,
 )
 from watchtower.cli.output import fail
 from watchtower.core.formatting import clean
 from watchtower.core.settings import Settings
+from watchtower.errors import ConfigError
 from watchtower.outbound import sockets
 
 LOCAL_PEER: Final = "http://127.0.0.1:8080"
 READ_TIMEOUT_S: Final = 4.0
 WRITE_TIMEOUT_S: Final = 15.0
 """Long enough for a drain, which waits for a successor and for notifications in flight."""
-BACKUP_TIMEOUT_S: Final = 60.0
+BACKUP_TIMEOUT_S: Final = 120.0
 RESPONSE_BYTES_MAX: Final = 16 * 2**20
-BACKUP_BYTES_MAX: Final = 64 * 2**20
+BACKUP_BYTES_MAX: Final = 512 * 2**20
 POLL_S: Final = 0.2
 
 _options = combine(
@@ -191,6 +194,15 @@ class Client:
             if resource and isinstance(error, RefusedError) and error.status == 404:
                 raise click.UsageError(f"{resource} not found") from None
             fail(failure_text(error))
+
+    def timestamp(self, text: str, option: str, *, is_past: bool = False) -> str:
+        """The value of a time option in RFC 3339. The default zone is `alerting.timezone`."""
+        timezone = self.settings.alerting.timezone if self.settings else "UTC"
+        try:
+            at_wall, _ = parse_time(text, timezone, option, is_past=is_past)
+            return datetime.fromtimestamp(at_wall, UTC).isoformat()
+        except (ConfigError, ValueError) as error:
+            raise click.UsageError(str(error)) from None
 
     def write(self, path: str, body: object = None, *, method: str = "POST") -> Any:
         """Send a change to a peer that has a quorum. Exits with 1 on failure."""

@@ -22,6 +22,7 @@ from watchtower.cli.main import LazyGroup
 from watchtower.cli.options import FILE, Duration, confirm, yes_option
 from watchtower.cli.output import Cell, Row, fail, print_json, print_table, time_text, write_private
 from watchtower.cli.status import exclusion_text
+from watchtower.core.formatting import clean
 from watchtower.core.model import trouble_text
 from watchtower.core.settings import Settings
 
@@ -148,10 +149,10 @@ def transfer(*, peer: str, client: Client, as_json: bool) -> None:
 def backup(*, file: Path, force: bool, client: Client, as_json: bool) -> None:
     """Back up the state of the cluster to FILE.
 
-    That is incidents, notifications, silences and members. The file contains the text of notifications, but
-    no secrets of the configuration. Only you can read it (mode 0600). Needs a token of scope admin.
+    That is everything but secrets: the revision in force, uptime, incidents with notes, notifications, posts,
+    silences, swaps and members. Only you can read the file (mode 0600). Needs a token of scope admin.
     """
-    from watchtower.cluster.snapshot import decode_backup  # noqa: PLC0415 - slow, and only needed here
+    from watchtower.cluster import snapshot  # noqa: PLC0415 - slow, and only needed here
 
     if file.exists() and not force:
         fail(f"{file} already exists; add --force to overwrite it")
@@ -161,15 +162,17 @@ def backup(*, file: Path, force: bool, client: Client, as_json: bool) -> None:
         raw = admin.at(source["peer"], source).get_bytes(f"{CLUSTER}/backup")
     except NoAnswerError as error:
         fail(f"backup failed: {error}")
-    state = decode_backup(raw)
+    state, gap = snapshot.decode_backup(raw), snapshot.history_in_backup(raw).gap
     write_private(file, raw)
     facts = {"file": str(file), "bytes": len(raw), "entries": state.entries, "from": source["peer"]}
     if as_json:
-        print_json({**facts, "members": state.members, "quorum": source["quorum"]})
+        print_json({**facts, "members": state.members, "quorum": source["quorum"], "history_gap": gap})
         return
     click.echo(f"Wrote {file}: {len(raw)} bytes, {state.entries} log entries, from peer {source['peer']}.")
     if not source["quorum"]:
         click.echo("The cluster has no quorum: the backup may lack the latest entries.", err=True)
+    if gap:
+        click.echo(f"The history from peer {source['peer']} may be incomplete: {clean(gap)}.", err=True)
 
 
 @click.command

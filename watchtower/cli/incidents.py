@@ -23,6 +23,8 @@ from watchtower.cli.output import (
     time_text,
 )
 from watchtower.core.formatting import clean, vote_text, with_more
+from watchtower.core.keys import InvalidValue
+from watchtower.core.values import parse_duration
 
 GROUPED_SHOWN_MAX: Final = 20
 _MUTED: Final = {
@@ -40,10 +42,26 @@ _MUTED: Final = {
 @click.argument("number", type=click.IntRange(1), required=False)
 @click.option("--open", "only_open", is_flag=True, help="Only open incidents.")
 @click.option("--service", default="", help="Only incidents of this service (name or title).")
+@click.option(
+    "--severity",
+    "severities",
+    type=click.Choice(["critical", "warning", "info"], case_sensitive=False),
+    multiple=True,
+    help="Only incidents of this severity. Can be repeated.",
+)
+@click.option("--since", default="", help="Only those open at this time or later: 7d, 'yesterday 22:00'.")
+@click.option("--until", default="", help="Only those that had begun by this time.")
+@click.option("--cursor", default="", help="Continue a list, as its last line says.")
 @limit_option
 @client_options
 def incidents(
-    *, number: int | None, only_open: bool, service: str, limit: int, client: Client, as_json: bool
+    *,
+    number: int | None,
+    only_open: bool,
+    severities: tuple[str, ...],
+    client: Client,
+    as_json: bool,
+    **query: Any,
 ) -> None:
     """List incidents, open ones first. With NUMBER, show the details of one."""
     if number is not None:
@@ -53,7 +71,10 @@ def incidents(
         else:
             _print_incident(incident)
         return
-    doc = client.read("/api/v1/incidents", limit=limit, service=service, state="open" if only_open else "")
+    query |= {key: _past(query[key], f"--{key}", client) for key in ("since", "until") if query[key]}
+    doc = client.read(
+        "/api/v1/incidents", state="open" if only_open else "", severity=",".join(severities), **query
+    )
     if as_json:
         print_json(doc)
     elif not doc["incidents"]:
@@ -61,6 +82,8 @@ def incidents(
     else:
         columns = ("no", "service", "status", "since", "state", "reason")
         print_table("Incidents", columns, map(_row, doc["incidents"]))
+        if doc.get("next"):
+            click.echo(f"There are more: add --cursor {clean(str(doc['next']))}", err=True)
 
 
 @click.command
@@ -98,6 +121,15 @@ def note(*, number: int, text: str, by: str, client: Client, as_json: bool) -> N
         print_json(doc)
     else:
         click.echo(f"Note added to #{number} by {clean(str(doc['by']))}.")
+
+
+def _past(text: str, option: str, client: Client) -> str:
+    """How long ago, or a time, as the API takes it."""
+    try:
+        parse_duration(text)
+    except InvalidValue:
+        return client.timestamp(text, option, is_past=True)
+    return text
 
 
 def _row(incident: dict[str, Any]) -> Row:
@@ -149,7 +181,7 @@ def _print_incident(incident: dict[str, Any]) -> None:
     sections = {
         "Probe results": _evidence(incident),
         "Affected services": with_more(affected, incident["impact"]["count"]),
-        "Grouped under this incident": with_more(grouped[:GROUPED_SHOWN_MAX], len(grouped)),
+        "Grouped under this incident": with_more(grouped[:GROUPED_SHOWN_MAX], len(incident["folded"])),
         "Timeline": timeline,
         "Notes": [f"{time_text(one['at'])} {one['by']}: {one['text']}" for one in incident.get("notes", ())],
         "Notifications": [_notification(item) for item in incident["notifications"]] or ["none"],

@@ -29,7 +29,8 @@ DEFAULT_CONFIG: Final = "watchtower.yaml"
 FILE: Final = click.Path(path_type=Path, dir_okay=False)
 
 _TIME: Final = re.compile(
-    r"(?:(?P<day>\d{4}-\d\d-\d\d|today|tomorrow)(?:[T ]+|$))?(?P<clock>\d\d?:\d\d(?::\d\d(?:\.\d+)?)?)?"
+    r"(?:(?P<day>\d{4}-\d\d-\d\d|yesterday|today|tomorrow)(?:[T ]+|$))?"
+    r"(?P<clock>\d\d?:\d\d(?::\d\d(?:\.\d+)?)?)?"
     r" *(?P<zone>[+-]\d.*|[A-Z].*)?",
     re.ASCII | re.IGNORECASE,
 )
@@ -111,12 +112,17 @@ class Duration(click.ParamType[float]):
 
 
 def parse_time(
-    text: str | None, timezone: str, option: str = "--at", *, now: datetime | None = None
+    text: str | None,
+    timezone: str,
+    option: str = "--at",
+    *,
+    now: datetime | None = None,
+    is_past: bool = False,
 ) -> tuple[float, str]:
     """Unix seconds of `text`, and the time zone in which it is shown.
 
-    Takes a date, `today` or `tomorrow`, and a clock time with or without a zone. Without a day it is the next
-    such time.
+    Takes a date, `yesterday`, `today` or `tomorrow`, and a clock time with or without a zone. Without a day
+    it is the next such time, or with `is_past` the last.
     """
     now = now or datetime.now(UTC)
     if text is None:
@@ -136,15 +142,20 @@ def parse_time(
             raise ConfigError(f"{option}: {match['zone']!r}: {error.what}; {error.fix}") from None
         zone = ZoneInfo(timezone)
     today = now.astimezone(zone).date()
-    days = {"": today, "today": today, "tomorrow": today + timedelta(days=1)}
+    days = {
+        "": today,
+        "yesterday": today - timedelta(days=1),
+        "today": today,
+        "tomorrow": today + timedelta(days=1),
+    }
     day_text = (match["day"] or "").lower()
     try:
         day = days.get(day_text) or date.fromisoformat(day_text)
         at = datetime.combine(day, time.fromisoformat((match["clock"] or "00:00").zfill(5)), zone)
     except ValueError:
         raise ConfigError(f"{option}: {text!r}: there is no such day or time; {_TIME_HINT}") from None
-    if not day_text and at <= now:
-        at = datetime.combine(day + timedelta(days=1), at.time(), zone)
+    if not day_text and (at <= now) is not is_past:
+        at = datetime.combine(day + timedelta(days=-1 if is_past else 1), at.time(), zone)
     return at.timestamp(), timezone
 
 

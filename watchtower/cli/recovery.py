@@ -10,6 +10,7 @@ import secrets
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -29,6 +30,7 @@ from watchtower.core.formatting import listed, to_datetime
 from watchtower.core.revisions import Revision, base_of, in_force
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
+from watchtower.history import backup as history
 from watchtower.host_file import HostFile, Start
 
 _BOOTSTRAP: Final = """\
@@ -83,7 +85,7 @@ def rescue(*, yes: bool, config_path: Path, peer: str | None, as_json: bool) -> 
     settings = start.settings
     risk = _RESCUE.format(me=settings.me, folder=offline.folder_of(settings))
     confirm(f"Make {settings.me} the only member?", "\n".join((risk, *_outlook(start))), yes=yes)
-    result = offline.rescue(settings, new_id=_new_id)
+    result = offline.rescue(settings, new_id=_new_id, keep_history=partial(history.rescue, settings))
     revision, number = in_force(result.state.revisions), base_of(result.state.revisions)
     if number != start.current.latest[0]:
         current = Current(number=number, text_hash=revision.text_hash if revision else "")
@@ -112,6 +114,7 @@ def restore(*, file: Path, yes: bool, config_path: Path, peer: str | None, as_js
     if len(raw) > snapshot.BYTES_MAX:
         fail(f"{file} is not a backup: it is larger than {snapshot.BYTES_MAX // 2**20} MiB")
     state = snapshot.decode_backup(raw)
+    spans, archive = history.unpack(snapshot.history_in_backup(raw).pages)
     revision = in_force(state.revisions)
     text = _with_secrets(revision, snapshot.revision_in_backup(raw), host) if revision else None
     current = Current()
@@ -125,7 +128,13 @@ def restore(*, file: Path, yes: bool, config_path: Path, peer: str | None, as_js
     confirm(
         f"Make {settings.me} the only member, with this backup?", "\n".join((risk, *_outlook(start))), yes=yes
     )
-    result = offline.restore(settings, raw, new_id=_new_id, text_hash=current.text_hash)
+    result = offline.restore(
+        settings,
+        raw,
+        new_id=_new_id,
+        text_hash=current.text_hash,
+        write_history=partial(history.restore, settings, spans, archive),
+    )
     if revision:
         try:
             note = _restore_revision(revision, text, start)

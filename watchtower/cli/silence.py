@@ -6,17 +6,15 @@ Matchers are sent as typed; the peers parse and evaluate them.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import UTC, datetime
 from typing import Any, Final
 from urllib.parse import quote
 
 import click
 
 from watchtower.cli.client import Client, client_options, user_name
-from watchtower.cli.options import combine, parse_time
+from watchtower.cli.options import combine
 from watchtower.cli.output import Cell, Row, period_text, print_json, print_table, time_text
 from watchtower.core.formatting import clean, listed, plural
-from watchtower.errors import ConfigError
 
 NAMES_SHOWN_MAX: Final = 12
 _STATES: Final = {"active": Cell("active", "warn"), "waits": Cell("pending"), "over": Cell("ended", "dim")}
@@ -133,9 +131,9 @@ def _add(
     """Create a silence or maintenance. `body` holds the options that the API takes as they are."""
     if bool(duration) == bool(until):
         raise click.UsageError("give either --for DURATION, e.g. --for 2h, or --until TIME")
-    body |= {"until": _timestamp(until, "--until", client)} if until else {"for": duration}
+    body |= {"until": client.timestamp(until, "--until")} if until else {"for": duration}
     if starts:
-        body["starts"] = _timestamp(starts, "--starts", client)
+        body["starts"] = client.timestamp(starts, "--starts")
     if not body["reason"]:
         click.echo("No reason given. Add one with --reason.", err=True)
     doc = client.write(f"/api/v1/{resource}", body)
@@ -156,16 +154,6 @@ def _end(resource: str, *, id_: str, client: Client, as_json: bool) -> None:
         click.echo(
             f"Ended: {clean(str(doc['text']))}. Alerts for problems that are still open are being sent."
         )
-
-
-def _timestamp(text: str, option: str, client: Client) -> str:
-    """The value of a time option in RFC 3339. The default zone is `alerting.timezone`."""
-    timezone = client.settings.alerting.timezone if client.settings else "UTC"
-    try:
-        at_wall, _ = parse_time(text, timezone, option)
-    except ConfigError as error:
-        raise click.UsageError(str(error)) from None
-    return datetime.fromtimestamp(at_wall, UTC).isoformat()
 
 
 def _print_matches(doc: dict[str, Any]) -> None:

@@ -24,11 +24,11 @@ from watchtower.cluster.journal import JOURNAL, JOURNAL_PREVIOUS, Head, Journal,
 from watchtower.cluster.replica import after
 from watchtower.cluster.snapshot import SNAPSHOT, SNAPSHOT_PREVIOUS, Content, SnapshotStore, encode
 from watchtower.cluster.storage import EMPTY, IDENTITY, Folder, Storage, open_folder
-from watchtower.core.commands import NewerVersion, Resize
+from watchtower.core.commands import AddNote, ForArchive, NewerVersion, Resize
 from watchtower.core.ledger import peers, revisions
-from watchtower.core.model import COMMAND_VERSION, State
+from watchtower.core.model import COMMAND_VERSION, Incident, State
 from watchtower.core.settings import Settings
-from watchtower.errors import ClusterError
+from watchtower.errors import ClusterError, HistoryError
 
 _log = logging.getLogger(__name__)
 
@@ -77,18 +77,21 @@ def bootstrap(settings: Settings, *, new_id: NewId) -> str:
         return folder.disk.place
 
 
-def rescue(settings: Settings, *, new_id: NewId) -> Recovery:
+def rescue(
+    settings: Settings, *, new_id: NewId, keep_history: Callable[[ForArchive], int] = lambda _items: 0
+) -> Recovery:
     """Make this peer the only member, after the others are lost permanently.
 
     Entries not known to be committed are applied too, since the others may have acknowledged them, and so are
     those of a damaged journal up to the damage. Raises ClusterError if there is nothing to rescue.
+    `keep_history` stores what they leave to the archive, and returns the highest incident number there.
     """
     with _folder(settings, must_exist=True) as folder:
         storage = _open(folder, settings, new_id)
         content, journal = storage.snapshots.load(), storage.journal
         applied = content.last[1] if content is not None else 0
         rest = [entry for entry in journal[:] if entry[1] > applied] or storage.salvaged
-        state = _replayed(content.state if content is not None else State(), rest)
+        state, for_archive = _replayed(content.state if content is not None else State(), rest)
         if not state.cluster and journal.quarantine not in ("", EMPTY):
             raise ClusterError(
                 f"nothing is left to rescue in {folder.disk.place}: {journal.quarantine}. Move the folder "
@@ -102,7 +105,11 @@ def rescue(settings: Settings, *, new_id: NewId) -> Recovery:
             )
         committed = journal.getRaftCommitIndex()
         uncertain = sum(index > committed for command, index, _ in rest if command[:1] != _NO_OP)
-        alone = _alone(state, settings.me)
+        try:
+            last_incident, unsaved = keep_history(for_archive), []
+        except HistoryError as error:  # alerting matters more
+            last_incident, unsaved = 0, [f"Resolved incidents may be missing: {error}"]
+        alone = _alone(state, settings.me, last_incident)
         kept_as = _keep(folder.disk, ".before-rescue")
         _, last_index, last_term = (rest or journal)[-1]
         term = max(last_term, journal.getCurrentTerm())
@@ -114,15 +121,24 @@ def rescue(settings: Settings, *, new_id: NewId) -> Recovery:
             state=alone,
             uncertain=uncertain,
             kept_as=kept_as,
-            findings=(lost,) if storage.loss else storage.findings,
+            findings=(*((lost,) if storage.loss else storage.findings), *unsaved),
         )
 
 
-def restore(settings: Settings, raw: bytes, *, new_id: NewId, text_hash: str = "") -> Recovery:
+def restore(
+    settings: Settings,
+    raw: bytes,
+    *,
+    new_id: NewId,
+    text_hash: str = "",
+    write_history: Callable[[], int] = lambda: 0,
+) -> Recovery:
     """Begin with the state of a backup, with this peer as the only member.
 
     `text_hash` names the text of the revision in force, now that it has the secrets of this host.
     Raises ClusterError when the folder is not empty, or the backup is damaged or of another cluster.
+    `write_history` returns the highest incident number in it. It comes first, so that a restore which breaks
+    off does not look complete.
     """
     state = snapshot.decode_backup(raw)
     with _folder(settings) as folder:
@@ -136,7 +152,10 @@ def restore(settings: Settings, raw: bytes, *, new_id: NewId, text_hash: str = "
         # A backup has only the text in force, and this peer's answer alone would now be a majority.
         state = revisions.without_pending(state, "the cluster was restored from a backup", time.time())
         state = revisions.with_text_in_force(state, text_hash) if text_hash else state
-        alone = _alone(state, settings.me)
+        try:
+            alone = _alone(state, settings.me, write_history())
+        except HistoryError as error:
+            raise ClusterError(f"the history cannot be written, so nothing is restored: {error}") from error
         _begin(folder.disk, settings, alone, (_NO_OP, state.entries, state.entries), new_id)
         return Recovery(folder=folder.disk.place, state=alone)
 
@@ -185,14 +204,15 @@ def _keep(disk: Disk, suffix: str) -> tuple[str, ...]:
     return tuple(kept)
 
 
-def _replayed(state: State, entries: Sequence[LogEntry]) -> State:
+def _replayed(state: State, entries: Sequence[LogEntry]) -> tuple[State, ForArchive]:
     """The state after all `entries`, as a replica would apply them. Raises ClusterError for newer ones."""
+    left: list[Incident | AddNote] = []
     for command, _, _ in entries:
         try:
-            state = after(state, command)
+            state = after(state, command, left.extend)
         except NewerVersion as newer:
             raise ClusterError(f"{newer}: rescue with the version of watchtower that wrote it") from newer
-    return state
+    return state, tuple(left)
 
 
 def _refuse_unfit(state: State, settings: Settings, where: str) -> None:
@@ -208,12 +228,14 @@ def _refuse_unfit(state: State, settings: Settings, where: str) -> None:
         raise ClusterError(f"{where} was written by a newer watchtower: use that version")
 
 
-def _alone(state: State, me: str) -> State:
+def _alone(state: State, me: str, last_incident: int) -> State:
     """The state with `me` as its only member, in a generation that the old history cannot reach.
 
     Peers follow whoever has newer members, so the old history must never appear newer. The new `founded_wall`
-    gives reused incident numbers different keys (core/ledger/outbox.py).
+    gives reused incident numbers different keys (core/ledger/outbox.py). The archive may be ahead of the
+    state, so its numbers up to `last_incident` are not used again.
     """
+    state = replace(state, last_incident=max(state.last_incident, last_incident))
     alone = peers.resized(state, Resize(members=(me,), members_gen=state.members_gen))
     return replace(alone, members_gen=alone.members_gen + _TERM_GAP, founded_wall=time.time())
 

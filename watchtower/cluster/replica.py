@@ -15,7 +15,7 @@ import msgspec
 from pysyncobj import SyncObjConsumer, replicated
 
 from watchtower.core import commands
-from watchtower.core.commands import Answer, Entry, NewerVersion
+from watchtower.core.commands import Answer, Entry, ForArchive, NewerVersion
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import Checkpoint, State
 
@@ -40,7 +40,7 @@ class Replica(SyncObjConsumer):  # type: ignore[misc] # pysyncobj is untyped
 
     `halted` is "" or why nothing may be applied any more; `failures` counts entries on which `apply`
     itself failed, a bug whose entry is then a no-op on every peer; `checkpoint` is the latest hash of the
-    state, which peers compare.
+    state, which peers compare. `on_archive` gets what an entry leaves to the archive, and must not block.
     """
 
     def __init__(self, apply: Apply = state_machine.apply) -> None:
@@ -48,6 +48,7 @@ class Replica(SyncObjConsumer):  # type: ignore[misc] # pysyncobj is untyped
         self.halted = ""
         self.failures = 0
         self.checkpoint: Checkpoint | None = None
+        self.on_archive: Callable[[ForArchive], None] = lambda _items: None
         super().__init__()
         self.state = State()
 
@@ -83,6 +84,8 @@ class Replica(SyncObjConsumer):  # type: ignore[misc] # pysyncobj is untyped
                 "Applying a %s of peer %s failed; it is ignored.", type(entry.command).__name__, entry.by
             )
             return Answer(ok=False, reason="applying it failed")
+        if answer.for_archive:
+            self.on_archive(answer.for_archive)
         self._check()
         return answer
 
@@ -96,7 +99,7 @@ class Replica(SyncObjConsumer):  # type: ignore[misc] # pysyncobj is untyped
             _log.exception("The state at entry %d could not be hashed.", self.state.entries)
 
 
-def after(state: State, command: bytes) -> State:
+def after(state: State, command: bytes, on_archive: Callable[[ForArchive], None] | None = None) -> State:
     """The state after one log command; unchanged if that is invalid or fails. Raises NewerVersion."""
     text = command[1:].decode("utf-8", "replace")
     if command[:1] != _REGULAR or len(text) > commands.ENTRY_BYTES_MAX:
@@ -106,12 +109,15 @@ def after(state: State, command: bytes) -> State:
     except (msgspec.DecodeError, RecursionError):
         return state
     try:
-        return state_machine.apply(state, entry)[0]
+        state, answer = state_machine.apply(state, entry)
     except Exception:  # noqa: BLE001 - a no-op, as in a replica
         _log.exception(
             "Applying a %s of peer %s failed; it is ignored.", type(entry.command).__name__, entry.by
         )
         return state
+    if on_archive:
+        on_archive(answer.for_archive)
+    return state
 
 
 def hash_of(state: State) -> str:

@@ -2,18 +2,18 @@
 
 The first line is magic, format, CRC-32 and length; JSON follows. A snapshot holds the cluster name, the last
 two log entries (pysyncobj needs both) and the State. An invalid one is never installed or treated as empty. A
-backup holds the State and the masked text of the revision in force, so no secrets. A restored peer starts a
-new log.
+backup holds the State, the masked text of the revision in force and the history, so no secrets. A restored
+peer starts a new log.
 """
 
 from __future__ import annotations
 
 import zlib
 from contextlib import suppress
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, field
 
 from watchtower.cluster.disk import Disk
 from watchtower.cluster.journal import BAD_JSON, DamageError, Journal, LogEntry, is_ours
@@ -32,7 +32,10 @@ _FIRST_LINE_MAX: Final = 64
 
 _BACKUP_MAGIC: Final = b"watchtower-backup"
 _BACKUP_FORMAT: Final = 1
-BYTES_MAX: Final = 64 * 2**20
+BYTES_MAX: Final = 512 * 2**20
+"""Of a backup. The largest state, uptime and archive need about half of it if nothing can be compressed."""
+
+_Part = TypeVar("_Part")
 
 
 class Content(Struct, frozen=True, kw_only=True):
@@ -138,21 +141,40 @@ def _refuse(raw: bytes, first: bytes, body: memoryview) -> None:
 
 
 class _Attached(Struct, frozen=True):
-    """A key beside those of the State, which ignores it."""
+    """A key beside those of the State, which ignores it. So earlier releases can verify a backup."""
 
     revision_text: str = ""
 
 
+class AttachedHistory(Struct, frozen=True):
+    """More such keys: the pages of history/backup.py, and why they may be incomplete."""
+
+    pages: list[bytes] = field(name="history", default_factory=list)
+    gap: str = field(name="history_gap", default="it runs an earlier release")
+
+
 def revision_in_backup(raw: bytes) -> str:
     """The masked text of the revision in a backup that `decode_backup` accepts, or ""."""
-    return msgspec.json.decode(raw.partition(b"\n")[2], type=_Attached).revision_text
+    return _decoded(raw.partition(b"\n")[2], _Attached).revision_text
+
+
+def history_in_backup(raw: bytes) -> AttachedHistory:
+    """The history in a backup that `decode_backup` accepts. Raises ClusterError."""
+    return _decoded(raw.partition(b"\n")[2], AttachedHistory)
 
 
 def encode_backup(state: State, revision_text: str = "") -> bytes:
     """The bytes of a backup of `state`."""
-    body = msgspec.json.encode(state)
-    if revision_text:
-        body = body[:-1] + b"," + msgspec.json.encode(_Attached(revision_text))[1:]
+    return _backup(msgspec.json.encode(state), _Attached(revision_text))
+
+
+def with_history(raw: bytes, history: AttachedHistory) -> bytes:
+    """What `encode_backup` has returned, with the history."""
+    return _backup(raw.partition(b"\n")[2], history)
+
+
+def _backup(body: bytes, attached: Struct) -> bytes:
+    body = b",".join((memoryview(body)[:-1], memoryview(msgspec.json.encode(attached))[1:]))
     return first_line(_BACKUP_MAGIC, _BACKUP_FORMAT, body) + b"\n" + body
 
 
@@ -165,7 +187,11 @@ def decode_backup(raw: bytes) -> State:
         raise ClusterError("this backup was written by a newer watchtower: use that version to restore it")
     if header != first_line(_BACKUP_MAGIC, _BACKUP_FORMAT, body):
         raise ClusterError("this backup is damaged: its checksum does not match; use another one")
+    return _decoded(body, State)
+
+
+def _decoded(body: bytes, kind: type[_Part]) -> _Part:
     try:
-        return msgspec.json.decode(body, type=State)
-    except msgspec.DecodeError as error:
+        return msgspec.json.decode(body, type=kind)
+    except BAD_JSON as error:
         raise ClusterError(f"this backup does not fit this version of watchtower: {error}") from error

@@ -18,6 +18,7 @@ from watchtower.core.model import (
     Acknowledgement,
     Checkpoint,
     Evidence,
+    Incident,
     Level,
     Muted,
     Note,
@@ -629,11 +630,16 @@ class Entry(Struct, frozen=True, kw_only=True):
     command: Command
 
 
+ForArchive = tuple[Incident | AddNote, ...]
+"""Resolved incidents that have left the ledger, and notes on such incidents."""
+
+
 class Answer(Struct, frozen=True, kw_only=True):
     """What applying an entry did. `ok` False is a no-op, `reason` says why."""
 
     ok: bool
     reason: str = ""
+    for_archive: ForArchive = ()
 
 
 class NewerVersion(Exception):  # noqa: N818 - a reason to stop, not a fault

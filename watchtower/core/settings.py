@@ -724,7 +724,7 @@ class HistorySettings(Struct, frozen=True, kw_only=True):
         Key(
             FLAG,
             "whether the peer stores its [probe results](http.md#history) and the cluster's "
-            "[uptime](../guide/uptime.md)",
+            "[uptime](../guide/uptime.md) and past incidents",
             name="history",
         ),
     ] = True

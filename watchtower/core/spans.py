@@ -59,7 +59,7 @@ class Cursor(Struct, frozen=True):
     """A reader has everything up to version `since`.
 
     Between two pages, `until` is the version at the first page, and `after` the layer, name and start of the
-    last span sent.
+    last span sent. The archive of incidents has only a version there, in place of the start.
     """
 
     since: int = 0

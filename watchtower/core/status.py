@@ -12,6 +12,7 @@ from typing import Annotated, Final, Protocol
 
 from msgspec import Meta, Struct, field
 
+from watchtower.core.archive import Archive
 from watchtower.core.commands import Answer, Command
 from watchtower.core.formatting import listed
 from watchtower.core.model import SLOW_DISK, Instant, Result, State, Vote
@@ -561,6 +562,7 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     """0.0 unless this peer is drained."""
     history: HistoryStats = field(default_factory=HistoryStats)
     uptime: Uptime = Uptime()
+    archive: Archive = Archive()
     latency: LatencyReader = LatencyReader()
     watchdog: WatchdogStats = field(default_factory=WatchdogStats)
     is_only_resolver_at_fault: bool = False

@@ -1,1 +1,1 @@
-"""History: this peer's probe results (start at `store`), and the cluster's uptime (start at `shared`)."""
+"""History: this peer's probe results (`store`), and the cluster's uptime and incidents (`shared`)."""

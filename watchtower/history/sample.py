@@ -11,11 +11,11 @@ from typing import Final
 
 from watchtower.core.model import Opinion
 from watchtower.core.settings import Settings
-from watchtower.core.spans import DAY_S, SPANS_MAX, Cursor
+from watchtower.core.spans import DAY_S
 from watchtower.core.uptime import Status, sample_spans
 from watchtower.history.database import HistoryFile, Known, Work
+from watchtower.history.files import SpanFile
 from watchtower.history.rollups import BUCKET_S, Bucket, Rollup
-from watchtower.history.span_file import SpanFile
 from watchtower.history.store import FILE
 
 LATENCIES_S: Final = 2 * DAY_S
@@ -33,7 +33,7 @@ def seed(
     """Write the history of a peer that has never run: uptime, and the latencies of the last two days."""
     listed = {name: list(some) for name, some in troubles.items()}
     with closing(SpanFile(settings)) as span_file:
-        span_file.write(sample_spans(listed, from_wall, to_wall).page(Cursor(), SPANS_MAX)[0])
+        span_file.write_all(sample_spans(listed, from_wall, to_wall))
     work = Work()
     first = math.ceil(max(from_wall, to_wall - LATENCIES_S) / BUCKET_S) * BUCKET_S
     for number, (name, typical_ms) in enumerate(latencies_ms.items(), 1):

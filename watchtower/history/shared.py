@@ -1,4 +1,4 @@
-"""The history that peers share: recording, saving and exchanging uptime, and collecting latencies.
+"""The history that peers share: uptime and resolved incidents, and the collection of latencies.
 
 Each step of ten seconds goes: record up to its start, pull what changed at the others, then show it.
 Latencies are not copied; they are collected from the peers when somebody asks.
@@ -10,9 +10,11 @@ import asyncio
 import logging
 import math
 import secrets
+from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import lru_cache
+from itertools import islice
 from typing import Annotated, Final, Protocol
 
 import msgspec
@@ -20,15 +22,19 @@ from msgspec import Meta, Struct
 from msgspec.structs import astuple, replace
 
 from watchtower.clock import until_tick
+from watchtower.core.archive import Archive, Change, changed_records
+from watchtower.core.commands import ForArchive
+from watchtower.core.model import State
 from watchtower.core.settings import PeerSettings, Settings
-from watchtower.core.spans import DAY_S, PAGE_SPANS, SPANS_MAX, Cursor, Row, Second, Spans
+from watchtower.core.spans import DAY_S, PAGE_SPANS, Cursor, Row, Second, Spans
 from watchtower.core.status import Latencies, LatencyReader, Snapshot
 from watchtower.core.uptime import WINDOW_MAX_S, Uptime
 from watchtower.errors import HistoryError
+from watchtower.history.backup import is_overfull, pack
 from watchtower.history.database import HOUR_S
+from watchtower.history.files import ArchiveFile, SpanFile
 from watchtower.history.recording import STEP_S, Recorder
 from watchtower.history.rollups import BUCKET_MAX, Rollup, figures, merged, percentile_ms
-from watchtower.history.span_file import SpanFile
 from watchtower.history.store import STOP_S, History
 from watchtower.supervision import TaskSupervisor
 
@@ -40,6 +46,13 @@ PAGE_PAUSE_S: Final = 0.4
 SHOWN_AFTER_S: Final = 5
 PAGES_MAX: Final = 100
 """From one peer in one step. A longer transfer goes on in the next."""
+RECORDS_PER_TURN: Final = 100
+"""After so many the event loop goes on."""
+WAITING_MAX: Final = 10_000
+"""Entries of the log whose incidents wait for the file to be read. The other peers have the rest."""
+LOAD_S: Final = 10.0
+GATHER_S: Final = 60.0
+"""How long a backup waits for this peer's files, and for the history of the others."""
 POINTS_MAX: Final = 180
 LATENCIES_MAX: Final = 200
 LATENCIES_KEPT_S: Final = 5.0
@@ -70,15 +83,19 @@ class Series(Struct, frozen=True):
 
 
 class Question(Struct, frozen=True, tag=True):
-    """Asks for a series, or else for the spans after a cursor that `process` gave out."""
+    """Asks for a series, or else for what follows the cursors that `process` gave out.
+
+    An earlier release has no `incident_cursor`, and gets no incidents.
+    """
 
     nonce: str
     process: str = ""
     cursor: Cursor = Cursor()
+    incident_cursor: Cursor | None = None
     series: Series | None = None
 
 
-class Reply(Struct, frozen=True, tag=True):
+class Reply(Struct, frozen=True, tag=True, omit_defaults=True):
     """Repeats the nonce, so that a recorded reply cannot stand in for a later one."""
 
     nonce: str
@@ -86,16 +103,21 @@ class Reply(Struct, frozen=True, tag=True):
     cursor: Cursor = Cursor()
     rows: Annotated[list[Row], Meta(max_length=PAGE_SPANS)] = []
     rollups: Annotated[list[Rollup], Meta(max_length=POINTS_MAX)] = []
+    incident_cursor: Cursor = Cursor()
+    incidents: list[Change] = []
 
 
 class SharedHistory(LatencyReader):
-    """Lives on the event loop. `post` sends a token to a peer and returns its answer, empty on failure."""
+    """Lives on the event loop. `post` sends a token to a peer and returns its answer, empty on failure.
+
+    On a peer without `history` it does not run, and only makes backups.
+    """
 
     def __init__(
         self,
         settings: Settings,
         snapshot: Callable[[], Snapshot],
-        history: History,
+        history: History | None,
         cipher: Cipher,
         post: Callable[[PeerSettings, bytes], Awaitable[bytes]],
     ) -> None:
@@ -103,109 +125,175 @@ class SharedHistory(LatencyReader):
         self._history = history
         self._cipher = cipher
         self._post = post
-        self._file = SpanFile(settings)
-        self._saved = Cursor()
-        self._cursors: dict[str, tuple[str, Cursor]] = {}
+        self._span_file = SpanFile(settings)
+        self._archive_file = ArchiveFile(settings)
+        self._waiting: deque[ForArchive] = deque(maxlen=WAITING_MAX)
+        self._followed = State()
+        self._backing_up = asyncio.Lock()
         self._failures: dict[str, int] = {}
         self._tasks = TaskSupervisor()
         self._pulls: dict[str, asyncio.Task[None]] = {}
+        self._refilled_by: set[str] = set()
+        self._is_save_due = False
         self._saving: asyncio.Task[None] | None = None
         self._latencies: dict[tuple[str, float], asyncio.Task[Latencies]] = {}
         self._step = 0
-        self._is_loaded = False
-        self.trouble = ""
-        self._use(Spans())
+        self._loaded = asyncio.Event()
+        self._use(Spans(), Archive())
 
-    def _use(self, spans: Spans) -> None:
-        self.spans = spans
+    @property
+    def trouble(self) -> str:
+        """Why a file cannot be read or written, or ""."""
+        return self._span_file.trouble or self._archive_file.trouble
+
+    def _use(self, spans: Spans, archive: Archive) -> None:
+        self.spans, self.archive = spans, archive
+        self._cursors: dict[str, tuple[str, Cursor, Cursor]] = {}
         self._recorder = Recorder(spans)
         self._process = secrets.token_hex(8)
         self._uptime: Uptime | None = None
 
     def added_to(self, snap: Snapshot) -> Snapshot:
-        """`snap` with uptime and latencies, and with the trouble of the file if there is any."""
+        """`snap` with uptime, archive and latencies, and with the trouble of a file if there is any."""
+        self._take_waiting()
         shown, known = (*_shown(snap), snap.settings.former_names), self._uptime
         if known is None or (known.as_of_wall, known.timezone, known.former_names) != shown:
             self._uptime = known = Uptime(self.spans, *shown)
         stats = replace(snap.history, trouble=snap.history.trouble or self.trouble)
-        return replace(snap, uptime=known, latency=self, history=stats)
+        return replace(snap, uptime=known, archive=self.archive, latency=self, history=stats)
 
     async def run(self) -> None:
         """Record, exchange and save until cancelled."""
         while True:
             await self._turn(self._snapshot())
-            wait_s = until_tick(asyncio.get_running_loop().time(), 1.0 if self._is_loaded else 0.1)
+            wait_s = until_tick(asyncio.get_running_loop().time(), 1.0 if self._loaded.is_set() else 0.1)
             await asyncio.sleep(wait_s)  # noqa: TID251 - a periodic task
 
     async def _turn(self, snap: Snapshot) -> None:
-        if not self._is_loaded:
+        if not self._loaded.is_set():
             if snap.cluster.members:  # Raft runs, so the data folder is locked by this process
                 await self.load()
             return
         self._recorder.observe(snap)
+        await self.follow(snap.state)
         step = int(snap.now.wall - PULLED_AFTER_S) // STEP_S
         is_due, self._step = step != self._step, step
         for peer in _linked(snap):
             pull = self._pulls.get(peer.name)
             if pull is None or (is_due and pull.done()):
-                self._pulls[peer.name] = self._tasks.once("fetching uptime history", self.pull(peer))
+                self._pulls[peer.name] = self._tasks.once("fetching the history", self._fetch(peer))
         if is_due:
             self.spans.trim()
-            if self._saving is None or self._saving.done():
-                self._saving = self._tasks.once("saving the uptime history", self.save())
+            self.archive.trim(self.spans.horizon)
+        # Incidents are saved at once: the next snapshot of Raft may delete the only other copy on this disk.
+        is_urgent = self._archive_file.lacks(self.archive) and not self._archive_file.trouble
+        if is_due or is_urgent:
+            self._save_soon(with_spans=is_due)
+
+    async def _fetch(self, peer: PeerSettings) -> None:
+        """A refill is saved at once: this peer may be the survivor of the next minute."""
+        if await self.pull(peer) and peer.name not in self._refilled_by:
+            self._refilled_by.add(peer.name)
+            self._save_soon(with_spans=True)
+
+    def _save_soon(self, *, with_spans: bool) -> None:
+        self._is_save_due |= with_spans
+        if self._saving is None or self._saving.done():
+            self._saving = self._tasks.once("saving the history", self._save_while_due())
+
+    async def _save_while_due(self) -> None:
+        if not self._is_save_due:
+            await self._archive_file.save(self.archive)
+        while self._is_save_due:
+            self._is_save_due = False
+            await self.save()
 
     async def close(self) -> None:
         """Save the rest, after `run` was cancelled."""
         for pull in self._pulls.values():
             pull.cancel()
-        if not self._is_loaded:
+        if not self._loaded.is_set():
             return
         self._recorder.flush()
         with suppress(TimeoutError):
             async with asyncio.timeout(STOP_S):
                 if self._saving is not None:
                     await self._saving
+                await self.follow(self._snapshot().state)
                 await self.save()
-                await asyncio.to_thread(self._file.close)
+                for file in (self._span_file, self._archive_file):
+                    await asyncio.to_thread(file.close)
 
-    # The file
+    # Incidents from the ledger
+
+    def take(self, items: ForArchive) -> None:
+        """Called in the Raft thread, before the state that lacks these items is published."""
+        self._waiting.append(items)
+
+    def _take_waiting(self) -> None:
+        while self._waiting and self._loaded.is_set():
+            self.archive.take(self._waiting.popleft())
+
+    async def follow(self, state: State) -> None:
+        """Record the resolved incidents of `state`, and those that have left it."""
+        self._take_waiting()
+        records = changed_records(self._followed, state, self.archive)
+        while some := list(islice(records, RECORDS_PER_TURN)):
+            self.archive.merge(some)
+            await asyncio.sleep(0)  # noqa: TID251 - lets votes and the lease through
+        self._followed = state
+
+    # The files
 
     async def load(self) -> None:
-        """Read the file. If that fails, the history comes from the other peers."""
-        try:
-            self._use(await asyncio.to_thread(self._file.read))
-        except HistoryError as error:
-            self._on_trouble(error)
-        self._saved, self._is_loaded = Cursor(self.spans.version), True
+        """Read the files. If that fails, the history comes from the other peers."""
+        self._use(await self._span_file.load() or Spans(), await self._archive_file.load() or Archive())
+        self._loaded.set()
 
     async def save(self) -> None:
         """Write what has changed."""
-        try:
-            while self._saved.since != self.spans.version:
-                rows, cursor = self.spans.page(self._saved)
-                await asyncio.to_thread(self._file.write, rows, self.spans.horizon)
-                self._saved = cursor
-                if self.trouble:
-                    log.warning("the uptime history is saved again")
-                    self.trouble = ""
-                if cursor.after is None:
-                    return
-        except HistoryError as error:
-            self._on_trouble(error)
+        await self._span_file.save(self.spans)
+        await self._archive_file.check()
+        await self._archive_file.save(self.archive)
 
-    def _on_trouble(self, error: HistoryError) -> None:
-        if not self.trouble:
-            log.error("the uptime history is kept in memory until it can be saved: %s", error)
-        self.trouble, self._saved = str(error), Cursor()
+    # Backups
+
+    async def backup(self) -> tuple[list[bytes], str]:
+        """All that the linked peers know, packed, and why some may be missing. Raises HistoryError."""
+        async with self._backing_up:
+            try:
+                gap = await self._gather()
+                return await pack(self.spans, self.archive), gap
+            except TimeoutError:
+                raise HistoryError("this peer is still reading or fetching the history: try again") from None
+            finally:
+                if self._history is None:
+                    self._use(Spans(), Archive())
+
+    async def _gather(self) -> str:
+        if self._history is not None:
+            await asyncio.wait_for(self._loaded.wait(), LOAD_S)
+            await self.follow(self._snapshot().state)
+            self._recorder.flush()
+        snap = self._snapshot()
+        linked = _linked(snap)
+        pulls = asyncio.gather(*(self.pull(peer, is_urgent=True) for peer in linked))
+        done = await asyncio.wait_for(pulls, GATHER_S)
+        if failed := [peer.name for peer, is_done in zip(linked, done, strict=True) if not is_done]:
+            return f"it got none from {', '.join(failed)}"
+        if linked:
+            return ""
+        return "it reaches no other peer" if len(snap.state.members) > 1 else snap.history.off or self.trouble
 
     # The exchange
 
-    async def pull(self, peer: PeerSettings) -> None:
-        """Merge what has changed at `peer` since the last time; everything, if either has restarted."""
-        for _ in range(PAGES_MAX):
-            if self.spans.count > 2 * SPANS_MAX:
-                return  # until `trim` has made room
-            reply = await self._ask(peer, Question(_nonce(), *self._cursors.get(peer.name, ("", Cursor()))))
+    async def pull(self, peer: PeerSettings, *, is_urgent: bool = False) -> bool:
+        """Merge what has changed at `peer`, or everything if either has restarted. True if that is done."""
+        for _ in range(100 * PAGES_MAX if is_urgent else PAGES_MAX):
+            if is_overfull(self.spans, self.archive, times=2):
+                return False  # until `trim` has made room
+            cursors = self._cursors.get(peer.name, ("", Cursor(), Cursor()))
+            reply = await self._ask(peer, Question(_nonce(), *cursors))
             self._failures[peer.name] = 0 if reply else self._failures.get(peer.name, 0) + 1
             if self._failures[peer.name] == FAILURES_LOGGED:
                 log.warning(
@@ -214,16 +302,19 @@ class SharedHistory(LatencyReader):
                     peer.name,
                 )
             if reply is None:
-                return
+                return False
             version = self.spans.version
             self.spans.merge(reply.rows)
             if self.spans.version != version:
                 self._uptime = None
-            self._cursors[peer.name] = (reply.process, reply.cursor)
-            if reply.cursor.after is None:
-                return
-            if reply.cursor.since:
+            self.archive.merge(reply.incidents)
+            self._cursors[peer.name] = (reply.process, reply.cursor, reply.incident_cursor)
+            unfinished = [one for one in (reply.cursor, reply.incident_cursor) if one.after]
+            if not unfinished:
+                return True
+            if not is_urgent and all(one.since for one in unfinished):
                 await asyncio.sleep(PAGE_PAUSE_S)  # noqa: TID251 - alerts get the time in between
+        return False
 
     async def answer(self, token: bytes) -> bytes:
         """The sealed reply to another peer; empty if the question is not from one. Raises HistoryError."""
@@ -234,9 +325,21 @@ class SharedHistory(LatencyReader):
         if question.series is not None:
             reply = Reply(question.nonce, rollups=await self._own_series(question.series))
         else:
-            rows, cursor = self.spans.page(question.cursor if question.process == self._process else Cursor())
-            reply = Reply(question.nonce, self._process, cursor, rows)
+            reply = self._changes(question)
         return self._cipher.seal(msgspec.json.encode(reply))
+
+    def _changes(self, question: Question) -> Reply:
+        """Raises HistoryError until the files are read: an empty reply would pass for the whole history."""
+        if not self._loaded.is_set():
+            raise HistoryError("the history has not been read yet")
+        is_ours = question.process == self._process
+        rows, cursor = self.spans.page(question.cursor if is_ours else Cursor())
+        reply = Reply(question.nonce, self._process, cursor, rows)
+        if question.incident_cursor is None:
+            return reply
+        self._take_waiting()
+        records, cursor = self.archive.page(question.incident_cursor if is_ours else Cursor())
+        return replace(reply, incident_cursor=cursor, incidents=records)
 
     async def _ask(self, peer: PeerSettings, question: Question) -> Reply | None:
         token = await self._post(peer, self._cipher.seal(msgspec.json.encode(question)))
@@ -250,7 +353,7 @@ class SharedHistory(LatencyReader):
 
     def line(self, service: str) -> tuple[float | None, ...]:
         """Milliseconds of this peer's latest probes, oldest first; None for one that failed."""
-        return self._history.line(service)
+        return self._history.line(service) if self._history else ()
 
     async def by_peer(self, service: str, window_s: float) -> Latencies:
         """What all peers measured in a window that ends now. Its start is rounded up to a step."""
@@ -294,6 +397,8 @@ class SharedHistory(LatencyReader):
         return []
 
     async def _own_series(self, series: Series) -> list[Rollup]:
+        if self._history is None:
+            return []
         end = series.start + series.count * series.step_s
         return await self._history.series(series.service, range(series.start, end, series.step_s))
 

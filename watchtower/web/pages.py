@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from watchtower.core import action_links, risk
 from watchtower.core.alerting import routing
+from watchtower.core.archive import Selection
 from watchtower.core.chaos.runs import deciding_runs
 from watchtower.core.formatting import duration, lifetime, listed, span, to_datetime, utc, vote_text
 from watchtower.core.ledger import outbox
@@ -28,7 +29,15 @@ from watchtower.core.model import DRILL_PREFIX, Incident, Matcher, SilenceKind
 from watchtower.core.response_status import unchecked_status_warning
 from watchtower.core.status import Snapshot
 from watchtower.web import trends
-from watchtower.web.api.incidents import IncidentsApi, incident_detail, incident_docs, incident_page
+from watchtower.web.api.incidents import (
+    FILTERS,
+    IncidentsApi,
+    incident_detail,
+    incident_docs,
+    incident_list,
+    incident_page,
+    service_names,
+)
 from watchtower.web.api.notifications import (
     channel_docs,
     notification_detail,
@@ -130,7 +139,7 @@ class Pages:
         if detail is None:
             return self._templates.not_found(request, "Service not found in the configuration of this peer.")
         name, configured = detail.name, snap.settings.services[detail.name]
-        page, _ = incident_page(snap.state, service=name, limit=20)
+        page, older = incident_page(snap, Selection(services=service_names(snap, name)[0]), limit=20)
         chosen = WINDOWS.get(request.query.get("window", ""))
         bar_window = chosen or trends.fitting_window(snap.uptime, [name])
         window = chosen or min(bar_window, WINDOWS["24h"], key=lambda one: one.length_s)
@@ -147,6 +156,7 @@ class Pages:
             threats=tuple(one for one in risk.threats_of(snap.state, snap.settings) if name in one.down),
             audience=routing.of_service(configured, snap.settings, snap.now.wall, snap.state.swaps),
             incidents=incident_docs(snap, page),
+            has_older=bool(older),
             uptime=snap.uptime,
             bar=trends.uptime_bar(snap.uptime, name, bar_window),
             bar_window=bar_window,
@@ -157,14 +167,13 @@ class Pages:
 
     @route("GET", "/incidents", Scope.READ, HTML)
     async def incidents(self, request: web.Request) -> web.Response:
-        """All stored incidents, open ones first."""
-        snap = self._snapshot()
+        """Incidents, open ones first, with the filters of `/api/v1/incidents`."""
         try:
-            page, following = incident_page(snap.state, cursor=request.query.get("cursor", ""))
+            found = incident_list(self._snapshot(), request.query)
         except BadQuery as error:
             return self._templates.not_found(request, f"That page cannot be shown: {error}.")
-        docs = incident_docs(snap, page)
-        return self._templates.page("incidents.html", request, incidents=docs, following=following)
+        wanted = {one.name: text for one in FILTERS if (text := request.query.get(one.name))}
+        return self._templates.page("incidents.html", request, found=found, wanted=wanted)
 
     @route("GET", "/incidents/{number}", Scope.READ, HTML)
     async def incident(
@@ -182,6 +191,7 @@ class Pages:
             error=error,
             incident=detail,
             timeline=timeline(detail),
+            in_outbox=snap.state.notifications,
             draft=draft,
             note_chars_max=NOTE_CHARS_MAX,
             has_page=detail.service in snap.settings.services,
@@ -481,7 +491,10 @@ class ActionLinks:
         number, snap = whole_number(request.match_info["number"]), self._snapshot()
         if number is None:
             return None
-        incident, mark = snap.state.incidents.get(number), outbox.mark_of(snap.state, number)
+        state, incident = snap.state, snap.archive.incident(snap.state, number)
+        if number not in state.incidents and (record := snap.archive.get(number)):
+            state = replace(state, notifications={item.id: item for item in record.notifications})
+        mark = outbox.mark_of(state, number)
         is_code = action_links.is_code(snap.settings, number, mark, request.match_info["code"])
         if incident is None or not is_code:
             return None

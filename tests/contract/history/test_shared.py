@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import shutil
+import zlib
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from pathlib import Path
@@ -14,6 +15,7 @@ import aiohttp
 import pytest
 from msgspec.structs import replace
 from support.history.builders import SetClock, Stepped
+from support.history.incidents import ended
 from support.web.world import NOW, http_service, world
 
 from watchtower.core.model import Opinion
@@ -22,8 +24,10 @@ from watchtower.core.settings import PeerSettings, Slo
 from watchtower.core.spans import DAY_S, PAGE_SPANS, Cursor, Layer
 from watchtower.core.status import EXCHANGE_PATH, HistoryStats, Snapshot
 from watchtower.core.uptime import Status, Uptime, sample_spans
+from watchtower.errors import ClusterError
+from watchtower.history.backup import unpack
+from watchtower.history.files import ArchiveFile, SpanFile
 from watchtower.history.shared import SharedHistory
-from watchtower.history.span_file import SpanFile
 from watchtower.quorum_loss import OtherPeers, Seal
 from watchtower.web.server import WebServer
 
@@ -219,3 +223,48 @@ def test_a_lost_file_is_written_again(tmp_path: Path, fault: str) -> None:
         period = Uptime(file.read(), NOW).window("shop", 10 * DAY_S)
     assert (period.down_s, period.no_data_s) == (OUTAGES, DAY_S)
     assert file.path.with_name("uptime.damaged.sqlite3").exists() == (fault == "damaged")
+
+
+def test_incidents_are_refilled_in_pages_saved_and_expired(tmp_path: Path) -> None:
+    """A deleted file is written again although no incident has changed."""
+    a, b = Side(tmp_path, "a"), Side(tmp_path, "b")
+    file = ArchiveFile(a.settings)
+
+    async def main() -> None:
+        async with serving(a, b):
+            b.shared.take(tuple(ended(n, f"s{n}", NOW - n) for n in range(1, 2_001)))
+            await a.shared.pull(b.me)
+            assert (len(a.shared.archive.numbers()), len(a.replies)) == (2_000, 3)
+            b.shared.archive.trim(0, (1_999, 0))
+            await a.shared.pull(b.me)
+            assert len(a.shared.archive.numbers()) == 1_999
+            assert len(a.replies[-1]) < 500
+            await a.shared.save()
+            shutil.rmtree(file.path.parent)
+            await a.shared.save()
+            assert file.path.exists()
+            a.shared.archive.trim(int(NOW) - 1_500)
+
+    asyncio.run(main())
+    with closing(file):
+        assert file.read().numbers() == list(range(1, 1_500))
+
+
+def test_the_backup_of_an_empty_peer_is_whole_or_says_so(tmp_path: Path) -> None:
+    """It fetches what the others have first. A page that cannot be read is refused."""
+
+    async def main() -> None:
+        a, b, c = Side(tmp_path, "a"), Side(tmp_path, "b"), Side(tmp_path, "c")
+        async with serving(a, b, c):
+            b.fill()
+            c.shared.take((ended(7),))
+            pages, gap = await a.shared.backup()
+            spans, archive = unpack(pages)
+            assert (spans.count, archive.numbers(), gap) == (b.shared.spans.count, [7], "")
+            del a.urls["c"]
+            assert (await a.shared.backup())[1] == "it got none from c"
+        for page in (pages[0][:99], b"text", zlib.compress(b" " * 2**23 + b"{}")):
+            with pytest.raises(ClusterError, match="cannot be read"):
+                unpack([page])
+
+    asyncio.run(main())

@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from support.web.world import NOW, World, serving, world
 
 from watchtower.core import action_links
+from watchtower.core.archive import Archive, changed_records
 from watchtower.core.commands import Acknowledge, Answer, SetSilence
-from watchtower.core.model import Acknowledgement, Matcher, SilenceKind
+from watchtower.core.model import Acknowledgement, Matcher, SilenceKind, State
 from watchtower.core.secret import Secret
 from watchtower.web.pages import LINK_GRACE_S
 
@@ -137,6 +138,17 @@ def test_a_link_outlives_its_incident_by_a_day() -> None:
     assert call(made, "GET", link(made))[0] == 200
     made.snap = replace(made.snap, now=replace(now, wall=closed_wall + LINK_GRACE_S))
     assert call(made, "GET", link(made))[0] == 404
+
+
+def test_a_link_works_after_its_incident_has_left_the_ledger() -> None:
+    """Also after a rescue, which gives new incidents other codes."""
+    made, archive = shop_down(), Archive()
+    made.notify(17)
+    made.close(17)
+    path, state = link(made), made.snap.state
+    archive.merge(changed_records(State(), state, archive))
+    made.turn(archive=archive, state=replace(state, incidents={}, notifications={}, founded_wall=7.0))
+    assert "This incident is resolved" in call(made, "GET", path)[1]
 
 
 def test_another_secret_voids_the_link_and_a_rotation_does_not() -> None:

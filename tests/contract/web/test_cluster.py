@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from support.web.world import ADMIN, BOOT, READ, WRITE, World, bearer, serving, world
 
 from watchtower.core.commands import Answer, Resize
-from watchtower.core.model import COMMAND_VERSION, Checkpoint
+from watchtower.core.model import COMMAND_VERSION, Checkpoint, State
 from watchtower.core.settings import PeerSettings
 
 ACTS = (
@@ -163,6 +163,14 @@ def test_a_backup_is_a_file() -> None:
             assert answer.headers["Cache-Control"] == "no-store"
 
     asyncio.run(main())
+
+
+def test_a_peer_without_data_makes_no_backup() -> None:
+    """It would replace a good one."""
+    made = world()
+    made.turn(state=State())
+    status, doc = _call(made, "GET", "/api/v1/cluster/backup")
+    assert (status, doc["error"]) == (503, "no data")
 
 
 def test_draining_takes_a_duration() -> None:

@@ -15,8 +15,8 @@ from support.history.builders import START, history_settings
 
 from watchtower.core.spans import DAY_S, Cursor, Layer, Spans
 from watchtower.core.uptime import Period, Status, Uptime, sample_spans
+from watchtower.history.files import SpanFile
 from watchtower.history.recording import Recorder
-from watchtower.history.span_file import SpanFile
 
 NAMES = ("shop", "db", "www")
 TROUBLES = ("maintenance", "down", "degraded", "partial", "unknown")

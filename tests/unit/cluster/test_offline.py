@@ -7,21 +7,26 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import count
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 from support.core.builders import settings as some_settings
+from support.history.incidents import ended
 
 from watchtower.cluster import offline, snapshot
 from watchtower.cluster.snapshot import Content
 from watchtower.cluster.storage import EMPTY, Storage, open_folder
+from watchtower.core.archive import Archive
 from watchtower.core.commands import Entry, Found, Join, Ping, encode
 from watchtower.core.model import State
 from watchtower.core.revisions import Revision, RevisionStage
 from watchtower.core.settings import Settings
+from watchtower.core.spans import Spans
 from watchtower.errors import ClusterError
+from watchtower.history import backup
 
 MEMBERS = ("a", "b", "c")
 _numbers = count(1)
@@ -343,3 +348,27 @@ def test_a_restore_refuses_a_pending_revision(settings: Settings, stage: Revisio
     state = State(cluster=settings.cluster.name, members=MEMBERS, revisions=(one,))
     offline.restore(settings, snapshot.encode_backup(state), new_id=new_id)
     assert [kept.stage for kept in content_of(settings).state.revisions or ()] == [RevisionStage.REFUSED]
+
+
+def test_a_restore_without_its_history_can_be_repeated(settings: Settings, saved: bytes) -> None:
+    """It does not look complete. Afterwards no number of the archive is used again."""
+    archive, obstacle = Archive(), offline.folder_of(settings) / "history" / "incidents.sqlite3"
+    archive.take((ended(9),))
+    write = partial(backup.restore, settings, Spans(), archive)
+    obstacle.mkdir(parents=True)
+    with pytest.raises(ClusterError, match="nothing is restored"):
+        offline.restore(settings, saved, new_id=new_id, write_history=write)
+    obstacle.rmdir()
+    assert offline.restore(settings, saved, new_id=new_id, write_history=write).state.last_incident == 9
+
+
+def test_a_rescue_goes_on_after_the_archive_or_without_it(
+    settings: Settings, ran: Callable[..., None]
+) -> None:
+    """The archive may know more than a damaged journal. A damaged archive does not prevent the rescue."""
+    ran(founding(settings.cluster.name), join("a"))
+    keep = partial(backup.rescue, settings)
+    keep((ended(9),))
+    assert offline.rescue(settings, new_id=new_id, keep_history=keep).state.last_incident == 9
+    (offline.folder_of(settings) / "history" / "incidents.sqlite3").write_bytes(b"damaged" * 999)
+    assert "may be missing" in offline.rescue(settings, new_id=new_id, keep_history=keep).findings[-1]

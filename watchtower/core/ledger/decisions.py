@@ -26,7 +26,10 @@ def apply(state: State, entry: Entry, command: c.Batch | c.Batched) -> Applied:
     if not applied:
         return state, refuse(refusal)
     state = pruning.tidy(transaction.state) if applied & {c.Close, c.Drop} else transaction.state
-    return pruning.without_old_incidents(state) if c.Close in applied else state, DONE
+    if c.Close not in applied:
+        return state, DONE
+    state, dropped = pruning.without_old_incidents(state)
+    return state, c.Answer(ok=True, for_archive=dropped)
 
 
 def _apply_one(transaction: Transaction, entry: Entry, command: c.Batched) -> str:

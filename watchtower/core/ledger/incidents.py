@@ -17,6 +17,7 @@ from watchtower.core.ledger import outbox, pages
 from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import (
     AUTHOR_MAX,
+    NOTES_MAX,
     Grouped,
     Incident,
     Level,
@@ -38,10 +39,11 @@ ALTERNATIONS_WITHIN_S: Final = 6 * 3_600.0
 """An incident that changes to the same finding so often within this time alternates."""
 NOTES_SINCE: Final = 4
 """The first command version with notes."""
-NOTES_MAX: Final = 100
+ARCHIVE_NOTES_SINCE: Final = 10
+"""The first command version with notes on incidents that have left the ledger."""
 NOTE_CHARS_MAX: Final = 1_000
 ALL_NOTES_CHARS_MAX: Final = 500_000
-"""Of all incidents together: the state is hashed, so it must stay small."""
+"""Of all incidents in the ledger: the state is hashed, so it must stay small."""
 WORST_SINCE: Final = 5
 """The first command version in which a resolved incident keeps its worst level."""
 LATER_ACKS_SINCE: Final = 6
@@ -216,20 +218,22 @@ def is_acknowledged_through_retraction(incident: Incident) -> bool:
     )
 
 
-def note_refusal(state: State, command: AddNote) -> str:
-    """Why the note cannot be added, or ""."""
-    incident, note = state.incidents.get(command.incident), command.note
-    if state.gate < NOTES_SINCE:
+def note_refusal(state: State, command: AddNote, archived: Incident | None = None) -> str:
+    """Why the note cannot be added, or "". Only its proposer knows the `archived` incident."""
+    incident, note = state.incidents.get(command.incident, archived), command.note
+    is_in_ledger = command.incident in state.incidents
+    if state.gate < (ARCHIVE_NOTES_SINCE if archived and not is_in_ledger else NOTES_SINCE):
         return "notes can be written once every peer runs this release"
-    if incident is None:
+    may_be_archived = state.gate >= ARCHIVE_NOTES_SINCE and 0 < command.incident <= state.last_incident
+    if incident is None and not may_be_archived:
         return "no such incident"
     if not 0 < len(note.text) <= NOTE_CHARS_MAX or len(note.by) > AUTHOR_MAX:
         return f"a note has 1 to {NOTE_CHARS_MAX} characters"
-    notes = incident.notes or ()
+    notes = (incident.notes or ()) if incident else ()
     if note in notes:
         return "this note is there already"
     stored = sum(len(one.text) for other in state.incidents.values() for one in other.notes or ())
-    if len(notes) >= NOTES_MAX or stored + len(note.text) > ALL_NOTES_CHARS_MAX:
+    if len(notes) >= NOTES_MAX or (is_in_ledger and stored + len(note.text) > ALL_NOTES_CHARS_MAX):
         return f"the limit is {NOTES_MAX} notes on an incident, and {ALL_NOTES_CHARS_MAX} characters on all"
     return ""
 

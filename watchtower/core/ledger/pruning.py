@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from watchtower.core.ledger import outbox
 from watchtower.core.model import (
     UNFINISHED,
+    Incident,
     NoticeKind,
     Notification,
     Stage,
@@ -134,13 +135,12 @@ def _outdated(state: State) -> set[str]:
     return outdated
 
 
-def without_old_incidents(state: State) -> State:
-    """Keep the newest CLOSED_KEPT closed incidents, and those that are `_awaited`."""
+def without_old_incidents(state: State) -> tuple[State, tuple[Incident, ...]]:
+    """Keep the newest CLOSED_KEPT closed incidents, and those that are `_awaited`. Returns the others too."""
     ended = sorted(one.number for one in state.incidents.values() if one.closed_wall)
     drop = set(ended[:-CLOSED_KEPT]) - _awaited(state) if len(ended) > CLOSED_KEPT else set()
     if not drop:
-        return state
+        return state, ()
     incidents = dict(state.incidents)
-    for number in drop:
-        del incidents[number]
-    return replace(state, incidents=incidents)
+    dropped = tuple(incidents.pop(number) for number in sorted(drop))
+    return replace(state, incidents=incidents), dropped

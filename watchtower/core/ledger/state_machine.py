@@ -231,7 +231,9 @@ def add_note(state: State, command: c.AddNote) -> Applied:
     """Add a note to an incident. It changes nothing about its notifications."""
     if refusal := incidents.note_refusal(state, command):
         return state, refuse(refusal)
-    incident = state.incidents[command.incident]
+    incident = state.incidents.get(command.incident)
+    if incident is None:
+        return state, c.Answer(ok=True, for_archive=(command,))
     changed = replace(incident, notes=(*(incident.notes or ()), command.note))
     return replace(state, incidents={**state.incidents, incident.number: changed}), DONE
 

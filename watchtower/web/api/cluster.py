@@ -19,6 +19,7 @@ from watchtower.core.status import Snapshot
 from watchtower.core.uplinks import Uplinks
 from watchtower.core.values import parse_duration
 from watchtower.core.verdicts.quorum import FRESH_S, ineligible
+from watchtower.errors import HistoryError
 from watchtower.uplinks import read_uplinks
 from watchtower.web.auth import Scope
 from watchtower.web.routes import (
@@ -199,11 +200,17 @@ class ClusterApi(Resource):
 
     @route("GET", "/api/v1/cluster/backup", Scope.ADMIN, "application/octet-stream")
     async def backup(self, _request: web.Request) -> web.Response:
-        """The applied state as a file for `watchtower cluster restore`."""
+        """The applied state with uptime and incidents, as a file for `watchtower cluster restore`."""
         snap = self._snapshot()
+        if not snap.state.cluster:  # such a file would replace last night's, and restore nothing
+            raise HttpError(503, "no data", "this peer has no data of the cluster yet: ask another peer")
         name = f"watchtower-{snap.settings.cluster.name}-{snap.state.entries}.backup"
+        try:
+            body = await self._control.backup()
+        except HistoryError as error:
+            raise HttpError(503, "history does not answer", str(error)) from error
         return web.Response(
-            body=await self._control.backup(),
+            body=body,
             content_type="application/octet-stream",
             headers={
                 "Cache-Control": "no-store",

@@ -6,7 +6,9 @@ changes between two pages may appear twice but is never skipped.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import math
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from datetime import datetime
 from operator import attrgetter
 from typing import Annotated, Final, Literal
@@ -17,8 +19,10 @@ from msgspec.structs import asdict
 
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.dependencies import Impact, impact
+from watchtower.core.archive import Selection
 from watchtower.core.commands import Acknowledge, AddNote
 from watchtower.core.formatting import clean, to_datetime
+from watchtower.core.keys import InvalidValue
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX, note_refusal
 from watchtower.core.model import (
     DRILL_PREFIX,
@@ -33,6 +37,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.prometheus import alert_links
 from watchtower.core.status import Snapshot
+from watchtower.core.values import parse_duration
 from watchtower.web.api.notifications import (
     EvidenceDoc,
     NotificationDoc,
@@ -62,6 +67,16 @@ from watchtower.web.routes import (
 
 _REPEAT_S: Final = 60.0
 """The same note again within this time is a button pressed twice, or a request sent to a second peer."""
+_TIME_CHARS_MAX: Final = 64
+ARCHIVED_DEPENDENTS_MAX: Final = 200
+"""In the details of their cause, whose `folded` has the numbers of all."""
+FILTERS: Final = (
+    Param("state", "Only incidents in this state.", Literal["open", "closed"]),
+    Param("service", "Only those of the service with this name or title."),
+    Param("severity", "Only those of these severities, separated by commas.", example="critical,warning"),
+    Param("since", "Only those still open at this time or later: RFC 3339, or how long ago.", example="7d"),
+    Param("until", "Only those that had begun by this time: RFC 3339, or how long ago.", example="1h"),
+)
 
 
 class StepDoc(Struct, frozen=True, kw_only=True):
@@ -188,30 +203,10 @@ class NoteBody(Struct, frozen=True, forbid_unknown_fields=True):
 class IncidentsApi(Resource):
     """Handlers for incidents. Forms and action links also use `acknowledge`."""
 
-    @route(
-        "GET",
-        "/api/v1/incidents",
-        Scope.READ,
-        query=(
-            Param("state", "Only incidents in this state.", Literal["open", "closed"]),
-            Param("service", "Only those of the service with this name or title."),
-            CURSOR,
-            LIMIT,
-        ),
-    )
+    @route("GET", "/api/v1/incidents", Scope.READ, query=(*FILTERS, CURSOR, LIMIT))
     async def incidents(self, request: web.Request) -> IncidentList:
         """Incidents: open ones first, then the newest."""
-        snap, query = self._snapshot(), request.query
-        subjects = {incident.service for incident in snap.state.incidents.values()}
-        service, hint = service_named(query.get("service", ""), snap.settings, subjects)
-        page, following = incident_page(
-            snap.state,
-            wanted=query.get("state", ""),
-            service=service,
-            cursor=query.get("cursor", ""),
-            limit=page_size(query.get("limit", "")),
-        )
-        return IncidentList(incident_docs(snap, page), following, hint)
+        return incident_list(self._snapshot(), request.query)
 
     @route("GET", "/api/v1/incidents/{number}", Scope.READ)
     async def incident(self, request: web.Request) -> IncidentDetail:
@@ -242,7 +237,7 @@ class IncidentsApi(Resource):
     async def add_note(self, number: int, by: str, text: str) -> Note:
         """Add a note, and return it as stored. Raises HttpError."""
         snap = self._snapshot()
-        incident = snap.state.incidents.get(number)
+        incident = snap.archive.incident(snap.state, number)
         if incident is None:
             raise NotFound(f"incident {number} not found")
         note = Note(by=by, text=clean(text, NOTE_CHARS_MAX), at_wall=snap.now.wall)
@@ -253,7 +248,7 @@ class IncidentsApi(Resource):
             return last
         command = AddNote(incident=number, note=note)
         # Checked before it is proposed: a peer of an older release could not read the entry.
-        if refusal := note_refusal(snap.state, command):
+        if refusal := note_refusal(snap.state, command, incident):
             raise HttpError(409, "not added", refusal)
         await self._propose(command, "not added")
         return note
@@ -275,8 +270,8 @@ class IncidentsApi(Resource):
         return self._snapshot().state.incidents.get(number, incident)
 
     def _open_incident(self, number: int) -> Incident:
-        state = self._snapshot().state
-        incident = state.incidents.get(number)
+        snap = self._snapshot()
+        incident = snap.archive.incident(snap.state, number)
         if incident is not None and incident.is_open:
             return incident
         if incident is not None and incident.service.startswith(DRILL_PREFIX):
@@ -284,7 +279,7 @@ class IncidentsApi(Resource):
             raise HttpError(409, "over", detail)
         if incident is not None:
             raise HttpError(409, "over", f"incident {number} is already resolved")
-        numbers = ", ".join(str(one.number) for one in open_incidents(state)[:10])
+        numbers = ", ".join(str(one.number) for one in open_incidents(snap.state)[:10])
         hint = f"open incidents: {numbers}" if numbers else "no incident is open"
         raise NotFound(f"incident {number} not found; {hint}")
 
@@ -295,8 +290,60 @@ def open_incidents(state: State) -> list[Incident]:
     return sorted(found, key=attrgetter("number"), reverse=True)
 
 
+def incident_list(snap: Snapshot, query: Mapping[str, str]) -> IncidentList:
+    """The page that a query with FILTERS, cursor and limit asks for. Raises BadQuery."""
+    services, hint = service_names(snap, query.get("service", ""))
+    selection = Selection(
+        services=services,
+        severities=_severities(query.get("severity", "")),
+        since_wall=_wall(query, "since", snap.now.wall) if query.get("since") else -math.inf,
+        until_wall=_wall(query, "until", snap.now.wall) if query.get("until") else math.inf,
+    )
+    if selection.since_wall > selection.until_wall:
+        return IncidentList([], None, "since is later than until")
+    page, following = incident_page(
+        snap,
+        selection,
+        wanted=query.get("state", ""),
+        cursor=query.get("cursor", ""),
+        limit=page_size(query.get("limit", "")),
+    )
+    return IncidentList(incident_docs(snap, page), following, hint)
+
+
+def service_names(snap: Snapshot, text: str) -> tuple[tuple[str, ...], str]:
+    """The present and former names of the service with this name or title, and a hint if there is none."""
+    if not text:
+        return (), ""
+    name, hint = text, ""
+    if text not in snap.settings.services:
+        subjects, lowered = {one.service for one in snap.state.incidents.values()}, text.casefold()
+        subjects.update(one for one in snap.archive.subjects() if one.casefold() == lowered)
+        name, hint = service_named(text, snap.settings, subjects)
+    return (name, *snap.settings.former_names.get(name, ())), hint
+
+
+def _severities(text: str) -> list[Severity]:
+    try:
+        return [Severity(word.strip()) for word in dict.fromkeys(text.lower().split(",")) if word]
+    except ValueError:
+        raise BadQuery("severity is critical, warning or info, or several separated by commas") from None
+
+
+def _wall(query: Mapping[str, str], key: str, now_wall: float) -> float:
+    text = query[key] if len(query[key]) <= _TIME_CHARS_MAX else ""
+    with suppress(InvalidValue):
+        return now_wall - parse_duration(text)
+    with suppress(ValueError):
+        if (at := datetime.fromisoformat(text)).tzinfo:
+            return at.timestamp()
+    raise BadQuery(
+        f"{key} is how long ago, like 7d, or a time with its zone, like 2026-01-31T00:00:00Z; write + as %2B"
+    )
+
+
 def incident_page(
-    state: State, *, wanted: str = "", service: str = "", cursor: str = "", limit: int = 50
+    snap: Snapshot, selection: Selection, *, wanted: str = "", cursor: str = "", limit: int = 50
 ) -> tuple[list[Incident], str | None]:
     """One page of incidents and the cursor of the next (None at the end).
 
@@ -304,18 +351,25 @@ def incident_page(
     """
     if wanted not in {"", "open", "closed"}:
         raise BadQuery("state is 'open' or 'closed'")
-    after = _incident_cursor(cursor)
-    matching = [
-        incident
-        for incident in sorted(state.incidents.values(), key=_sort_key)
-        if _sort_key(incident) > after
-        and wanted in {"", "open" if incident.is_open else "closed"}
-        and service in {"", incident.service}
-    ]
-    page = matching[:limit]
-    if len(matching) <= limit:
+    (is_past_open, below), ledger = _incident_cursor(cursor), snap.state.incidents
+    matching = list(filter(selection.matches, ledger.values()))
+    numbers: list[int] = []
+    if wanted != "closed" and not is_past_open:
+        numbers += sorted(
+            (one.number for one in matching if one.is_open and one.number < below), reverse=True
+        )
+    if wanted != "open" and len(numbers) <= limit:
+        closed = [number for number in snap.archive.select(selection) if number not in ledger]
+        closed += [one.number for one in matching if not one.is_open]
+        numbers += sorted((number for number in closed if number < below or not is_past_open), reverse=True)
+    page = _incidents(snap, numbers[:limit])
+    if len(numbers) <= limit:
         return page, None
     return page, f"{'o' if page[-1].is_open else 'c'}{page[-1].number}"
+
+
+def _incidents(snap: Snapshot, numbers: Iterable[int]) -> list[Incident]:
+    return [one for number in numbers if (one := snap.archive.incident(snap.state, number))]
 
 
 def incident_docs(snap: Snapshot, incidents: Iterable[Incident]) -> list[IncidentDoc]:
@@ -335,27 +389,30 @@ def open_incident_docs(snap: Snapshot, known: DocumentList[int, IncidentDoc]) ->
 
 
 def incident_detail(snap: Snapshot, number: int) -> IncidentDetail | None:
-    """The details of an incident; None if the ledger does not have it."""
-    incident = snap.state.incidents.get(number)
+    """The details of an incident; None if it is not kept."""
+    incident, ledger = snap.archive.incident(snap.state, number), snap.state.incidents
     if incident is None:
         return None
     doc = incident_docs(snap, [incident])[0]
-    items = [item for item in snap.state.notifications.values() if item.incident == number]
-    root = snap.state.incidents.get(incident.muted.root) if incident.muted else None
+    record = None if incident.is_open else snap.archive.get(number)
+    items = {item.id: item for item in record.notifications} if record else {}
+    items |= {item.id: item for item in snap.state.notifications.values() if item.incident == number}
+    root = snap.archive.incident(snap.state, incident.muted.root) if incident.muted else None
+    dependents = (one for at, one in enumerate(doc.folded) if at < ARCHIVED_DEPENDENTS_MAX or one in ledger)
     alert = incident.alert
     return IncidentDetail(
         **asdict(doc),
         alert=AlertDoc(alert.labels, alert.annotations, alert_links(alert)) if alert else None,
         root=incident_docs(snap, [root])[0] if root else None,
         impact=_impact_doc(snap, incident),
-        dependents=incident_docs(snap, [snap.state.incidents[one] for one in doc.folded]),
+        dependents=incident_docs(snap, _incidents(snap, dependents)),
         timeline=[
             StepDoc(at=to_datetime(step.at_wall), level=step.level, reason=_timeline_text(step.reason))
             for step in incident.timeline
         ],
         notes=[_note_doc(note) for note in incident.notes or ()],
         told_by=_rule(snap, incident) if incident.is_open else "",
-        notifications=notification_docs(snap, sorted(items, key=lambda item: item.order)),
+        notifications=notification_docs(snap, sorted(items.values(), key=lambda item: item.order)),
     )
 
 
@@ -388,6 +445,8 @@ def _rule(snap: Snapshot, incident: Incident) -> str:
 
 def _incident_doc(snap: Snapshot, incident: Incident, grouped: list[int]) -> IncidentDoc:
     why, ack = incident.muted, incident.ack
+    if not incident.is_open:
+        grouped = sorted({*grouped, *snap.archive.grouped_under(incident.number)})
     return IncidentDoc(
         number=incident.number,
         service=incident.service,
@@ -439,14 +498,10 @@ def _grouped(state: State) -> dict[int, list[int]]:
     return found
 
 
-def _sort_key(incident: Incident) -> tuple[bool, int]:
-    return (not incident.is_open, -incident.number)
-
-
 def _incident_cursor(cursor: str) -> tuple[bool, float]:
-    """The key after which a page starts; before everything when hint is no cursor."""
+    """Whether the last incident of the previous page was resolved, and its number."""
     if not cursor:
-        return (False, float("-inf"))
+        return (False, math.inf)
     if cursor[0] not in "oc":
         raise BadQuery("cursor is what 'next' of an earlier page gave")
-    return (cursor[0] == "c", -parse_number(cursor[1:], "cursor"))
+    return (cursor[0] == "c", parse_number(cursor[1:], "cursor"))

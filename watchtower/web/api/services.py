@@ -367,7 +367,10 @@ def service_docs(snap: Snapshot, known: DocumentList[str, ServiceDoc]) -> list[S
     inputs = zip(
         map(_SHOWN_OF_VERDICT, map(snap.view.held_verdicts.get, services, repeat(NO_VERDICT))),
         rows,
-        [row and state.incidents.get(row.incident) for row in rows],
+        [
+            row and (state.incidents.get(row.incident) or snap.archive.closed_wall(row.incident))
+            for row in rows
+        ],
         *(map(row.votes.get, services) for row in state.peers.values()),
         strict=True,
     )
@@ -467,11 +470,12 @@ def _service_doc(
 
 def _since_wall(snap: Snapshot, service: str, held: HeldVerdict) -> float:
     """When the verdict began, by its incident if there is one; 0.0 for a service that was always up."""
-    incident = snap.state.incidents.get(snap.state.service(service).incident)
+    number = snap.state.service(service).incident
+    incident = snap.state.incidents.get(number)
     if incident is not None and incident.is_open:
         return incident.since_wall
     if held.level is Level.UP:
-        return incident.closed_wall if incident else 0.0
+        return incident.closed_wall if incident else snap.archive.closed_wall(number)
     seen_here_s = snap.now.boot - held.since_boot
     return round(held.verdict.since_wall or snap.now.wall - seen_here_s)
 

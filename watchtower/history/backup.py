@@ -1,0 +1,84 @@
+"""Uptime and resolved incidents in a backup, and in the data folder of a peer that is restored or rescued.
+
+A backup holds the pages in which peers exchange them, each compressed. They name no peer as their owner, and
+are not encrypted, so they fit any peer with any secret.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import zlib
+from collections.abc import Iterable
+from contextlib import closing
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from watchtower.core.archive import INCIDENTS_MAX, NOISE_MAX, Archive, Change
+from watchtower.core.commands import ForArchive
+from watchtower.core.settings import Settings
+from watchtower.core.spans import SPANS_MAX, Cursor, Row, Spans
+from watchtower.errors import ClusterError
+from watchtower.history.files import ArchiveFile, SpanFile, pages_of
+
+PAGE_BYTES_MAX: Final = 4 * 2**20
+"""When it is unpacked. A page that ends with the largest incident needs a quarter of it."""
+
+
+class _Page(Struct, frozen=True, omit_defaults=True):
+    spans: list[Row] = []
+    incidents: list[Change] = []
+
+
+def is_overfull(spans: Spans, archive: Archive, times: int) -> bool:
+    """True if either holds more than so many `times` its limit."""
+    return spans.count > times * SPANS_MAX or archive.units > times * (INCIDENTS_MAX + NOISE_MAX)
+
+
+async def pack(spans: Spans, archive: Archive) -> list[bytes]:
+    """All of both. They may change meanwhile: the event loop goes on between two pages."""
+    packed = [await _packed(_Page(spans=rows)) for rows, _ in pages_of(spans, Cursor())]
+    return packed + [await _packed(_Page(incidents=rows)) for rows, _ in pages_of(archive, Cursor())]
+
+
+async def _packed(page: _Page) -> bytes:
+    return await asyncio.to_thread(zlib.compress, msgspec.json.encode(page))
+
+
+def unpack(pages: Iterable[bytes]) -> tuple[Spans, Archive]:
+    """What `pack` was given. Raises ClusterError."""
+    spans, archive = Spans(), Archive()
+    for packed in pages:
+        try:
+            page = msgspec.json.decode(zlib.decompressobj().decompress(packed, PAGE_BYTES_MAX), type=_Page)
+        except (zlib.error, ValueError, RecursionError) as error:
+            raise ClusterError("the history in this backup cannot be read; use another one") from error
+        spans.merge(page.spans)
+        archive.merge(page.incidents)
+        if is_overfull(spans, archive, times=3):
+            raise ClusterError("this backup has more history than a peer can hold; use another one")
+    return spans, archive
+
+
+def restore(settings: Settings, spans: Spans, archive: Archive) -> int:
+    """Add to the files of a stopped peer. Returns the highest incident number. Raises HistoryError."""
+    with closing(SpanFile(settings)) as span_file, closing(ArchiveFile(settings)) as archive_file:
+        # The operator may have kept the history of the old folder, which is newer than the backup.
+        for records, _ in pages_of(archive_file.read(), Cursor()):
+            archive.merge(records)
+        span_file.write_all(spans)
+        archive_file.write_all(archive)
+    return max(archive.numbers(), default=0)
+
+
+def rescue(settings: Settings, replayed: ForArchive) -> int:
+    """Add what the journal has left, which is not replayed again. Returns and raises as `restore` does."""
+    if not settings.history.is_on:
+        return 0
+    with closing(ArchiveFile(settings)) as file:
+        archive = file.read()
+        version = archive.version
+        archive.take(replayed)
+        file.write_all(archive, version)
+    return max(archive.numbers(), default=0)
