@@ -175,7 +175,8 @@ def build(
 
     def snapshot() -> Snapshot:
         snap = replace(peer.snapshot(), watchdog=watchdog.stats, revision=follower.running)
-        return shared.added_to(snap) if kept else without_history(snap)
+        # A peer that waits to be added gets the history before it knows who may read it.
+        return shared.added_to(snap) if kept and follower.has_ledger else without_history(snap)
 
     control = _control(peer, cluster, scheduler, shared, follower=follower, revisions=revisions)
     peer.attach(

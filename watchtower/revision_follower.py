@@ -122,7 +122,7 @@ class RevisionFollower:
             self._wake.set()
 
     @property
-    def _has_ledger(self) -> bool:
+    def has_ledger(self) -> bool:
         """A peer that began empty passes through old revisions on its way, so only its join counts."""
         return self._has_joined or self._had_revision or bool(self._cluster.had_ledger)
 
@@ -131,7 +131,7 @@ class RevisionFollower:
         cluster = self._cluster
         if base_of(cluster.state.revisions) > self._current.latest[0]:
             return Knowledge.CHANGING
-        if self._has_ledger:
+        if self.has_ledger:
             return Knowledge.KNOWN
         is_alone = len(self._settings().cluster.peers) == 1
         is_near = is_alone or cluster.had_ledger is None or cluster.status().can_write
@@ -242,7 +242,7 @@ class RevisionFollower:
 
     async def _record(self) -> None:
         """Store what runs, also into a data folder that was deleted, and report overridden edits."""
-        if not self._has_ledger or not (self._current.latest[0] or self._had_revision):
+        if not self.has_ledger or not (self._current.latest[0] or self._had_revision):
             return
         current = self._current
         if not self.running.trouble:

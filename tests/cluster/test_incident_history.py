@@ -93,6 +93,13 @@ def test_the_past_stays(tmp_path: Path) -> None:
         cluster.must("cluster", "restore", str(file), "--yes", peer="x", name=True)
         cluster.start(*"xyz")
         cluster.wait_ready("x")
+        saved = cluster.disk("y") / "y" / "history"
+        wait_for(
+            lambda: any(b"rolled back" in one.read_bytes() for one in saved.glob("*-wal")),
+            30,
+            "y has fetched it",
+        )
+        assert cluster.get("y", path)["status_code"] == 404, "y does not know yet who may read"
         cluster.must("cluster", "resize", "--yes", peer="x")
         wait_for(lambda: all(past(peer) == before for peer in "xyz"), 60, "the past at the new peers")
         assert (

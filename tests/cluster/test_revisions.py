@@ -356,6 +356,25 @@ def test_a_revoked_token_stays_out_of_a_replaced_host(cluster: Revised) -> None:
     cluster.apply(cluster.text_with("modest"))
 
 
+def test_a_revision_whose_request_has_failed_does_not_come_into_force(cluster: Revised) -> None:
+    """Its entry may be in the leader's log, and is then committed when the majority is back."""
+    leader, before = cluster.get("a", "/api/v1/cluster")["leader"], cluster.runs("a")
+    others = [peer for peer in PEERS if peer != leader]
+    for peer in others:
+        cluster.signal(peer, signal.SIGSTOP)
+    with pytest.raises(urllib.error.HTTPError) as failed:
+        cluster.propose(leader, text=cluster.text_with("late"))
+    failed.value.close()
+    cluster.kill(*others)
+    cluster.start(others[0])
+    cluster.wait_ready(leader, others[0])
+    cluster.start(others[1])
+    cluster.wait_well()
+    for one in cluster.get(leader, REVISIONS)["revisions"]:
+        cluster.outcome(one["number"], leader)
+    assert cluster.get(leader, REVISIONS)["in_force"] == before
+
+
 def test_a_new_base_path_waits_for_a_restart_and_locks_nobody_out(cluster: Revised) -> None:
     """The command reads the new path from the data folder, while the peers serve the old one."""
     moved = cluster.folder / "moved.yaml"

@@ -24,6 +24,7 @@ from watchtower.cli.output import Cell, Row, fail, print_json, print_table, time
 from watchtower.cli.status import exclusion_text
 from watchtower.core.formatting import clean
 from watchtower.core.model import trouble_text
+from watchtower.core.revisions import in_force
 from watchtower.core.settings import Settings
 
 CLUSTER: Final = "/api/v1/cluster"
@@ -164,6 +165,8 @@ def backup(*, file: Path, force: bool, client: Client, as_json: bool) -> None:
         fail(f"backup failed: {error}")
     state, gap = snapshot.decode_backup(raw), snapshot.history_in_backup(raw).gap
     write_private(file, raw)
+    if (revision := in_force(state.revisions)) and not snapshot.revision_in_backup(raw):
+        click.echo(f"Warning: the backup lacks revision {revision.number}: no peer has its text.", err=True)
     facts = {"file": str(file), "bytes": len(raw), "entries": state.entries, "from": source["peer"]}
     if as_json:
         print_json({**facts, "members": state.members, "quorum": source["quorum"], "history_gap": gap})

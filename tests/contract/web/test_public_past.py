@@ -11,10 +11,12 @@ from xml.etree import ElementTree as ET
 import msgspec
 import pytest
 from msgspec.structs import replace
+from support.history.incidents import ended
 from support.web.world import NOW, World, http_service, serving, settings
 
 from watchtower.config.loader import load
 from watchtower.core.alerting.context import Context
+from watchtower.core.archive import Archive, Record
 from watchtower.core.batches import BATCH_BYTES_MAX
 from watchtower.core.commands import RecordPage
 from watchtower.core.formatting import utc
@@ -185,6 +187,18 @@ def test_changed_maintenance_is_told(
         seen |= site.feed()
     assert found[:2] == [["Planned maintenance"], news]
     assert "Planned maintenance" in found[2]
+
+
+def test_the_entry_of_a_paused_outage_outlasts_its_incident_in_the_ledger(site: Site) -> None:
+    """The incident began before the history did, and has given the entry its id."""
+    site.had(eu=[DOWN, (Status.NO_DATA, -600, 0)])
+    site.configure(PAUSED)
+    incident, archive = ended(1, "eu", NOW - 600, 307), Archive()
+    archive.merge([Record(incident)])
+    site.turn(state=replace(site.snap.state, incidents={1: incident}), archive=archive)
+    feed = site.feed()
+    site.turn(state=replace(site.snap.state, incidents={}))
+    assert (site.feed(), list(feed.values())) == (feed, ["API: outage"])
 
 
 def test_the_longest_page_is_recorded_in_parts(site: Site) -> None:

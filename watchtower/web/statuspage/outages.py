@@ -21,7 +21,7 @@ def outages_of(
     incidents: Sequence[Incident],
     in_maintenance: Collection[str],
 ) -> Iterator[PublicOutage]:
-    """`status` is the row's at present, and `incidents` are all that the ledger has of its services."""
+    """`status` is the row's at present, and `incidents` are the known ones of its services."""
     opened = {one.service: one for one in incidents if one.is_open and one.service not in in_maintenance}
     began_wall = since_wall = min((one.since_wall for one in opened.values()), default=math.inf)
     for one in history:

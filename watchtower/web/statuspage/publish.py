@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from watchtower.core import matching, schedules
 from watchtower.core.alerting import muting
+from watchtower.core.archive import Selection
 from watchtower.core.model import Incident, Level, Matcher
 from watchtower.core.page_records import AnnouncementKind, PageRecord
 from watchtower.core.posts import PostStatus, by_incident
@@ -74,6 +75,7 @@ class Publisher:
         self._by_key: dict[str, Row] = {}
         self._uptime: Uptime | None = None
         self._histories: list[_History] = []
+        self._archived: dict[int, Incident] = {}
         self._works: list[maintenance.Work] | None = None
         self._plans: maintenance.Plans = ()
         self._rules: tuple[tuple[Matcher, ...], ...] = ()
@@ -86,7 +88,7 @@ class Publisher:
         self._refresh(snap, record)
         covered = self._muted | {one.service for one in muting.in_maintenance_by_cause(snap.state)}
         by_service: dict[str, list[Incident]] = {}
-        for incident in snap.state.incidents.values():
+        for incident in (self._archived | snap.state.incidents).values():
             by_service.setdefault(incident.service, []).append(incident)
         components, outages = [], list[PublicOutage]()
         for row, history in zip(self._rows, self._histories, strict=True):
@@ -142,6 +144,7 @@ class Publisher:
             self._by_key, self._works = by_key(self._rows), None
         if snap.uptime is not self._uptime:
             self._uptime, self._histories = snap.uptime, [_history(row, snap) for row in self._rows]
+            self._archived = _archived(self._histories, snap)
         if (works := maintenance.works_of(state, settings, snap.now.wall)) != self._works:
             self._works, self._plans = works, maintenance.plans_of(works, self._rows, settings)
         if (rules := muting.maintenance_rules(state, settings, snap.now.wall)) != self._rules:
@@ -220,6 +223,16 @@ def _history(row: Row, snap: Snapshot) -> _History:
     days = tuple(map(_day, uptime.days(names, DAYS)))
     outages = uptime.merged_outages(services, DAYS * DAY_S, OUTAGES_MAX)
     return _History(uptime.window(names, DAYS * DAY_S), days, outages)
+
+
+def _archived(histories: Sequence[_History], snap: Snapshot) -> dict[int, Incident]:
+    """The incidents of outages that a pause has left unrecovered. Their feed ids must outlast the ledger."""
+    left = [one for history in histories for one in history.outages if one.unrecovered and not one.is_ongoing]
+    if not left:
+        return {}
+    names = {name for one in left for service in one.unrecovered for name in snap.settings.names_of(service)}
+    numbers = snap.archive.select(Selection(services=names, since_wall=min(one.from_wall for one in left)))
+    return {number: one for number in numbers if (one := snap.archive.incident(snap.state, number))}
 
 
 def _with_today(days: tuple[PublicDay, ...], status: PublicStatus) -> tuple[PublicDay, ...]:
