@@ -213,3 +213,14 @@ def test_the_way_back_in_needs_no_secret(host) -> None:
     assert done.stdout.startswith("host-")
     assert done.stdout.strip() in (folder / "host-token.json").read_text()
     assert (folder / "host-token.json").stat().st_mode & 0o077 == 0
+
+
+@pytest.mark.parametrize(("expected", "kept"), [("db", ["flag"]), ("web", [])])
+def test_a_restore_does_not_mix_two_versions_of_an_experiment(host, expected, kept) -> None:
+    """With a token that the local file lacks, the hash proves nothing about the actions."""
+    entry = "chaos:\n  flag:\n    action: POST http://127.0.0.1/off\n"
+    entry += "    restore: POST http://127.0.0.1/on\n    expect: %s is up\n"
+    text = LOCAL.replace(OLD, NEW) + entry % expected
+    assert list(host.load(text).chaos) == ["flag"]
+    start = started(host, restored(mask_for_backup(text, "salt"), "salt", LOCAL + entry % "db", text.__eq__))
+    assert (start.trouble, list(start.settings.chaos)) == ("", kept)

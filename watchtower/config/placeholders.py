@@ -14,7 +14,17 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.config.document import Parse, Problem, Scalar, Table, Tree, find, parse, problem_at
+from watchtower.config.document import (
+    Parse,
+    Problem,
+    Scalar,
+    Table,
+    Tree,
+    as_content,
+    find,
+    parse,
+    problem_at,
+)
 from watchtower.config.masking import mask_value, parsed, refusal, secret_ranges
 from watchtower.config.rewriting import Rewriter, scalars
 from watchtower.config.sources import is_local, normalized
@@ -126,9 +136,17 @@ def restored(masked: str, salt: str, local: str, is_original: Callable[[str], bo
     for secrets in (by_value, known + by_value):
         if is_original(whole := _put_back(masked, tree, local, secrets)[0]):
             return whole
-    # Nothing proves them, so a password must at least not go to another address than in the local file.
-    written = {scalar.written for _, scalar in scalars(tree)}
-    return _put_back(masked, tree, local, [one for one in by_value if one.value in written])[0]
+    # Nothing proves them. A password must at least not go to another address than in the local file, nor
+    # an old command run with the other keys of a changed experiment.
+    written, own = {scalar.written for _, scalar in scalars(tree)}, parsed(mask(local))
+
+    def fits(one: _Masked) -> bool:
+        experiments = (path[:2] for path in one.paths if path[0] == "chaos")
+        return one.value in written and all(
+            as_content(find(own, at)) == as_content(find(tree, at)) for at in experiments
+        )
+
+    return _put_back(masked, tree, local, list(filter(fits, by_value)))[0]
 
 
 def _named_by_value(one: _Masked, salt: str) -> _Masked:

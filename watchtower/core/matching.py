@@ -15,6 +15,8 @@ from functools import lru_cache
 from itertools import product
 from typing import Final
 
+from msgspec.structs import replace
+
 from watchtower.core.alerts import Alert
 from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
 from watchtower.core.formatting import is_line, shown_key, suggestion
@@ -68,6 +70,18 @@ def labels_of(service: Service) -> dict[str, str]:
 def fits(matchers: Iterable[Matcher], found: Facts) -> bool:
     """True if all matchers match, or there are none."""
     return all(_fits(matcher, found) for matcher in matchers)
+
+
+def after_renames(matchers: tuple[Matcher, ...], settings: Settings) -> tuple[Matcher, ...]:
+    """Stored matchers, in which a former name also stands for its service. Wildcards do not follow."""
+
+    def followed(matcher: Matcher) -> Matcher:
+        names = (one.name for one in map(settings.service_called, matcher.patterns) if one)
+        return replace(matcher, patterns=tuple(dict.fromkeys((*matcher.patterns, *names))))
+
+    if not settings.former_names:
+        return matchers
+    return tuple(followed(one) if one.label == "service" else one for one in matchers)
 
 
 def misfit(matchers: Iterable[Matcher], found: Facts) -> Matcher | None:

@@ -26,7 +26,7 @@ from watchtower.core.archive import Archive, Change, changed_records
 from watchtower.core.commands import ForArchive
 from watchtower.core.model import State
 from watchtower.core.settings import PeerSettings, Settings
-from watchtower.core.spans import DAY_S, PAGE_SPANS, Cursor, Row, Second, Spans
+from watchtower.core.spans import DAY_S, KEPT_S, PAGE_SPANS, Cursor, Row, Second, Spans
 from watchtower.core.status import Latencies, LatencyReader, Snapshot
 from watchtower.core.uptime import WINDOW_MAX_S, Uptime
 from watchtower.errors import HistoryError
@@ -184,7 +184,8 @@ class SharedHistory(LatencyReader):
                 self._pulls[peer.name] = self._tasks.once("fetching the history", self._fetch(peer))
         if is_due:
             self.spans.trim()
-            self.archive.trim(self.spans.horizon)
+            # Flapping can shorten the uptime, but must not take the incidents with it.
+            self.archive.trim(min(self.spans.horizon, int(snap.now.wall - KEPT_S) // DAY_S * DAY_S))
         # Incidents are saved at once: the next snapshot of Raft may delete the only other copy on this disk.
         is_urgent = self._archive_file.lacks(self.archive) and not self._archive_file.trouble
         if is_due or is_urgent:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from aiohttp import web
 
 from watchtower.core.chaos.alerts import due_wall
+from watchtower.core.chaos.masking import masked_run
 from watchtower.core.formatting import to_datetime
 from watchtower.core.status import Snapshot
 from watchtower.web.auth import Scope
@@ -26,7 +27,7 @@ class ExperimentsPage:
     async def experiments_page(self, request: web.Request) -> web.Response:
         """The runs of experiments, with the timeline of the latest or of `?run=`."""
         snap, wanted = self._snapshot(), request.query.get("run", "")
-        runs = (snap.state.runs or ())[::-1]
+        runs = [masked_run(run) for run in reversed(snap.state.runs or ())]
         shown = next((run for run in runs if wanted in ("", run.id)), None)
         if wanted and shown is None:
             return self._templates.not_found(request, "Run not found. Only the latest runs are kept.")

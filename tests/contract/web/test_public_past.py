@@ -15,6 +15,7 @@ from support.history.incidents import ended
 from support.web.world import NOW, World, http_service, serving, settings
 
 from watchtower.config.loader import load
+from watchtower.core.alerting import muting
 from watchtower.core.alerting.context import Context
 from watchtower.core.archive import Archive, Record
 from watchtower.core.batches import BATCH_BYTES_MAX
@@ -199,6 +200,16 @@ def test_the_entry_of_a_paused_outage_outlasts_its_incident_in_the_ledger(site: 
     feed = site.feed()
     site.turn(state=replace(site.snap.state, incidents={}))
     assert (site.feed(), list(feed.values())) == (feed, ["API: outage"])
+
+
+def test_announced_maintenance_goes_on_under_a_new_name(site: Site) -> None:
+    """It mutes the service, and the feed does not call it off."""
+    site.configure()
+    site.plan(-60, 900)
+    feed = site.feed()
+    site.configure(RENAMED)
+    rules = muting.maintenance_rules(site.snap.state, site.snap.settings, NOW)
+    assert (site.feed(), muting.muted_if_down(rules, site.snap.settings)) == (feed, ["europe"])
 
 
 def test_the_longest_page_is_recorded_in_parts(site: Site) -> None:

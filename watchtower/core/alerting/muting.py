@@ -136,7 +136,11 @@ def in_maintenance_by_cause(state: State) -> list[Incident]:
 
 def _active_rules(state: State, settings: Settings, kind: SilenceKind, now_wall: float) -> tuple[_Rule, ...]:
     rows = (
-        _Rule(silence.matchers, silence.ends_wall, _silence_text(silence, settings.alerting.timezone))
+        _Rule(
+            matching.after_renames(silence.matchers, settings),
+            silence.ends_wall,
+            _silence_text(silence, settings.alerting.timezone),
+        )
         for silence in state.silences.values()
         if silence.kind is kind and silence.starts_wall <= now_wall < silence.ends_wall
     )

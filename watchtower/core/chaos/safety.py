@@ -150,8 +150,9 @@ def _held_back(
     experiment: Experiment, settings: Settings, before: ClusterSnapshot, now: ClusterSnapshot
 ) -> str:
     """The fault may be what keeps a real alert from its channel, as when it has stopped the mail relay."""
-    known = {one.channel for one in before.notifications if one.failures and not one.stage.finished}
-    failing = {one.channel for one in now.notifications if one.failures and not one.stage.finished} - known
+    stuck = {one.id: one.channel for one in now.notifications if one.failures and not one.stage.finished}
+    known = {one.channel for one in before.notifications if one.failures and one.id in stuck}
+    failing = set(stuck.values()) - known
     if not failing:
         return ""
     loss = predict(experiment, settings)

@@ -56,7 +56,7 @@ Plans = Sequence[tuple[Work, Sequence[Row]]]
 def works_of(state: State, settings: Settings, now_wall: float) -> list[Work]:
     """What is in progress or announced, or was cancelled while it was announced; the earliest first."""
     works = [
-        Work(one.starts_wall, one.ends_wall, one.matchers, one.created_wall)
+        Work(one.starts_wall, one.ends_wall, matching.after_renames(one.matchers, settings), one.created_wall)
         for _, one in sorted(state.silences.items())
         if one.kind is SilenceKind.MAINTENANCE
     ]
@@ -77,9 +77,8 @@ def plans_of(works: Sequence[Work], rows: Sequence[Row], settings: Settings) -> 
         for service in filter(None, map(settings.service_called, row.services)):
             facts = matching.facts(service.name, Level.DOWN, service.severity, settings)
             facts = matching.labels_of(service) | facts  # those of a paused service too
-            for name in settings.names_of(service.name):
-                for place in index.fitting(facts | {"service": name}):
-                    covered[place][row.id] = row
+            for place in index.fitting(facts):
+                covered[place][row.id] = row
     return [(work, list(found.values())) for work, found in zip(works, covered, strict=True) if found]
 
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from watchtower.core.chaos import builtin_runs, proposals, restores
 from watchtower.core.chaos.experiments import BUILT_IN
+from watchtower.core.chaos.masking import masked_run
 from watchtower.core.chaos.runs import CHAOS_SINCE, Restored, Run, RunUpdate, StepHashes, in_version
 from watchtower.core.chaos.snapshot import ClusterSnapshot, snapshot_of
 from watchtower.core.commands import AbortRun, Command
@@ -62,6 +63,7 @@ class Comparison(Struct, frozen=True):
 
 def _shown(run: Run, request: web.Request) -> Run:
     """The commands of older releases name no version, and reject a whole answer for one unknown result."""
+    run = masked_run(run)  # during an upgrade the ledger still has the arguments
     is_older = request.headers.get("User-Agent") == "watchtower-cli"
     return replace(in_version(run, CHAOS_SINCE) if is_older else run, hashes=UNSET)
 

@@ -144,7 +144,7 @@ class Publisher:
             self._by_key, self._works = by_key(self._rows), None
         if snap.uptime is not self._uptime:
             self._uptime, self._histories = snap.uptime, [_history(row, snap) for row in self._rows]
-            self._archived = _archived(self._histories, snap)
+            self._archived = _archived(self._rows, self._histories, snap)
         if (works := maintenance.works_of(state, settings, snap.now.wall)) != self._works:
             self._works, self._plans = works, maintenance.plans_of(works, self._rows, settings)
         if (rules := muting.maintenance_rules(state, settings, snap.now.wall)) != self._rules:
@@ -225,14 +225,26 @@ def _history(row: Row, snap: Snapshot) -> _History:
     return _History(uptime.window(names, DAYS * DAY_S), days, outages)
 
 
-def _archived(histories: Sequence[_History], snap: Snapshot) -> dict[int, Incident]:
-    """The incidents of outages that a pause has left unrecovered. Their feed ids must outlast the ledger."""
-    left = [one for history in histories for one in history.outages if one.unrecovered and not one.is_ongoing]
-    if not left:
-        return {}
-    names = {name for one in left for service in one.unrecovered for name in snap.settings.names_of(service)}
-    numbers = snap.archive.select(Selection(services=names, since_wall=min(one.from_wall for one in left)))
-    return {number: one for number in numbers if (one := snap.archive.incident(snap.state, number))}
+def _archived(rows: Sequence[Row], histories: Sequence[_History], snap: Snapshot) -> dict[int, Incident]:
+    """The resolved incidents of outages that have not ended. They make feed ids, which outlast the ledger."""
+    numbers = []
+    for is_ongoing in (True, False):  # separately, because one that a pause has left may be months old
+        left = [
+            (row, one)
+            for row, history in zip(rows, histories, strict=True)
+            for one in history.outages
+            if one.unrecovered and one.is_ongoing is is_ongoing
+        ]
+        if left:
+            names = {name for row, _ in left for one in row.services for name in snap.settings.names_of(one)}
+            since_wall, until_wall = (
+                min(one.from_wall for _, one in left),
+                max(one.to_wall for _, one in left),
+            )
+            numbers += snap.archive.select(
+                Selection(services=names, since_wall=since_wall, until_wall=until_wall)
+            )
+    return {number: found for number in numbers if (found := snap.archive.incident(snap.state, number))}
 
 
 def _with_today(days: tuple[PublicDay, ...], status: PublicStatus) -> tuple[PublicDay, ...]:
