@@ -42,6 +42,7 @@ from watchtower.history.shared import SharedHistory, without_history
 from watchtower.history.store import History, NoHistory
 from watchtower.host_file import HostFile, Start
 from watchtower.lookahead import looking_ahead, restore_addresses
+from watchtower.notify.cautions import is_slack
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.transport import ThreadTransport
 from watchtower.notify.watchdog import PING_REQUEST, Watchdog
@@ -58,7 +59,7 @@ from watchtower.quorum_loss import OtherPeers, Seal
 from watchtower.revision_follower import RevisionFollower
 from watchtower.revisions import Revisions
 from watchtower.scheduled_audit import RETRY_S as AUDIT_RETRY_S
-from watchtower.scheduled_audit import send_audits
+from watchtower.scheduled_audit import audit_on_request, send_audits
 from watchtower.supervision import TaskSupervisor
 from watchtower.web.routes import Control
 from watchtower.web.server import WebServer
@@ -271,7 +272,9 @@ def _control(
         drain=peer.drain,
         undrain=peer.undrain,
         share_history=shared.answer,
-        editor=ConfigEditor(peer.settings().me, lambda: cluster.state, revisions),
+        editor=ConfigEditor(peer.settings().me, lambda: cluster.state, peer.snapshot, revisions),
+        audit=audit_on_request,
+        can_mention=is_slack,
     )
 
 

@@ -8,6 +8,8 @@ from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from watchtower.config.access import parse_short_sections
 from watchtower.config.changes import Change, changes, ignored
 from watchtower.config.document import path_text
@@ -15,14 +17,25 @@ from watchtower.config.masking import PRINTED_MAX, InvalidConfig, parsed
 from watchtower.config.placeholders import mask, unmask, without_cluster_secret
 from watchtower.config.service_edits import service_keys, with_service
 from watchtower.config.sources import normalized
+from watchtower.core import rerouting
 from watchtower.core.commands import ProposeRevision
-from watchtower.core.editing import ChangeBody, Plan, ServiceKeys, TextProblem
+from watchtower.core.editing import ChangeBody, Difference, Plan, ServiceKeys, TextProblem
 from watchtower.core.formatting import clean, with_more
 from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Result, State
 from watchtower.core.response_status import unchecked_status_warning
-from watchtower.core.revisions import LACKS_MAX, Revision, base_of, by_number, in_force
+from watchtower.core.revisions import (
+    LACKS_MAX,
+    SUMMARY_MAX,
+    Handovers,
+    Revision,
+    base_of,
+    by_number,
+    in_force,
+    predecessor,
+)
 from watchtower.core.settings import Settings
+from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
 from watchtower.notify import cautions
 from watchtower.revisions import DryRun, MissingTextError, Revisions
@@ -35,9 +48,12 @@ _WARNINGS_MAX: Final = 20
 class ConfigEditor:
     """The core.editing.Editor of a running peer."""
 
-    def __init__(self, me: str, state: Callable[[], State], revisions: Revisions) -> None:
+    def __init__(
+        self, me: str, state: Callable[[], State], snapshot: Callable[[], Snapshot], revisions: Revisions
+    ) -> None:
         self._me = me
         self._state = state
+        self._snapshot = snapshot
         self._revisions = revisions
         self._parse = revisions.parse
         # A change is planned and then proposed, with the same texts.
@@ -48,6 +64,26 @@ class ConfigEditor:
     async def text(self, revision: Revision | None = None) -> str:
         """The text of a revision; by default the current one."""
         return await to_thread(self._mask, await self._text(revision))
+
+    async def difference(self, revision: Revision, since: Revision | None) -> Difference:
+        """What a revision changes against another; by default against what it replaced."""
+        warnings: list[str] = []
+        new, to = await self._side(revision, warnings)
+        earlier = since or predecessor(self._state().revisions, revision.number)
+        was_local = earlier.is_release if earlier else revision.number == 1
+        if since is None and not revision.is_release and (revision.local_hash or was_local):
+            earlier = replace(revision, text_hash="")
+        old, title = "", f"All of {to}"
+        if earlier:
+            with suppress(MissingTextError):
+                old, name = await self._side(earlier, warnings)
+                title = f"From {name} to {to}"
+        if not old:
+            warnings.append(
+                f"The text to compare it with is no longer kept. The history says: {revision.summary}"
+            )
+        found = await to_thread(changes, old, new, self._parse, is_whole=True)
+        return Difference(revision.number, title, tuple(one.text for one in found), tuple(warnings))
 
     async def plan(self, change: ChangeBody) -> Plan:
         """Ask every peer whether it could run the change."""
@@ -67,7 +103,7 @@ class ConfigEditor:
         )
         local_keys = await to_thread(ignored, await self._revisions.text(None), given)
         changed = await to_thread(self._changes, old, new)
-        return Plan(
+        plan = Plan(
             base=base,
             changes=tuple(one.text for one in changed),
             warnings=(
@@ -80,6 +116,7 @@ class ConfigEditor:
             summary=summary,
             is_needed=change.release or new != old or in_force(state.revisions) is None,
         )
+        return await to_thread(_with_recipients, plan, self._latest(), settings)
 
     async def propose(self, change: ChangeBody, by: str) -> Revision:
         """Begin a revision, which the peers then accept or refuse."""
@@ -88,14 +125,17 @@ class ConfigEditor:
             raise ConfigError(refusal)
         base, old = self._base(change), await self._current()
         new = await to_thread(_as_stored, await self._new_text(change, old))
-        await self._load(None if change.release else new)
-        lines = [f"back to revision {change.rollback}"] if change.rollback else []
-        lines += ["back to the local files"] if change.release else []
-        lines += (" ".join(one.text.split()) for one in await to_thread(self._changes, old, new))
-        shown = [clean(line, _SUMMARY_LINE_MAX) for line in lines[:_SUMMARY_LINES]]
-        summary = "; ".join(with_more(shown, len(lines))) or "no setting changed"
+        settings, snap = await self._load(None if change.release else new), self._latest()
+        local = new if change.release else None
+        if in_force(snap.state.revisions) is None:
+            local = await to_thread(_as_stored, old)
         return await self._revisions.propose(
-            None if change.release else new, base=base, by=by, summary=summary
+            None if change.release else new,
+            base=base,
+            by=by,
+            summary=_summary(change, await to_thread(self._changes, old, new)),
+            local=local,
+            handovers=await to_thread(_handovers, snap, settings),
         )
 
     async def service(self, name: str) -> ServiceKeys | None:
@@ -111,6 +151,22 @@ class ConfigEditor:
         return await self._revisions.try_service(
             await to_thread(self._unmask, text, await self._current()), name
         )
+
+    async def _side(self, revision: Revision, warnings: list[str]) -> tuple[str, str]:
+        """The text that a revision or release put in force, and what to call it."""
+        if not revision.is_release:
+            return await self._revisions.text(revision), f"revision {revision.number}"
+        with suppress(MissingTextError):
+            if local := revision.local_file:
+                return await self._revisions.text(
+                    local
+                ), f"the local file of peer {revision.peer} at that time"
+        warnings.append("The local file of that time is not kept, and may have been edited since")
+        return await self._revisions.text(None), f"today's local file of peer {self._me}"
+
+    def _latest(self) -> Snapshot:
+        """A snapshot may lack a swap of a moment ago."""
+        return replace(self._snapshot(), state=self._state())
 
     def _base(self, change: ChangeBody) -> int:
         return base_of(self._state().revisions) if change.base is None else change.base
@@ -159,6 +215,40 @@ class ConfigEditor:
         finally:
             answers.cancel()
             await gather(answers, return_exceptions=True)
+
+
+def _summary(change: ChangeBody, changed: Sequence[Change]) -> str:
+    """For the history. Removals come first, and those that do not fit are counted."""
+    lines = [f"back to revision {change.rollback}"] if change.rollback else []
+    lines += ["back to the local files"] if change.release else []
+    lines += (one.text for one in changed)
+    shown = [clean(line, _SUMMARY_LINE_MAX) for line in lines[:_SUMMARY_LINES]]
+    summary = "; ".join(with_more(shown, len(lines))) or "no setting changed"
+    removed = sum(line.startswith("-") for line in lines[_SUMMARY_LINES:])
+    return f"{summary} ({removed} removed)" if removed else summary
+
+
+def _with_recipients(plan: Plan, snap: Snapshot, new: Settings) -> Plan:
+    old, swaps, at_wall = snap.settings, snap.state.swaps, snap.now.wall
+    steps = list(rerouting.rerouted(old, new))
+    return replace(
+        plan,
+        on_call=tuple(rerouting.on_call(old, new, swaps, at_wall)),
+        rerouted=rerouting.lines(steps),
+        notified=rerouting.channels_to_notify(old, new, swaps, at_wall, steps)
+        + rerouting.newcomers(old, new, swaps, at_wall),
+    )
+
+
+def _handovers(snap: Snapshot, new: Settings) -> Handovers:
+    text = "; ".join(
+        f"{one.after} is now on call in {one.rotation}" + f" instead of {one.before}" * bool(one.before)
+        for one in rerouting.on_call(snap.settings, new, snap.state.swaps, snap.now.wall)
+        if one.after not in ("", one.before)
+    )
+    return Handovers(
+        text[:SUMMARY_MAX], rerouting.newcomers(snap.settings, new, snap.state.swaps, snap.now.wall)
+    )
 
 
 def _as_stored(text: str) -> str:

@@ -17,6 +17,7 @@ from watchtower.cluster.texts import Current
 from watchtower.core.access_rules import AccessRules, Knowledge, grant_hashes, under_rules
 from watchtower.core.commands import AnswerRevision
 from watchtower.core.model import State
+from watchtower.core.rerouting import channels_to_notify, rerouted
 from watchtower.core.revisions import (
     PeerAnswer,
     Revision,
@@ -26,7 +27,7 @@ from watchtower.core.revisions import (
     pending,
     to_answer,
 )
-from watchtower.core.rollout import channels_to_notify, rerouted_channels
+from watchtower.core.rotations import Swaps
 from watchtower.core.settings import Settings, sharing_services
 from watchtower.core.status import Clock, RunningRevision
 from watchtower.errors import ConfigError
@@ -72,14 +73,14 @@ class Texts(Protocol):
         """Remove the other texts."""
 
 
-async def _channels_to_notify(old: Settings, new: Settings) -> tuple[str, ...]:
+async def _channels_to_notify(old: Settings, new: Settings, swaps: Swaps, at_wall: float) -> tuple[str, ...]:
     """In steps, because many routes and thousands of services take seconds."""
-    rerouted: set[str] = set()
-    for count, channels in enumerate(rerouted_channels(old, new), start=1):
-        rerouted |= channels
-        if count % _COMPARED_AT_ONCE == 0:
+    steps = []
+    for step in rerouted(old, new):
+        steps.append(step)
+        if len(steps) % _COMPARED_AT_ONCE == 0:
             await asyncio.sleep(0)  # noqa: TID251 - only lets the other tasks run
-    return channels_to_notify(old, new, [rerouted])
+    return channels_to_notify(old, new, swaps, at_wall, steps)
 
 
 class RevisionFollower:
@@ -226,8 +227,11 @@ class RevisionFollower:
             if self._accepted is None or self._accepted[0] != revision.id:
                 text = None if revision.is_release else await self._texts.text(revision)
                 self._accepted = (revision.id, text, await self._texts.accept(text))
-            new = self._accepted[2]
-            answer = PeerAnswer(notify=await _channels_to_notify(self._settings(), new))
+                if local := revision.local_file:
+                    with suppress(ConfigError):  # only `config diff` needs it
+                        await self._texts.keep(await self._texts.text(local))
+            new, swaps, now = self._accepted[2], self._cluster.state.swaps, self._clock.now()
+            answer = PeerAnswer(notify=await _channels_to_notify(self._settings(), new, swaps, now.wall))
         except ConfigError as error:
             if isinstance(error, MissingTextError) and self._clock.now().boot < self._asked[1] + FETCH_FOR_S:
                 return False
@@ -262,7 +266,12 @@ class RevisionFollower:
     async def _prune(self) -> None:
         if self._cluster.session:
             revisions = self._cluster.state.revisions or ()
-            kept = {one.text_hash for one in revisions if one.stage is not RevisionStage.REFUSED}
+            kept = {
+                text_hash
+                for one in revisions
+                if one.stage is not RevisionStage.REFUSED
+                for text_hash in (one.text_hash, one.local_hash or "")
+            }
             await self._texts.prune(
                 {*kept, self._current.text_hash, self._current.local_hash, self._current.latest[1]}
             )

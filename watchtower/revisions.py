@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from typing import Final
 
 import msgspec
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from watchtower.cluster.calls import Calls
@@ -30,6 +30,7 @@ from watchtower.core.revisions import (
     LACKS_MAX,
     REVISIONS_SINCE,
     SUMMARY_MAX,
+    Handovers,
     Revision,
     by_id,
     in_force,
@@ -173,10 +174,12 @@ class Revisions:
             for peer, one in answers.items()
         }
 
-    async def propose(self, text: str | None, *, base: int, by: str, summary: str) -> Revision:
-        """Propose a revision, and return as soon as the ledger has it."""
+    async def propose(
+        self, text: str | None, *, base: int, by: str, summary: str, local: str | None, handovers: Handovers
+    ) -> Revision:
+        """Propose a revision, and return as soon as the ledger has it. See Revision for the arguments."""
         text = text and normalized(text)  # as masking does, so that a restored text has the same hash
-        with self._offering(text) as text_hash:
+        with self._offering(text) as text_hash, self._offering(local) as local_hash:
             now = self._clock.now()
             command = ProposeRevision(
                 id=self._new_id(),
@@ -185,6 +188,8 @@ class Revisions:
                 by=by,
                 summary=summary[:SUMMARY_MAX],
                 at_wall=now.wall,
+                local_hash=local_hash or UNSET,
+                handovers=handovers if handovers.text else UNSET,
             )
             while (made := by_id(self._cluster.state.revisions, command.id)) is None:
                 if refusal := proposal_refusal(self._cluster.state, command):
@@ -195,8 +200,8 @@ class Revisions:
                         "a majority of the peers has not confirmed the revision, so it is withdrawn. "
                         "Apply it again when there is a quorum"
                     )
-                if text is not None:
-                    await self.keep(text)
+                for kept in filter(None, (text, local)):
+                    await self.keep(kept)
                 answer = await self._cluster.submit(command)
                 if answer is None or not answer.ok:
                     await asyncio.sleep(RETRY_S)  # noqa: TID251 - an election or a join takes a moment

@@ -7,6 +7,8 @@ import hashlib
 from collections.abc import Callable
 from typing import Final
 
+from msgspec import Struct
+
 from watchtower.core import oncall, risk, schedules
 from watchtower.core.commands import SendAudit
 from watchtower.core.formatting import clean, listed, utc, with_more
@@ -71,6 +73,13 @@ def audit_command(state: State, settings: Settings, now_wall: float) -> SendAudi
     seen_wall = state.audit.at_wall if state.audit else 0.0
     channel = oncall.channel_of(settings.audit.notify, settings, state.swaps, now_wall)
     return SendAudit(epoch=state.lease.epoch, seen_wall=seen_wall, channel=channel, audit=sent)
+
+
+def audit_on_request(snap: Snapshot) -> Struct:
+    """For `watchtower audit`. Blocks."""
+    from watchtower.audit.judged import judged  # noqa: PLC0415 - most peers never need this memory
+
+    return judged(snap.settings, snap.state, snap.now.wall)
 
 
 def _changes(last: SentAudit, subjects: dict[str, str]) -> str:

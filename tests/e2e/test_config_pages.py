@@ -109,6 +109,9 @@ def test_a_service_is_added_paused_and_taken_back(cluster: Cluster, target: Targ
             await _press(tab, "checkout", "(paused)")
             await _press(tab, "Remove", "- services.checkout")
             await _apply(tab, "Remove checkout", 5)
+            await _press(tab, "All changes", "- services.checkout")
+            await _check_page(tab)
+            await _press(tab, "History", "Revision 4")
             await _press(tab, "Edit the file", "Review changes")
             assert await tab.evaluate(TEXT) == before
 

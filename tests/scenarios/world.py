@@ -40,7 +40,7 @@ from watchtower.core.model import (
     State,
     Vote,
 )
-from watchtower.core.rollout import channels_to_notify
+from watchtower.core.rerouting import channels_to_notify
 from watchtower.core.settings import PEER_PREFIX, Service, Settings
 from watchtower.core.targets import HeartbeatTarget, Target
 from watchtower.core.verdicts.observer import Observer

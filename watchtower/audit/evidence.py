@@ -55,6 +55,7 @@ class Evidence(Struct, frozen=True, kw_only=True, dict=True):
 
     `results` are those of probes. `lost` says of services that have lost their redundancy what the peers see.
     `uplinks` are those of the peers that have reported them.
+    `failing_over` are the parts that demand a failover, where `settings` are not at hand.
     """
 
     map: DependencyMap
@@ -64,6 +65,7 @@ class Evidence(Struct, frozen=True, kw_only=True, dict=True):
     lost: Mapping[str, str] = {}
     proofs: Mapping[str, Proof] = {}
     uplinks: Mapping[str, Uplinks] = {}
+    failing_over: frozenset[str] = frozenset()
 
     def service(self, name: str) -> Service | None:
         """The probed service of that name, if there is one."""
@@ -88,7 +90,7 @@ class Evidence(Struct, frozen=True, kw_only=True, dict=True):
 
     def demands_failover(self, part: Part) -> bool:
         """Whether a condition of the part fails unless its failover is automatic."""
-        return self._demands(part, "failover", ("automatic",), "manual")
+        return part.name in self.failing_over or self._demands(part, "failover", ("automatic",), "manual")
 
     def demands_zones(self, part: Part) -> bool:
         """Whether a condition of the part fails if all its members are in one zone."""

@@ -15,7 +15,6 @@ from typing import BinaryIO, Final
 
 import click
 import msgspec
-from click.core import ParameterSource
 from msgspec.structs import replace
 
 from watchtower.audit import render
@@ -24,16 +23,27 @@ from watchtower.audit.failures import double_failures, loss_text
 from watchtower.audit.findings import Outcome
 from watchtower.audit.infrastructure.account import judge_account
 from watchtower.audit.infrastructure.plan import judge_plan
+from watchtower.audit.judged import Judged
+from watchtower.audit.monitoring import shared_uplinks
 from watchtower.audit.pairs import find_pairs
 from watchtower.audit.practices import is_about_breaker
 from watchtower.audit.replicas import REPLICATED_PROBES
 from watchtower.audit.report import EXIT_CODES, Report, compared, day_of, judge, report_of
 from watchtower.aws.client import ACTIONS, iam_policy
-from watchtower.cli.client import Client, NoAnswerError, Peers, RefusedError, failure_text, peer_url
-from watchtower.cli.options import FILE, config_option, json_option, read_settings
+from watchtower.cli.client import (
+    Client,
+    NoAnswerError,
+    Peers,
+    RefusedError,
+    failure_text,
+    file_or_client_options,
+    peer_url,
+)
+from watchtower.cli.in_force import InForce, is_typed
+from watchtower.cli.options import FILE, read_settings
 from watchtower.cli.output import print_json, write_private
 from watchtower.cli.route53 import from_plan_file
-from watchtower.cli.stored_revision import note_revision
+from watchtower.cli.stored_revision import note_only_file
 from watchtower.clock import SystemClock
 from watchtower.config.map_file import read_map
 from watchtower.config.sources import at_home
@@ -63,7 +73,6 @@ def _print_policy(context: click.Context, _option: click.Parameter, is_given: ob
 
 
 @click.command()
-@config_option
 @click.option(
     "--without",
     multiple=True,
@@ -96,10 +105,10 @@ def _print_policy(context: click.Context, _option: click.Parameter, is_given: ob
 @click.option("--since", type=FILE, help="Compare with this output of --json.  [default: the last run]")
 @click.option("--all", "is_complete", is_flag=True, help="Do not shorten the text.")
 @click.option("--markdown", "as_markdown", is_flag=True, help="Print Markdown.")
-@json_option
+@file_or_client_options
 def audit(
     *,
-    config_path: Path,
+    client: Client,
     without: tuple[str, ...],
     map_path: Path | None,
     terraform: BinaryIO | None,
@@ -114,7 +123,8 @@ def audit(
 ) -> None:
     """Find single points of failure.
 
-    Reads the configuration file; beside another input, only if --config names it. No peer has to run.
+    Asks the peers while a revision is in force, with an admin token. Otherwise, and with --config or --probe,
+    it reads the configuration file; beside another input, only if --config names it. No peer has to run.
 
     Exits with 0 clean, 1 findings, 2 called wrongly, 3 not judged.
     """
@@ -127,8 +137,9 @@ def audit(
     form = "json" if as_json else "markdown" if as_markdown else "text"
     sources = [str(map_path.resolve())] if map_path else []
     sources += _aws_sources(terraform, regions, with_aws=with_aws)
-    is_named = click.get_current_context().get_parameter_source("config_path") is ParameterSource.COMMANDLINE
-    settings, graph = _read(config_path if is_named or may_probe or not sources else None, map_path)
+    if is_typed("urls") and (sources or may_probe):
+        raise click.UsageError("--url does not go with --map, --terraform, --aws or --probe")
+    judged, settings, graph = _read(client, map_path, has_sources=bool(sources), may_probe=may_probe)
     if without:
         _what_if(graph or DependencyMap(()), without, form)
         return
@@ -136,10 +147,14 @@ def audit(
     now_wall = time.time()
     outcomes: list[Outcome] = from_plan_file(terraform, judge_plan) if terraform else []
     outcomes += asyncio.run(judge_account(SystemClock(), regions)) if with_aws else ()
-    uplinks = _uplinks(settings, config_path) if settings and len(settings.cluster.peers) > 1 else {}
-    if graph is not None:
+    access = client.settings if judged else settings
+    uplinks = _uplinks(access, client) if access and len(access.cluster.peers) > 1 else {}
+    if judged:
+        evidence = judged.evidence(now_wall)
+        outcomes += (*judged.outcomes, *(shared_uplinks(access.cluster, uplinks) if access else ()))
+    elif graph is not None:
         results = asyncio.run(_probe(settings)) if may_probe and settings else {}
-        proofs = proofs_of(_runs(settings, config_path), settings) if settings and settings.chaos else {}
+        proofs = proofs_of(_runs(settings, client), settings) if settings and settings.chaos else {}
         evidence = Evidence(
             map=graph,
             settings=settings,
@@ -149,13 +164,17 @@ def audit(
             uplinks=uplinks,
         )
         outcomes += judge(evidence, now_wall)
-        outcomes += () if only_checklist else double_failures(evidence, find_pairs(graph))
-    report = report_of(outcomes, settings.audit.accepted if settings else (), now_wall)
+    if graph is not None and not only_checklist:
+        outcomes += double_failures(evidence, find_pairs(graph))
+    accepted = judged.accepted if judged else settings.audit.accepted if settings else ()
+    report = report_of(outcomes, accepted, now_wall)
     if only_checklist:
         _print_checklist(report, form, is_complete=is_complete)
         raise click.exceptions.Exit(EXIT_CODES[report.checklist_result])
     # What only running peers report must not look resolved while none answers.
-    inputs = [*sources, settings and str(config_path.resolve()), may_probe, *(["peers"] if uplinks else [])]
+    sources_read = ["in force", *client.urls] if judged else sources
+    file = access and client.file and str(client.file.resolve())
+    inputs = [*sources_read, file, may_probe, *(["peers"] if uplinks else [])]
     earlier = earlier or _remember(report, inputs)
     report = compared(report, earlier) if earlier else report
     # Names from other inputs are of any length, which does not suit a column.
@@ -176,13 +195,22 @@ def _aws_sources(terraform: BinaryIO | None, regions: Sequence[str], *, with_aws
     return [*plans, "aws", *where] if with_aws else plans
 
 
-def _read(config_path: Path | None, map_path: Path | None) -> tuple[Settings | None, DependencyMap | None]:
+def _read(
+    client: Client, map_path: Path | None, *, has_sources: bool, may_probe: bool
+) -> tuple[Judged | None, Settings | None, DependencyMap | None]:
+    """What a peer says of the configuration in force, or else the file; and the map."""
+    cluster, settings = InForce(client), None
     try:
-        settings = read_settings(config_path) if config_path else None
-        if config_path and settings:
-            note_revision(config_path, settings)
+        if has_sources or may_probe:
+            cluster.why_not = "--probe and other inputs go only with a file"
+        elif cluster.unless_draft() and (judged := cluster.answer("audit", Judged)):
+            return judged, None, DependencyMap(judged.parts)
+        if is_typed("config_path") or may_probe or not has_sources:
+            path = cluster.file_instead()
+            client.settings = settings = read_settings(path)
+            note_only_file(path, settings, cluster.why_not)
         graph = map_of(settings) if settings else None
-        return settings, read_map(map_path, graph) if map_path else graph
+        return None, settings, read_map(map_path, graph) if map_path else graph
     except ConfigError as error:
         click.echo(str(error), err=True)
         raise click.exceptions.Exit(2) from None  # the usual 1 would mean findings
@@ -253,16 +281,14 @@ def _to_probe(service: Service) -> Service | None:
 # What the peers report
 
 
-def _peers(settings: Settings, config_path: Path) -> Peers:
-    client = Client((), config_path, os.environ.get("WATCHTOWER_TOKEN", ""))
-    client.settings = settings
+def _peers(client: Client) -> Peers:
     return client.peers("read", "write", "admin")
 
 
-def _uplinks(settings: Settings, config_path: Path) -> dict[str, Uplinks]:
+def _uplinks(settings: Settings, client: Client) -> dict[str, Uplinks]:
     """The uplinks of the peers that answer. No peer has to run, so only a refusal is mentioned."""
     try:
-        peers, names = _peers(settings, config_path), settings.cluster.peer_names
+        peers, names = _peers(client), settings.cluster.peer_names
     except click.UsageError as error:
         click.echo(f"The peers are not asked for their nameservers and proxies: {error.message}", err=True)
         return {}
@@ -292,10 +318,10 @@ def remember_run(settings: Settings, *runs: Run) -> None:
         _store(file, [run for run in conclusive_runs(known).values() if run.experiment in settings.chaos])
 
 
-def _runs(settings: Settings, config_path: Path) -> list[Run]:
+def _runs(settings: Settings, client: Client) -> list[Run]:
     """The runs that this machine remembers, and those in the ledger."""
     runs: list[Run] = []
-    peers = _peers(settings, config_path)
+    peers = _peers(client)
     try:
         runs = msgspec.convert(peers.get("/api/v1/chaos/runs")["runs"], list[Run])
     except (NoAnswerError, msgspec.ValidationError, KeyError, TypeError) as error:

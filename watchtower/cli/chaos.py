@@ -21,6 +21,7 @@ from watchtower.chaos.runner import LedgerError, Runner, RunRefusedError, check_
 from watchtower.cli.audit import remember_run
 from watchtower.cli.chaos_ledger import CHAOS, HttpLedger, run_path
 from watchtower.cli.client import Client, NoAnswerError, client_options, peer_url, user_name
+from watchtower.cli.in_force import InForce
 from watchtower.cli.main import LazyGroup
 from watchtower.cli.options import FILE, confirm, yes_option
 from watchtower.cli.output import fail, print_json, print_table, time_text
@@ -114,7 +115,7 @@ def _note_earlier_failure(ledger: HttpLedger, run: Run) -> None:
 
 def _settings(client: Client) -> Settings | None:
     try:
-        return client.file_settings
+        return InForce(client).local_experiments()
     except ConfigError as error:
         click.echo(str(error), err=True)
         raise click.exceptions.Exit(2) from None  # the usual 1 would mean a failed experiment

@@ -27,7 +27,7 @@ from watchtower.cli.client import network_error_text
 from watchtower.cli.heartbeat import schedule_text
 from watchtower.cli.options import config_option, json_option, peer_option
 from watchtower.cli.output import Cell, Row, print_json, print_table
-from watchtower.cli.stored_revision import note_revision
+from watchtower.cli.stored_revision import note_only_file, stored_number
 from watchtower.clock import SystemClock
 from watchtower.config import estimate
 from watchtower.config.masking import InvalidConfig
@@ -72,11 +72,12 @@ class Outcome(Struct, frozen=True):
 def check(*, config_path: Path, peer: str | None, connect: bool, send: bool, as_json: bool) -> None:
     """Validate the configuration file. Shows how soon a failure of each service is detected.
 
-    Lists every error with its line. Exits with 0 if the file is valid, else with 1.
+    Reads only the file. Lists every error with its line. Exits with 0 if the file is valid, else with 1.
     """
     try:
         settings = HostFile(path=config_path, peer=peer, environ=os.environ, is_peer=False).judge(None)
-        note_revision(config_path, settings)
+        if stored_number(config_path, settings):
+            note_only_file(config_path, settings, "`watchtower apply --dry-run FILE` compares the two")
         settings = lint.with_storage_warnings(config_path, settings)
     except ConfigError as error:
         if isinstance(error, InvalidConfig) and all(one.what == IS_PLACEHOLDER for one in error.problems):
@@ -101,6 +102,10 @@ def check(*, config_path: Path, peer: str | None, connect: bool, send: bool, as_
         click.echo(
             f"{config_path}: valid. Cluster {settings.cluster.name}, configuration {settings.config_hash}."
         )
+        if settings.http.tokens:  # a revision needs one
+            click.echo(
+                "This reads only the file. `watchtower apply --dry-run FILE` compares it with what runs."
+            )
         _print_peers(settings)
         _print_channels(settings)
         _print_services(settings, loads)

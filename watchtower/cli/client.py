@@ -24,6 +24,7 @@ from urllib.parse import urlencode, urlsplit
 
 import click
 import msgspec
+from click.core import ParameterSource
 
 from watchtower import __version__
 from watchtower.cli.demo_socket import Access, find_demo
@@ -33,6 +34,7 @@ from watchtower.cli.options import (
     FILE,
     Callback,
     combine,
+    config_option,
     json_option,
     parse_time,
 )
@@ -51,30 +53,27 @@ RESPONSE_BYTES_MAX: Final = 16 * 2**20
 BACKUP_BYTES_MAX: Final = 512 * 2**20
 POLL_S: Final = 0.2
 
-_options = combine(
-    click.option(
-        "--url",
-        "urls",
-        multiple=True,
-        envvar="WATCHTOWER_URL",
-        show_envvar=True,
-        help="HTTP address of a peer. Repeat it to name more; they are tried in order.",
-    ),
-    click.option(
-        "--config",
-        "config_path",
-        type=FILE,
-        envvar=CONFIG_VARIABLE,
-        show_envvar=True,
-        help=f"Connect to the peers in this file.  [default: {DEFAULT_CONFIG}, if it exists]",
-    ),
-    click.option(
-        "--token",
-        envvar="WATCHTOWER_TOKEN",
-        show_envvar=True,
-        help="Bearer token. Set it in the variable to keep it out of the process list.",
-    ),
-    json_option,
+_url_option = click.option(
+    "--url",
+    "urls",
+    multiple=True,
+    envvar="WATCHTOWER_URL",
+    show_envvar=True,
+    help="HTTP address of a peer. Repeat it to name more; they are tried in order.",
+)
+_peers_file_option = click.option(
+    "--config",
+    "config_path",
+    type=FILE,
+    envvar=CONFIG_VARIABLE,
+    show_envvar=True,
+    help=f"Connect to the peers in this file.  [default: {DEFAULT_CONFIG}, if it exists]",
+)
+_token_option = click.option(
+    "--token",
+    envvar="WATCHTOWER_TOKEN",
+    show_envvar=True,
+    help="Bearer token. Set it in the variable to keep it out of the process list.",
 )
 
 
@@ -93,16 +92,27 @@ class RefusedError(NoAnswerError):
 
 def client_options(callback: Callback) -> Callback:
     """Add the options of a command that contacts running peers. It receives `client` and `as_json`."""
+    return combine(_url_option, _peers_file_option, _token_option, json_option)(_with_client(callback))
 
+
+def file_or_client_options(callback: Callback) -> Callback:
+    """The same for a command that can also answer from the file alone."""
+    return combine(config_option, _url_option, _token_option, json_option)(_with_client(callback))
+
+
+def _with_client(callback: Callback) -> Callback:
     @functools.wraps(callback)
     def with_client(*, urls: Sequence[str], config_path: Path | None, token: str | None, **rest: Any) -> Any:
-        client = Client(urls, config_path, token or "")
+        is_default = (
+            click.get_current_context().get_parameter_source("config_path") is ParameterSource.DEFAULT
+        )
+        client = Client(urls, None if is_default else config_path, token or "")
         # A script or a Nagios check means the peer on this machine, even while a demo runs beside it.
         command = click.get_current_context().find_root().invoked_subcommand
         client.may_use_demo = sys.stdout.isatty() or command in ("chaos", "statuspage", "uptime")
         return callback(client=client, **rest)
 
-    return _options(with_client)
+    return with_client
 
 
 class Client:
@@ -120,7 +130,7 @@ class Client:
     @functools.cached_property
     def settings(self) -> Settings | None:
         """How to reach the peers, without services or channels; None with `--url`, or without a file."""
-        if self.urls or (path := self._file()) is None:
+        if self.urls or (path := self.file) is None:
             return None
         from watchtower.cli.stored_revision import running_access  # noqa: PLC0415 - slow; --url needs none
 
@@ -129,18 +139,26 @@ class Client:
     @functools.cached_property
     def file_settings(self) -> Settings | None:
         """The whole configuration, also beside `--url`."""
-        if (path := self._file()) is None:
+        if (path := self.file) is None:
             return None
         from watchtower.cli.stored_revision import running_settings  # noqa: PLC0415 - as above
 
         return running_settings(path)
 
-    def _file(self) -> Path | None:
+    @property
+    def names_peers(self) -> bool:
+        """False if nothing speaks of a cluster: no address, no token, and no second peer in the file."""
+        access = self.settings
+        return bool(self.urls or (access and (self._token or access.http.tokens or access.cluster.peers[1:])))
+
+    @property
+    def file(self) -> Path | None:
+        """The file that is named, or the default one if it exists."""
         return self._config_path or (Path(DEFAULT_CONFIG) if Path(DEFAULT_CONFIG).exists() else None)
 
     def fall_back_to(self, path: Path) -> None:
         """Use the peers in the file at `path` if there is no other file."""
-        if self._file() is None:
+        if self.file is None:
             self._config_path = path
 
     @functools.cached_property

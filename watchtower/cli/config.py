@@ -113,6 +113,33 @@ def history(*, client: Client, limit: int, as_json: bool) -> None:
         )
         rows = [_row(one, doc["in_force"]) for one in revisions]
         print_table(clean(title), ("revision", "status", "when", "by", "changes"), rows)
+        click.echo("\n`watchtower config diff NUMBER` shows all changes of a revision.")
+
+
+@config.command
+@click.argument("number", type=_NUMBER, required=False)
+@click.argument("other", type=_NUMBER, required=False)
+@client_options
+def diff(*, client: Client, number: int | None, other: int | None, as_json: bool) -> None:
+    """Show all changes of revision NUMBER, by default the latest.
+
+    With OTHER, show what changes from NUMBER to OTHER. Secrets are masked. Needs an admin token.
+    """
+    with _admin(client) as peers:
+        if number is None:
+            applied = (one for one in peers.get(REVISIONS)["revisions"] if one["stage"] == "applied")
+            number = next((one["number"] for one in applied), 0)
+        if not number:
+            fail("there are no revisions. `watchtower apply --dry-run FILE` compares a file with what runs")
+        path = f"{other}/diff?since={number}" if other else f"{number}/diff"
+        doc = peers.get(f"{REVISIONS}/{path}", timeout_s=TIMEOUT_S)
+    if as_json:
+        print_json(doc)
+        return
+    click.echo(_line(f"{doc['title']}:"))
+    _print_changes(doc["changes"] or ["No setting changes."])
+    for warning in doc["warnings"]:
+        click.echo(f"Warning: {_line(warning)}", err=True)
 
 
 @config.command
@@ -205,11 +232,21 @@ def _exit_if_refused(doc: dict[str, Any]) -> None:
         fail(_line(f"not applied: {doc['refusal']}"))
 
 
-def _print_plan(plan: dict[str, Any], source: str, *, err: bool) -> None:
-    changes = [[_line(part) for part in line.partition("  ")] for line in plan["changes"]]
+def _print_changes(lines: list[str], *, err: bool = False) -> None:
+    changes = [_without_controls(line).partition("  ") for line in lines]
     width = max((len(entry) for entry, _, _ in changes), default=0)
     for entry, _, detail in changes:
         click.secho(f"{entry:{width}}   {detail}".rstrip(), fg=_COLORS.get(entry[:1]), err=err)
+
+
+def _print_plan(plan: dict[str, Any], source: str, *, err: bool) -> None:
+    _print_changes(plan["changes"], err=err)
+    # A peer of an earlier release sends none of these.
+    lines = [*(line for one in plan.get("on_call", ()) for line in one["lines"]), *plan.get("rerouted", ())]
+    if plan.get("notified"):
+        lines.append(f"A notice goes to {', '.join(plan['notified'])}.")
+    if lines:
+        click.echo(_without_controls("\n".join(("", *lines, ""))), err=err)
     for warning in plan["warnings"]:
         click.echo(f"Warning: {_line(_named(warning, source))}", err=True)
     if plan["error"]:

@@ -1,22 +1,28 @@
 """`watchtower heartbeat`: the addresses that jobs must ping.
 
-Needs the configuration file, because no peer reveals the ping key.
+The ping key comes from the configuration file, because no peer reveals it.
 """
 
 from __future__ import annotations
 
 import shlex
-from pathlib import Path
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
 
 import click
 
-from watchtower.cli.client import peer_url
-from watchtower.cli.options import config_option, json_option
-from watchtower.cli.output import fail, print_json
-from watchtower.cli.stored_revision import running_settings
-from watchtower.core.formatting import duration_text
+from watchtower.cli.client import Client, file_or_client_options
+from watchtower.cli.in_force import InForce
+from watchtower.cli.output import note, print_json
+from watchtower.cli.stored_revision import note_only_file, running_access, running_settings, stored_number
+from watchtower.core.formatting import duration_text, one_line
+from watchtower.core.outline import HeartbeatOutline, Outline, outline_of, ping_addresses
 from watchtower.core.settings import Settings
 from watchtower.core.targets import HeartbeatTarget
+from watchtower.errors import ConfigError
+
+_NO_KEY: Final = "PING_KEY"
 
 
 @click.group
@@ -25,47 +31,61 @@ def heartbeat() -> None:
 
 
 @heartbeat.command("list")
-@config_option
-@json_option
-def list_heartbeats(*, config_path: Path, as_json: bool) -> None:
+@file_or_client_options
+def list_heartbeats(*, client: Client, as_json: bool) -> None:
     """Print a curl command for each heartbeat service.
 
     The commands contain the ping key, so treat them as secrets. They try the peers in order.
     """
-    settings = running_settings(config_path)
-    targets = {
-        name: service.target
-        for name, service in settings.services.items()
-        if isinstance(service.target, HeartbeatTarget)
-    }
+    outline, key = _outline_and_key(client)
+    urls = {one.service: _urls(outline.ping_addresses, key, one.service) for one in outline.heartbeats}
     if as_json:
-        print_json([_entry(settings, name, target) for name, target in targets.items()])
+        print_json([_entry(one, urls[one.service]) for one in outline.heartbeats])
         return
-    if not targets:
+    if not outline.heartbeats:
         click.echo("No heartbeat services. Add one: `nightly-backup: {heartbeat: 1d, grace: 30m}`")
         return
-    if settings.http.ping_key is None:
-        fail("http.ping_key is not set; heartbeat services need it")
-    for name, target in targets.items():
-        click.echo(
-            f"# {name}: {schedule_text(target)}, down when a ping is {duration_text(target.grace_s)} late"
-        )
-        click.echo(curl_line(ping_urls(settings, name)))
+    for one in outline.heartbeats:
+        late = duration_text(one.grace_s)
+        click.echo(one_line(f"# {one.service}: {schedule_text(one)}, down when a ping is {late} late"))
+        click.echo(curl_line(urls[one.service]))
     click.echo("# To detect failed and slow runs, ping ADDRESS/start before the job and ADDRESS/$? after it.")
 
 
-def _entry(settings: Settings, name: str, target: HeartbeatTarget) -> dict[str, object]:
+def _outline_and_key(client: Client) -> tuple[Outline, str]:
+    key = None
+    with suppress(ConfigError):  # the peers may answer without the file
+        key = running_access(client.file).http.ping_key if client.file else None
+    cluster = InForce(client, ping_key=key)
+    # Without a revision, the file may be one that is about to be copied to the peers.
+    if (outline := cluster.outline) and (outline.revision or cluster.unless_draft()):
+        cluster.note_source()
+        key = key if outline.is_ping_key else None
+    else:
+        path = cluster.file_instead()
+        settings = running_settings(path)
+        outline, key = outline_of(settings), settings.http.ping_key
+        if stored_number(path, settings):
+            note(f"this reads only the files on this host; {cluster.why_not}")
+        else:
+            note_only_file(path, settings, cluster.why_not)
+    if key is None and outline.heartbeats:
+        note(f"the `http.ping_key` in force is in no file here, and no peer reveals it: fill in {_NO_KEY}")
+    return outline, key.reveal() if key else _NO_KEY
+
+
+def _entry(one: HeartbeatOutline, urls: list[str]) -> dict[str, object]:
     return {
-        "service": name,
-        "period_s": target.period_s or None,
-        "cron": target.cron or None,
-        "tz": target.timezone if target.cron else None,
-        "grace_s": target.grace_s,
-        "urls": ping_urls(settings, name),
+        "service": one.service,
+        "period_s": one.period_s or None,
+        "cron": one.cron or None,
+        "tz": one.timezone if one.cron else None,
+        "grace_s": one.grace_s,
+        "urls": urls,
     }
 
 
-def schedule_text(target: HeartbeatTarget) -> str:
+def schedule_text(target: HeartbeatTarget | HeartbeatOutline) -> str:
     """When pings are due: `every 1m`, `15 3 * * * Europe/Berlin`."""
     return f"{target.cron} {target.timezone}" if target.cron else f"every {duration_text(target.period_s)}"
 
@@ -74,9 +94,11 @@ def ping_urls(settings: Settings, service: str) -> list[str]:
     """Where a ping of `service` may go: every peer, or the public address alone. Empty without a ping key."""
     if settings.http.ping_key is None:
         return []
-    public = [settings.http.public_url.rstrip("/")] if settings.http.public_url else []
-    addresses = public or [peer_url(settings, name) for name in settings.cluster.peer_names]
-    return [f"{address}/ping/{settings.http.ping_key.reveal()}/{service}" for address in addresses]
+    return _urls(ping_addresses(settings), settings.http.ping_key.reveal(), service)
+
+
+def _urls(addresses: Iterable[str], key: str, service: str) -> list[str]:
+    return [one_line(f"{address}/ping/{key}/{service}") for address in addresses]
 
 
 def curl_line(urls: list[str]) -> str:

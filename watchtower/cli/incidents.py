@@ -10,7 +10,8 @@ from typing import Any, Final
 import click
 
 from watchtower.cli.client import Client, client_options, user_name
-from watchtower.cli.options import limit_option
+from watchtower.cli.in_force import InForce
+from watchtower.cli.options import limit_option, timestamp
 from watchtower.cli.output import (
     Cell,
     Row,
@@ -128,7 +129,7 @@ def _past(text: str, option: str, client: Client) -> str:
     try:
         parse_duration(text)
     except InvalidValue:
-        return client.timestamp(text, option, is_past=True)
+        return timestamp(text, option, InForce(client, client.reader).timezone(), is_past=True)
     return text
 
 

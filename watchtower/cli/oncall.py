@@ -74,6 +74,7 @@ def swap(*, rotation: str, length: str, client: Client, as_json: bool, **body: A
     """
     if length and body["until"]:
         raise click.UsageError("give either --for or --until")
+    client.reader = client.writer  # reading may need the token too
     zone = next(
         (one["timezone"] for one in client.read(_PATH)["rotations"] if one["name"] == rotation), "UTC"
     )

@@ -204,3 +204,12 @@ def dns_options(command: Callable[..., None]) -> Callable[..., None]:
         command(dns=DnsSettings(roots=dns_root, trust_anchor=dns_trust_anchor, port=dns_port), **others)
 
     return with_dns
+
+
+def timestamp(text: str, option: str, timezone: str, *, is_past: bool = False) -> str:
+    """The value of a time option in RFC 3339."""
+    try:
+        at_wall, _ = parse_time(text, timezone, option, is_past=is_past)
+        return datetime.fromtimestamp(at_wall, UTC).isoformat()
+    except (ConfigError, ValueError) as error:
+        raise click.UsageError(str(error)) from None

@@ -270,3 +270,8 @@ def _performance_data(measure: Measure) -> str:
 
 def _number(value: float) -> str:
     return f"{value:.6f}".rstrip("0").rstrip(".")
+
+
+def note(text: str) -> None:
+    """On stderr, so that the output stays what programs expect."""
+    click.echo(f"Note: {clean(text, 1_000)}.", err=True)

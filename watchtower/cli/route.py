@@ -1,44 +1,30 @@
 """`watchtower route test`: which channels an alert goes to, when, and by which route.
 
-Reads the configuration file and runs the same routing code as a peer does for real alerts.
+A peer answers for the revision in force. For a file the same code runs here.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Any, Final
 
 import click
-from msgspec import Struct
 
-from watchtower.cli.options import config_option, json_option, parse_time, peer_option, read_settings
+from watchtower.cli.client import Client, file_or_client_options
+from watchtower.cli.in_force import InForce
+from watchtower.cli.options import parse_time, peer_option, read_settings
 from watchtower.cli.output import Cell, Row, print_json, print_table
-from watchtower.cli.stored_revision import note_revision
-from watchtower.core import matching, schedules
-from watchtower.core.alerting import mentions, routing
+from watchtower.cli.stored_revision import note_only_file
 from watchtower.core.alerting.announce import first_reminders_s
-from watchtower.core.alerting.context import severity
-from watchtower.core.alerting.routing import Audience, Recipient, Trial
-from watchtower.core.formatting import duration_text, local_time, shown_key, suggestion
-from watchtower.core.model import Level, Severity
-from watchtower.core.settings import Settings
+from watchtower.core.alerting.route_trial import LEVELS, RoutedAlert, routed
+from watchtower.core.alerting.routing import Audience, Recipient
+from watchtower.core.formatting import duration_text, local_time, one_line
+from watchtower.core.matching import NoMatcher
 from watchtower.errors import ConfigError
 from watchtower.notify.cautions import is_slack
 
-LEVELS: Final = ("down", "partial", "degraded")
 REMINDERS_SHOWN: Final = 2
-
-
-class RoutedAlert(Struct, frozen=True):
-    """A hypothetical alert and its routing. `trials` holds the routes that were tried, by number."""
-
-    labels: dict[str, str]
-    at_wall: float
-    timezone: str
-    trials: dict[int, Trial]
-    audience: Audience
 
 
 @click.group
@@ -55,16 +41,15 @@ def route() -> None:
 @click.option(
     "--at", metavar="TIME", help="Time, e.g. '2026-03-29 02:30 Europe/Berlin' or '23:00'.  [default: now]"
 )
-@config_option
 @peer_option
-@json_option
+@file_or_client_options
 def route_test(
     *,
     facts: tuple[str, ...],
     service: str | None,
     level: str | None,
     at: str | None,
-    config_path: Path,
+    client: Client,
     peer: str | None,
     as_json: bool,
 ) -> None:
@@ -72,71 +57,58 @@ def route_test(
 
     Give a service, labels, or both: labels replace those of the service. severity=warning and level=degraded
     can be given like labels.
+
+    Asks the peers while a revision is in force. With --config it reads only that file.
     """
-    settings = read_settings(config_path, peer)
-    note_revision(config_path, settings)
-    labels = _labels(settings, facts, service, level)
-    at_wall, timezone = parse_time(at, settings.alerting.timezone)
-    own = routing.by_subject(labels.get("service", ""), settings)
-    trials = {} if own else {trial.number: trial for trial in routing.trials(labels, settings, at_wall)}
-    named = own or routing.by_routes(labels, settings, at_wall)
-    alert = RoutedAlert(labels, at_wall, timezone, trials, routing.resolved(named, settings, (), at_wall))
+    cluster, alert = InForce(client), None
+    question: dict[str, Any] = {"service": service or "", "level": level or ""}
+    if outline := cluster.unless_draft():
+        when, timezone = _time(at, outline.timezone)
+        alert = cluster.answer(
+            "route-test", RoutedAlert, question | {"labels": facts, "at": when.isoformat()}
+        )
+    has_swaps = alert is not None
+    if alert is None:
+        path = cluster.file_instead()
+        settings = read_settings(path, peer)
+        note_only_file(path, settings, cluster.why_not)
+        when, timezone = _time(at, settings.alerting.timezone)
+        try:
+            alert = routed(settings, facts, at=when, swaps=(), can_mention=is_slack, **question)
+        except NoMatcher as error:
+            raise ConfigError(str(error)) from None
+    for text in alert.notes:
+        click.echo(f"Note: {one_line(text)}", err=True)
     if as_json:
-        print_json(_document(alert, settings))
+        print_json(_document(alert))
     else:
-        _print_routing(alert, settings)
+        _print_routing(alert, timezone, has_swaps=has_swaps)
 
 
-def _labels(
-    settings: Settings, given: Iterable[str], service: str | None, level_name: str | None
-) -> dict[str, str]:
-    """The labels of the service, overridden by the `given` ones. Raises ConfigError."""
-    known = matching.known(settings)
-    pairs = dict(_pair(text, known) for text in given)
-    subject = service or pairs.get("service", "")
-    if subject and known["service"].isdisjoint((subject, matching.ANY)):
-        raise ConfigError(_unknown("service", subject, known["service"]))
-    level = Level(level_name or pairs.get("level", Level.DOWN.value))
-    alert_severity = severity(subject, level, settings) if subject else Severity.CRITICAL
-    labels = {**matching.facts(subject, level, alert_severity, settings), **pairs, "level": level.value}
-    if not subject:
-        del labels["service"]
-    return labels
+def _time(text: str | None, timezone: str) -> tuple[datetime, str]:
+    at_wall, timezone = parse_time(text, timezone)
+    try:
+        return datetime.fromtimestamp(at_wall, UTC), timezone
+    except ValueError:
+        raise ConfigError("--at: this time is too far from now") from None
 
 
-def _pair(text: str, known: dict[str, set[str]]) -> tuple[str, str]:
-    label, equals, value = text.partition("=")
-    if not equals or not label or label.endswith("!") or not value:
-        raise ConfigError(f"{text!r} is not a label; write it like team=payments")
-    if label not in known:
-        raise ConfigError(_unknown("label", label, known))
-    if known[label].isdisjoint((value, matching.ANY)):
-        if label in ("severity", "level", "service"):
-            raise ConfigError(_unknown(label, value, known[label]))
-        click.echo(f"Note: {_unknown(label, value, known[label])}", err=True)
-    return label, value
-
-
-def _unknown(what: str, name: str, known: Iterable[str]) -> str:
-    return f"nothing has the {what} `{shown_key(name)}`; {suggestion(name, sorted(known))}"
-
-
-def _document(alert: RoutedAlert, settings: Settings) -> dict[str, Any]:
+def _document(alert: RoutedAlert) -> dict[str, Any]:
     """The JSON output. `answers` is null for a route that was not tried."""
-    trials, audience = alert.trials, alert.audience
+    audience = alert.audience
     return {
         "facts": alert.labels,
-        "at": datetime.fromtimestamp(alert.at_wall, UTC).isoformat().replace("+00:00", "Z"),
+        "at": alert.at.isoformat().replace("+00:00", "Z"),
         "rule": audience.reason,
         "routes": [
             {
                 "number": number,
-                "match": matching.shown(one.match),
+                "match": one.match,
                 "notify": list(one.notify),
-                "answers": not trials[number].misfit if number in trials else None,
-                "why_not": trials[number].misfit if number in trials else "",
+                "answers": None if one.why_not is None else not one.why_not,
+                "why_not": one.why_not or "",
             }
-            for number, one in enumerate(settings.routes, 1)
+            for number, one in enumerate(alert.routes, 1)
         ],
         "told": [
             {
@@ -145,28 +117,28 @@ def _document(alert: RoutedAlert, settings: Settings) -> dict[str, Any]:
                 "escalation": recipient.escalation,
                 "reminders_s": _reminders_s(audience, recipient),
                 "repeat_s": recipient.repeat_s,
-                "mentions": _mentions(alert, recipient, settings),
+                "mentions": alert.mentions.get(recipient.channel, []),
             }
             for recipient in audience.calls
         ],
     }
 
 
-def _print_routing(alert: RoutedAlert, settings: Settings) -> None:
+def _print_routing(alert: RoutedAlert, timezone: str, *, has_swaps: bool) -> None:
     labels, audience = alert.labels, alert.audience
     what = labels.get("service", "anything")
-    click.echo(
-        f"{what} is {labels['level']} ({labels['severity']}), {local_time(alert.at_wall, alert.timezone)}"
-    )
+    when = local_time(alert.at.timestamp(), timezone)
+    click.echo(one_line(f"{what} is {labels['level']} ({labels['severity']}), {when}"))
     rest = " ".join(
         f"{label}={value}" for label, value in labels.items() if label not in ("service", "level")
     )
-    click.echo(f"Labels: {rest}")
-    if settings.routes:
-        title = "Routes" if alert.trials else f"Routes are not used: {audience.reason} comes first"
-        print_table(title, ("route", "match", "notify", "matches", "reason"), _route_rows(alert, settings))
+    click.echo(f"Labels: {one_line(rest)}")
+    if alert.routes:
+        is_used = alert.routes[0].why_not is not None
+        title = "Routes" if is_used else f"Routes are not used: {audience.reason} comes first"
+        print_table(title, ("route", "match", "notify", "matches", "reason"), _route_rows(alert, timezone))
     if not audience.calls:
-        click.echo(f"\nNo notification: {audience.reason}.")
+        click.echo(f"\nNo notification: {one_line(audience.reason)}.")
         return
     rows = [
         [
@@ -178,38 +150,27 @@ def _print_routing(alert: RoutedAlert, settings: Settings) -> None:
         for recipient in audience.calls
     ]
     columns = ["after", "channel", "escalation", "reminders"]
-    named = [" ".join(_mentions(alert, recipient, settings)) for recipient in audience.calls]
+    named = [" ".join(alert.mentions.get(recipient.channel, [])) for recipient in audience.calls]
     if any(named):
         columns, rows = [*columns, "mentions"], [[*row, who] for row, who in zip(rows, named, strict=True)]
     print_table(f"Notifications ({audience.reason})", columns, rows)
     if any(recipient.rotations for recipient in audience.calls):
-        click.echo("\nA step goes to who is on call when it is due. For swaps see `watchtower oncall`.")
+        hint = "" if has_swaps else " For swaps see `watchtower oncall`."
+        click.echo(f"\nA step goes to who is on call when it is due.{hint}")
 
 
-def _mentions(alert: RoutedAlert, recipient: Recipient, settings: Settings) -> list[str]:
-    named = mentions.of_facts(alert.labels, [recipient.channel], settings, alert.at_wall)
-    is_used = named and is_slack(settings.channels[recipient.channel])
-    return [mentions.shown(who) for who in named if is_used]
-
-
-def _route_rows(alert: RoutedAlert, settings: Settings) -> Iterable[Row]:
-    for number, one in enumerate(settings.routes, 1):
-        trial = alert.trials.get(number)
-        if trial is None:
+def _route_rows(alert: RoutedAlert, timezone: str) -> Iterable[Row]:
+    for number, one in enumerate(alert.routes, 1):
+        if one.why_not is None:
             result, reason = Cell("not tried", "dim"), ""
-        elif trial.misfit:
-            result, reason = Cell("no", "dim"), trial.misfit + _next_active(alert, trial)
+        elif one.why_not:
+            again = (
+                f", active again {local_time(one.active_at.timestamp(), timezone)}" if one.active_at else ""
+            )
+            result, reason = Cell("no", "dim"), one.why_not + again
         else:
             result, reason = Cell("yes, continue" if one.is_continued else "yes", "good"), ""
-        yield [str(number), matching.shown(one.match), ", ".join(one.notify) or "none", result, reason]
-
-
-def _next_active(alert: RoutedAlert, trial: Trial) -> str:
-    """When a route that matches the labels but is outside its hours becomes active; else ""."""
-    if not matching.fits(trial.route.match, alert.labels):
-        return ""
-    change = schedules.next_change(trial.route.active, alert.at_wall)
-    return f", active again {local_time(change, alert.timezone)}" if change else ""
+        yield [str(number), one.match, ", ".join(one.notify) or "none", result, reason]
 
 
 def _reminders_s(audience: Audience, recipient: Recipient) -> list[float]:

@@ -6,15 +6,17 @@ Matchers are sent as typed; the peers parse and evaluate them.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import datetime
 from typing import Any, Final
 from urllib.parse import quote
 
 import click
 
 from watchtower.cli.client import Client, client_options, user_name
-from watchtower.cli.options import combine
+from watchtower.cli.in_force import InForce
+from watchtower.cli.options import combine, timestamp
 from watchtower.cli.output import Cell, Row, period_text, print_json, print_table, time_text
-from watchtower.core.formatting import clean, listed, plural
+from watchtower.core.formatting import clean, listed, local_time, plural
 
 NAMES_SHOWN_MAX: Final = 12
 _STATES: Final = {"active": Cell("active", "warn"), "waits": Cell("pending"), "over": Cell("ended", "dim")}
@@ -131,9 +133,13 @@ def _add(
     """Create a silence or maintenance. `body` holds the options that the API takes as they are."""
     if bool(duration) == bool(until):
         raise click.UsageError("give either --for DURATION, e.g. --for 2h, or --until TIME")
-    body |= {"until": client.timestamp(until, "--until")} if until else {"for": duration}
+    for option, text in (("--until", until), ("--starts", starts)):
+        if text:
+            timestamp(text, option, "UTC")  # a typing error is reported also when no peer answers
+    timezone = InForce(client, client.writer).timezone()
+    body |= {"until": timestamp(until, "--until", timezone)} if until else {"for": duration}
     if starts:
-        body["starts"] = client.timestamp(starts, "--starts")
+        body["starts"] = timestamp(starts, "--starts", timezone)
     if not body["reason"]:
         click.echo("No reason given. Add one with --reason.", err=True)
     doc = client.write(f"/api/v1/{resource}", body)
@@ -141,7 +147,10 @@ def _add(
         print_json(doc)
         return
     created = doc["silence"]
-    click.echo(f"{noun} {created['id']} until {time_text(created['ends_at'])}.")
+    start, end = (datetime.fromisoformat(created[key]).timestamp() for key in ("starts_at", "ends_at"))
+    period = f"from {local_time(start, timezone).removesuffix(timezone)}until {local_time(end, timezone)}"
+    in_utc = "" if timezone == "UTC" else f" ({period_text(created['starts_at'], created['ends_at'])})"
+    click.echo(f"{noun} {created['id']} {period}{in_utc}.")
     _print_matches(doc["hits"])
     click.echo(f"To end it earlier: watchtower {noun.lower()} end {created['id']}")
 

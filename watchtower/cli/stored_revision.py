@@ -14,6 +14,7 @@ import click
 from msgspec.structs import replace
 
 from watchtower.cli.options import read_settings
+from watchtower.cli.output import note
 from watchtower.cluster.storage import located
 from watchtower.cluster.texts import TextStore
 from watchtower.config.access import load_access
@@ -54,14 +55,16 @@ def _running(path: Path, read: Callable[[str | None], Settings]) -> Settings:
     return replace(revised, chaos=local.chaos | revised.chaos)
 
 
-def note_revision(path: Path, local: Settings) -> None:
-    """Say on stderr if the file that a command examines is not what the peer runs."""
-    if number := _stored(path, local)[0]:
-        click.echo(
-            f"Note: this is about {path}, but the peer on this host runs revision {number}. "
-            f"`watchtower apply --dry-run {path}` shows the differences.",
-            err=True,
-        )
+def note_only_file(path: Path, local: Settings, why: str) -> None:
+    """Say that a command examines a file, which need not be what the peers run."""
+    number = stored_number(path, local)
+    other = f": the peer on this host runs revision {number}" if number else ""
+    note(f"this reads only the file {path}, not the configuration in force{other}; {why}")
+
+
+def stored_number(path: Path, local: Settings) -> int:
+    """The revision that a peer on this host runs; 0 if none is known."""
+    return _stored(path, local)[0]
 
 
 def _stored(path: Path, local: Settings) -> tuple[int, str]:

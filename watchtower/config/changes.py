@@ -13,7 +13,7 @@ from watchtower.config.document import Parse, as_content, parse, path_text
 from watchtower.config.masking import mask_value, parsed
 from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.sources import LOCAL_KEYS, is_local
-from watchtower.core.formatting import clean, listed
+from watchtower.core.formatting import clean, listed, redact
 from watchtower.core.keys import KeyPath
 
 _NAMED: Final = ("services", "notify", "components", "escalation", "rotations", "status_pages", "chaos")
@@ -23,11 +23,12 @@ _VALUE_MAX: Final = 120
 
 
 class Change(Struct, frozen=True):
-    """An entry that is added (+), removed (-) or changed (~)."""
+    """An entry that is added (+), removed (-) or changed (~). `removes`: it loses a key or an item."""
 
     sign: str
     path: str
     detail: str
+    removes: bool = False
 
     @property
     def text(self) -> str:
@@ -35,22 +36,27 @@ class Change(Struct, frozen=True):
         return f"{self.sign} {self.path}  {self.detail}".rstrip()
 
 
-def changes(old: str, new: str, parse: Parse = parse) -> list[Change]:
-    """What `new` changes, apart from comments, formatting and local keys. Raises ConfigError."""
+def changes(old: str, new: str, parse: Parse = parse, *, is_whole: bool = False) -> list[Change]:
+    """What `new` changes, removals first, apart from comments, formatting and local keys.
+
+    With `is_whole` nothing is cut, and each changed key has its own line. Raises ConfigError.
+    """
     before, after = as_content(parsed(old, parse)), as_content(parsed(new, parse))
     found: list[Change] = []
     for section in after | before:
         was, now = before.get(section) or {}, after.get(section) or {}
         if section in _NAMED and isinstance(was, dict) and isinstance(now, dict):
             for name in now | was:
-                found += _of_entry((section, name), was.get(name), now.get(name))
+                found += _of_entry((section, name), was.get(name), now.get(name), is_whole=is_whole)
             # The order of channels matters: the first is the default one.
             if section == "notify" and was and now and next(iter(was)) != next(iter(now)):
                 detail = f"first channel {next(iter(was))} -> {next(iter(now))}"
                 found.append(Change("~", section, clean(detail)))
+        elif section == "prometheus":  # even an empty one means that alerts are accepted
+            found += _of_entry((section,), before.get(section), after.get(section), is_whole=is_whole)
         else:
-            found += _changed((section,), was or None, now or None)
-    return sorted(found, key=lambda change: "+~-".index(change.sign))
+            found += _changed((section,), was or None, now or None, is_whole=is_whole)
+    return sorted(found, key=lambda change: (change.sign != "-", not change.removes, change.sign != "+"))
 
 
 def ignored(local: str, new: str) -> list[str]:
@@ -77,27 +83,34 @@ def _at(content: Any, path: KeyPath) -> Any:
     return content
 
 
-def _of_entry(path: KeyPath, was: Any, now: Any) -> Iterator[Change]:
+def _of_entry(path: KeyPath, was: Any, now: Any, *, is_whole: bool) -> Iterator[Change]:
     if path[0] in ("services", "notify"):
         was, now = ({"url": one} if isinstance(one, str) else one for one in (was, now))
     if (was is None) == (now is None):
-        yield from _changed(path, was, now)
+        yield from _changed(path, was, now, is_whole=is_whole)
         return
-    url = _at(was or now, ("url",))
-    detail = _shown((*path, "url"), url) if url else _shown(path, was or now)
+    url = None if is_whole and len(was or now or ()) > 1 else _at(was or now, ("url",))
+    detail = _shown((*path, "url"), url) if url else _shown(path, now if was is None else was)
+    detail = detail if is_whole else clean(detail, _VALUE_MAX)
     if url and (mention := _at(now, ("mention",))):
         detail += f", mention {_shown((*path, 'mention'), mention)}"
     yield Change("+" if was is None else "-", path_text(path), detail)
 
 
-def _changed(path: KeyPath, was: Any, now: Any) -> Iterator[Change]:
-    details = []
-    for at, old, new in _differences(path, was, now):
+def _changed(path: KeyPath, was: Any, now: Any, *, is_whole: bool) -> Iterator[Change]:
+    found = []
+    for at, old, new in sorted(_differences(path, was, now), key=lambda one: one[2] is not None):
         key = path_text(at[len(path) :]) if at != path else ""
-        left, right = _shown(at, old), _shown(at, new)
-        details.append((f"{key} changed" if left == right else f"{key} {left} -> {right}").strip())
-    if details:
-        yield Change("~", path_text(path), listed(details, _DETAILS_MAX))
+        left, right = (
+            _shown(at, one) if is_whole else clean(_shown(at, one), _VALUE_MAX) for one in (old, new)
+        )
+        detail = f"{key} changed" if left == right else f"{key} {left} -> {right}"
+        found.append(Change("~", path_text(path), detail.strip(), removes=new is None))
+    if is_whole:
+        yield from found
+    elif found:
+        details = listed([one.detail for one in found], _DETAILS_MAX)
+        yield Change("~", path_text(path), details, removes=found[0].removes)
 
 
 def _differences(path: KeyPath, was: Any, now: Any) -> Iterator[tuple[KeyPath, Any, Any]]:
@@ -128,4 +141,5 @@ def _shown(path: KeyPath, value: Any) -> str:
         text = f"[{', '.join(_shown((*path, index), one) for index, one in enumerate(value))}]"
     else:
         text = "(unset)" if value is None else mask_value(path, value)
-    return clean(text, _VALUE_MAX)
+        text = redact(text if text.isprintable() else repr(text)[1:-1])
+    return text

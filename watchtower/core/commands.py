@@ -34,7 +34,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.page_records import Announcement
 from watchtower.core.posts import Post
-from watchtower.core.revisions import PeerAnswer
+from watchtower.core.revisions import Handovers, PeerAnswer
 from watchtower.core.rotations import Swap
 from watchtower.core.sent_audit import SentAudit
 
@@ -526,6 +526,8 @@ class ProposeRevision(Struct, frozen=True, kw_only=True, tag="propose_revision")
     by: str
     summary: str
     at_wall: float
+    local_hash: str | UnsetType = UNSET
+    handovers: Handovers | UnsetType = UNSET
 
 
 class AnswerRevision(Struct, frozen=True, kw_only=True, tag="answer_revision"):
@@ -541,6 +543,15 @@ class AcceptRevision(Struct, frozen=True, kw_only=True, tag="accept_revision"):
     epoch: int
     number: int
     away: tuple[str, ...]
+    channels: tuple[str, ...]
+    at_wall: float
+
+
+class NotifyNewcomers(Struct, frozen=True, kw_only=True, tag="notify_newcomers"):
+    """Queue the notice of an applied revision for those of its newcomers that are among `channels`."""
+
+    epoch: int
+    number: int
     channels: tuple[str, ...]
     at_wall: float
 
@@ -615,6 +626,7 @@ Command = (
     | AnswerRevision
     | AcceptRevision
     | EnactRevision
+    | NotifyNewcomers
     | RefuseRevision
 )
 

@@ -34,11 +34,36 @@ class TextProblem(Struct, frozen=True):
     fix: str
 
 
+class OnCallChange(Struct, frozen=True):
+    """Who is on call now, without and with a change; "" for nobody. `lines` also tell of later turns."""
+
+    rotation: str
+    before: str
+    after: str
+    dropped_swaps: tuple[str, ...]
+    lines: tuple[str, ...]
+
+
+class Difference(Struct, frozen=True):
+    """All settings that a revision changes, removals first. `title` says what is compared."""
+
+    revision: int
+    title: str
+    changes: tuple[str, ...]
+    warnings: tuple[str, ...]
+
+
 class Plan(Struct, frozen=True, kw_only=True):
-    """What a change would do. It can be applied if `refusal` is empty; `error` reports an invalid text."""
+    """What a change would do. It can be applied if `refusal` is empty; `error` reports an invalid text.
+
+    `rerouted`: whose alerts go elsewhere. `notified`: the channels that get a notice.
+    """
 
     base: int
     changes: tuple[str, ...] = ()
+    on_call: tuple[OnCallChange, ...] = ()
+    rerouted: tuple[str, ...] = ()
+    notified: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     error: str = ""
     problems: tuple[TextProblem, ...] = ()
@@ -56,6 +81,9 @@ class Editor(Protocol):
 
     async def text(self, revision: Revision | None = None) -> str:
         """The text of a revision; by default the current one."""
+
+    async def difference(self, revision: Revision, since: Revision | None) -> Difference:
+        """What a revision changes against another; by default against what it replaced."""
 
     async def plan(self, change: ChangeBody) -> Plan:
         """Ask every peer whether it could run the change."""

@@ -5,13 +5,17 @@ The ledger names a revision's text by its hash. The text itself never enters the
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from enum import StrEnum
 from typing import Final
 
-from msgspec import Struct, UnsetType
+from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
 
 REVISIONS_SINCE: Final = 4
 """The first command version with revisions."""
+DIFFERENCES_SINCE: Final = 10
+"""The first with `local_hash` and `handovers`."""
 SUMMARY_MAX: Final = 500
 LACKS_MAX: Final = 500
 NOTIFIED_MAX: Final = 100
@@ -36,12 +40,20 @@ class PeerAnswer(Struct, frozen=True, kw_only=True, omit_defaults=True):
     notify: tuple[str, ...] = ()
 
 
+class Handovers(Struct, frozen=True):
+    """Who comes on call through a revision. `newcomers`: its new channels that still wait for the notice."""
+
+    text: str
+    newcomers: tuple[str, ...] = ()
+
+
 class Revision(Struct, frozen=True, kw_only=True):
     """A configuration that the user `by` proposed through `peer`.
 
     `away`: the members that had not answered when it was accepted.
     `decided_wall`: when it was applied or refused.
     `unnotified`: the old channels that had not accepted its notice by then.
+    `local_hash`: of the local file of `peer`, if the revision replaces it or goes back to it.
     """
 
     number: int
@@ -57,6 +69,13 @@ class Revision(Struct, frozen=True, kw_only=True):
     refusal: str = ""
     decided_wall: float = 0.0
     unnotified: tuple[str, ...] = ()
+    local_hash: str | UnsetType = UNSET
+    handovers: Handovers | UnsetType = UNSET
+
+    @property
+    def local_file(self) -> Revision | None:
+        """Stands for the text of `local_hash`, which is stored and fetched like that of a revision."""
+        return replace(self, text_hash=self.local_hash) if self.local_hash else None
 
     @property
     def is_release(self) -> bool:
@@ -74,6 +93,11 @@ Revisions = tuple[Revision, ...] | UnsetType
 
 def _last_applied(revisions: Revisions) -> Revision | None:
     return next((one for one in reversed(revisions or ()) if one.stage is RevisionStage.APPLIED), None)
+
+
+def predecessor(revisions: Revisions, number: int) -> Revision | None:
+    """The last revision or release that was applied before this number, if it is in the history."""
+    return _last_applied(tuple(one for one in revisions or () if one.number < number))
 
 
 def in_force(revisions: Revisions) -> Revision | None:
@@ -105,6 +129,13 @@ def to_answer(revisions: Revisions, peer: str) -> Revision | None:
     """The revision that waits for the answer of `peer`."""
     one = pending(revisions)
     return one if one and one.stage is RevisionStage.CHECKING and peer not in one.answers else None
+
+
+def with_newcomers(revisions: Revisions) -> Iterator[tuple[Revision, Handovers]]:
+    """The applied revisions whose new channels have not got the notice."""
+    for one in revisions or ():
+        if one.handovers and one.handovers.newcomers and one.stage is RevisionStage.APPLIED:
+            yield one, one.handovers
 
 
 def by_id(revisions: Revisions, proposal_id: str) -> Revision | None:

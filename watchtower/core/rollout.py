@@ -1,23 +1,18 @@
-"""The rollout of a revision: when the alerter accepts or refuses it, and which channels learn of it first.
+"""The rollout of a revision: when the alerter accepts or refuses it. rerouting.py says who learns of it.
 
 The notice is sent before the peers switch, because afterwards they no longer know the old channels.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
-from watchtower.core import oncall
-from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import Context
-from watchtower.core.channels import read_by_people
-from watchtower.core.commands import AcceptRevision, Command, EnactRevision, RefuseRevision
+from watchtower.core.commands import AcceptRevision, Command, EnactRevision, NotifyNewcomers, RefuseRevision
 from watchtower.core.formatting import duration
 from watchtower.core.ledger import peers, revisions
-from watchtower.core.model import Level
-from watchtower.core.revisions import NOTIFIED_MAX, Revision, RevisionStage, pending
-from watchtower.core.settings import CLUSTER_SUBJECT, Service, Settings
+from watchtower.core.revisions import NOTIFIED_MAX, Revision, RevisionStage, base_of, pending, with_newcomers
 from watchtower.core.verdicts import quorum
 from watchtower.core.view import STILL_S
 
@@ -35,6 +30,7 @@ NOTICE_FAILURES_MAX: Final = 3
 def rollout(context: Context) -> Iterator[Command]:
     """The next step of the pending revision, if one is due."""
     state, view, now = context.state, context.view, context.now
+    yield from _newcomers(context)
     revision = pending(state.revisions)
     if revision is None:
         return
@@ -48,6 +44,18 @@ def rollout(context: Context) -> Iterator[Command]:
         for item in revisions.notices(state, revision)
     ):
         yield EnactRevision(epoch=state.lease.epoch, number=revision.number, at_wall=now.wall)
+
+
+def _newcomers(context: Context) -> Iterator[Command]:
+    """Only when the new configuration is active: until then a sender takes an unknown channel for removed."""
+    state, settings = context.state, context.settings
+    for revision, handovers in with_newcomers(state.revisions):
+        known = tuple(name for name in handovers.newcomers if name in settings.alert_channels)
+        is_replaced = revision.number != base_of(state.revisions)
+        if (known or is_replaced) and settings.reported_hash(state.gate) == state.config.hash:
+            yield NotifyNewcomers(
+                epoch=state.lease.epoch, number=revision.number, channels=known, at_wall=context.now.wall
+            )
 
 
 def _reports_since_boot(context: Context) -> float:
@@ -110,56 +118,3 @@ def _reasons(lacking: dict[str, str]) -> str:
     for name, lacks in lacking.items():
         names.setdefault(lacks, []).append(name)
     return "; ".join(f"{', '.join(some)} cannot run it: {lacks}" for lacks, some in names.items())
-
-
-def channels_to_notify(
-    old: Settings, new: Settings, rerouted: Iterable[set[str]] | None = None
-) -> tuple[str, ...]:
-    """The channels of `old` that must learn of the change to `new`, because it changes who is notified.
-
-    These are the channels that are removed or lead elsewhere, and those of a subject whose recipients change.
-    Adding, pausing or removing a service changes what is monitored, and notifies nobody.
-    `rerouted` is what `rerouted_channels` yields, if the caller has collected that.
-    """
-    kept = new.alert_channels
-    changed = {
-        name
-        for name, channel in old.alert_channels.items()
-        if name not in kept or (kept[name].url, kept[name].fallback) != (channel.url, channel.fallback)
-    }
-    if _without_quorum(old) != _without_quorum(new):
-        changed.update(oncall.people_of(_without_quorum(old), old))
-    for name, rotation in old.rotations.items():
-        if new.rotations.get(name) != rotation:
-            changed.update(rotation.people)
-    changed.update(*(rerouted_channels(old, new) if rerouted is None else rerouted))
-    return tuple(name for name in old.alert_channels if name in changed)[:NOTIFIED_MAX]
-
-
-def rerouted_channels(old: Settings, new: Settings) -> Iterator[set[str]]:
-    """For each subject and level that has to be compared, its old channels if its recipients change."""
-    has_same_rules = _rules(old) == _rules(new)
-    is_by_name = any(one.label == "service" for route in (*old.routes, *new.routes) for one in route.match)
-    distinct = {}
-    for name in old.services.keys() & new.services.keys():
-        was, now = _routed_by(old.services[name]), _routed_by(new.services[name])
-        if was != now or not has_same_rules:
-            distinct[was, now, is_by_name and name] = name
-    for subject in (*(() if has_same_rules else (CLUSTER_SUBJECT,)), *distinct.values()):
-        for level in (Level.DOWN, Level.PARTIAL, Level.DEGRADED):
-            before = routing.at_any_time(subject, level, old)
-            is_same = before == routing.at_any_time(subject, level, new)
-            yield set() if is_same else {channel for channel, _, _ in before}
-
-
-def _routed_by(service: Service) -> object:
-    """All that routing reads of a service, besides its name."""
-    return service.alert, service.severity, service.group, service.labels
-
-
-def _without_quorum(settings: Settings) -> str:
-    return settings.cluster.without_quorum.notify or next(iter(read_by_people(settings)), "")
-
-
-def _rules(settings: Settings) -> object:
-    return settings.routes, settings.escalations, settings.default_alert, tuple(settings.alert_channels)[:1]

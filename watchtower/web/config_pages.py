@@ -80,6 +80,15 @@ class ConfigPages:
         except HttpError as error:
             return page(status=error.status, error=f"Not applied: {error}.")
 
+    @route("GET", "/config/revisions/{number}", Scope.ADMIN, HTML)
+    async def difference_page(self, request: web.Request) -> web.Response:
+        """All that a revision changes."""
+        try:
+            diff = await self._api.get_difference(request)
+        except HttpError as error:
+            return self._templates.not_found(request, f"The changes cannot be shown: {error}.")
+        return self._templates.page("config_diff.html", request, diff=diff)
+
     @route("GET", "/config/file", Scope.ADMIN, HTML)
     async def file_page(self, request: web.Request) -> web.Response:
         """The whole configuration in an editor."""

@@ -22,6 +22,7 @@ from watchtower.core.commands import Answer, Command
 from watchtower.core.editing import Editor
 from watchtower.core.formatting import clean
 from watchtower.core.ledger.peers import version_of_all
+from watchtower.core.settings import Channel
 from watchtower.core.status import Snapshot, Submit
 from watchtower.core.verdicts.quorum import clock_error_s, is_clock_off
 from watchtower.web.auth import Scope
@@ -160,6 +161,8 @@ class Control:
     undrain: Callable[[], Awaitable[str]]
     share_history: Callable[[bytes], Awaitable[bytes]] | None = None
     editor: Editor | None = None
+    audit: Callable[[Snapshot], Struct] | None = None
+    can_mention: Callable[[Channel], bool] = lambda _: False
     knowledge: Callable[[], Knowledge] = lambda: Knowledge.KNOWN
     host_token: Callable[[], Awaitable[HostToken | None]] | None = None
 

@@ -32,6 +32,7 @@ from watchtower.web.api.builtin import BuiltinApi
 from watchtower.web.api.chaos import ChaosApi
 from watchtower.web.api.cluster import ClusterApi, ineligibility
 from watchtower.web.api.config import ConfigApi
+from watchtower.web.api.in_force import InForceApi
 from watchtower.web.api.incidents import IncidentsApi
 from watchtower.web.api.notifications import NotificationsApi
 from watchtower.web.api.oncall import OnCallApi
@@ -160,6 +161,7 @@ class WebServer:
             posts,
             oncall,
             config,
+            InForceApi(snapshot, control),
             ClusterApi(snapshot, control),
             SchemaApi(snapshot, self.routes, self._base_path),
             stream,

@@ -69,7 +69,8 @@ def probed(topic: str) -> tuple[str, list[str]]:
 def test_the_file_is_enough(tmp_path: Path) -> None:
     """The first lines name the cache and watchtower's own weaknesses."""
     done = watchtower("audit", cwd=tmp_path)
-    assert (done.returncode, done.stderr) == (1, "")
+    assert (done.returncode, done.stderr.count("\n")) == (1, 1)
+    assert done.stderr.startswith("Note: this reads only the file watchtower.yaml")
     assert done.stdout.splitlines()[:2] == [
         "redis       single point of failure: takes 3 of 4 services along (shop, login, api). No mitigation.",
         "watchtower  all three peers stand in eu-west-1a; every alert goes through one Slack",

@@ -158,14 +158,27 @@ def test_changes_are_listed_without_secrets() -> None:
     old = "notify: {n: 'slack://one'}\nservices: {a: {url: 'http://a', interval: 30s}, b: 'http://b'}"
     new = "notify: {n: 'slack://two'}\nservices: {a: {url: 'http://a', interval: 10s}, c: 'http://u:p@c'}"
     assert [change.text for change in changes(old, new + "\nhttp: {listen: ':1'}")] == [
+        "- services.b  http://b",
         "+ services.c  http://***@c",
         "~ notify.n  url changed",
         "~ services.a  interval 30s -> 10s",
-        "- services.b  http://b",
     ]
     assert "hunter2" not in str(changes("", SECRETS))
     (added,) = changes("routes: [{notify: a}]", "routes: [{notify: b}, {notify: a}]")
     assert added.text == "~ routes  [0] (unset) -> {notify: b}"
+
+
+def test_a_whole_difference_cuts_nothing() -> None:
+    """A removed key comes first, too."""
+    labels = ", ".join(f"l{number}: {'x' * 150}" for number in range(9))
+    old, new = (
+        f"services: {{a: {{url: 'http://a', {keys}}}}}" for keys in ("alert: x", f"labels: {{{labels}}}")
+    )
+    assert changes(old, new)[0].detail.startswith("alert x -> (unset)")
+    for before in (old, ""):
+        assert str(changes(before, new, is_whole=True)).count("x" * 150) == 9
+    assert "hunter2" not in str(changes("", SECRETS, is_whole=True))
+    assert [one.text for one in changes("prometheus: {}", "")] == ["- prometheus  {}"]
 
 
 def test_secrets_come_back_unchanged_after_an_edit() -> None:

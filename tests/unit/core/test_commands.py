@@ -114,6 +114,7 @@ SAMPLES: list[Command] = [
     c.AnswerRevision(number=1, answer=PeerAnswer(notify=("chat",))),
     c.AcceptRevision(epoch=1, number=1, away=("c",), channels=("chat",), at_wall=WALL),
     c.EnactRevision(epoch=1, number=1, at_wall=WALL),
+    c.NotifyNewcomers(epoch=1, number=1, channels=("cy",), at_wall=WALL),
     c.RefuseRevision(epoch=1, number=1, reason="b cannot run it", at_wall=WALL),
     c.RecordPage(epoch=1, gen=1, page="pub", basis="1", feed_base="Shop/pub", row_ids={"title/A": "a"}),
     c.AddSwap(swap=Swap(id="1", rotation="web", person="bob", starts_wall=1.0, ends_wall=2.0), at_wall=WALL),

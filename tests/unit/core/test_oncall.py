@@ -14,7 +14,7 @@ from watchtower.core import oncall
 from watchtower.core.commands import AddSwap, EndSwap
 from watchtower.core.ledger.swaps import SWAPS_MAX, SWAPS_SINCE, add_swap, end_swap
 from watchtower.core.model import State
-from watchtower.core.rollout import channels_to_notify
+from watchtower.core.rerouting import channels_to_notify
 from watchtower.core.rotations import Swap
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError

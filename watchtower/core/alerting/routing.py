@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from watchtower.core import matching, oncall, schedules, selfcheck
 from watchtower.core.alerting.context import Context, per_pass, severity_now
-from watchtower.core.alerting.context import severity as severity_of
 from watchtower.core.alerts import Alert
 from watchtower.core.chaos.builtin import TEST_OUTAGE
+from watchtower.core.hours import Hours
 from watchtower.core.matching import Facts
 from watchtower.core.model import DRILL_PREFIX, Incident, Level, Notification, Severity
 from watchtower.core.priority import Priority, by_priority, causes_first, priority
@@ -52,6 +52,15 @@ class Audience(Struct, frozen=True, kw_only=True):
     def at_once(self) -> tuple[str, ...]:
         """The channels that get the first alert."""
         return tuple(recipient.channel for recipient in self.calls if recipient.after_s == 0)
+
+
+class Possible(Struct, frozen=True):
+    """A channel or rotation that is notified `during` some hours (empty: all) and `outside` others."""
+
+    name: str
+    after_s: float
+    during: tuple[Hours, ...]
+    outside: tuple[Hours, ...]
 
 
 class Trial(Struct, frozen=True, kw_only=True):
@@ -132,32 +141,38 @@ def fitting(
                 return
 
 
-def at_any_time(subject: str, level: Level, settings: Settings) -> set[tuple[str, float, object]]:
-    """Every channel that may be notified of `subject` at `level`, with its delay and its route's hours."""
-    return {
-        (person, recipient.after_s, (hours, recipient.channel))
-        for match, hours in _possible_matches(subject, level, settings)
+def at_any_time(found: Facts, settings: Settings, index: matching.Index) -> tuple[Possible, ...]:
+    """Everyone who may be notified of an incident with these facts."""
+    possible = (
+        Possible(recipient.channel, recipient.after_s, during, outside)
+        for match, during, outside in _possible_matches(found, settings, index)
         for recipient in _recipients(match, settings)
-        for person in oncall.people_of(recipient.channel, settings)
-    }
+    )
+    return tuple(dict.fromkeys(possible))
 
 
-def _possible_matches(subject: str, level: Level, settings: Settings) -> Iterator[tuple[_Match, object]]:
+def _possible_matches(
+    found: Facts, settings: Settings, index: matching.Index
+) -> Iterator[tuple[_Match, tuple[Hours, ...], tuple[Hours, ...]]]:
     """The rules that may apply, each with its own hours and those in which an earlier route replaces it."""
-    if fixed := _fixed(subject, settings):
-        yield fixed, ((), ())
+    if fixed := _fixed(found["service"], settings):
+        yield fixed, (), ()
         return
-    found = matching.facts(subject, level, severity_of(subject, level, settings), settings)
-    routes = [route for route in settings.routes if matching.fits(route.match, found)]
-    taken: tuple[object, ...] = ()
+    routes = [settings.routes[place] for place in index.fitting(found)]
+    taken: tuple[Hours, ...] = ()
     for route in routes:
-        yield _named("", route.notify, 0.0), (route.active, taken)
+        yield _named("", route.notify, 0.0), route.active, taken
         if not route.is_continued:
             if not route.active:
                 return
-            taken += (route.active,)
+            taken += route.active
     if all(route.active for route in routes):
-        yield _default(settings), ((), tuple(route.active for route in routes))
+        yield _default(settings), (), tuple(hours for route in routes for hours in route.active)
+
+
+def by_default(settings: Settings) -> tuple[str, ...]:
+    """The channels, rotations and escalations that are notified if no route matches."""
+    return _default(settings).notify
 
 
 def is_fit(route: Route, found: Facts, at_wall: float) -> bool:

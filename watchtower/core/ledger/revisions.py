@@ -11,10 +11,12 @@ from watchtower.core.ledger import outbox
 from watchtower.core.ledger.peers import DONE, Applied, majority, refuse
 from watchtower.core.model import AUTHOR_MAX, Level, Notice, NoticeKind, Notification, Severity, Stage, State
 from watchtower.core.revisions import (
+    DIFFERENCES_SINCE,
     LACKS_MAX,
     NOTIFIED_MAX,
     REVISIONS_SINCE,
     SUMMARY_MAX,
+    Handovers,
     Revision,
     RevisionStage,
     base_of,
@@ -22,6 +24,7 @@ from watchtower.core.revisions import (
     in_force,
     pending,
     to_answer,
+    with_newcomers,
 )
 
 APPLIED_KEPT: Final = 50
@@ -62,6 +65,13 @@ def propose(state: State, entry: c.Entry, command: c.ProposeRevision) -> Applied
         summary=command.summary[:SUMMARY_MAX],
         at_wall=command.at_wall,
     )
+    if state.gate >= DIFFERENCES_SINCE:
+        given = command.handovers
+        revision = replace(
+            revision,
+            local_hash=command.local_hash and command.local_hash[:_ID_MAX],
+            handovers=given and Handovers(given.text[:SUMMARY_MAX], given.newcomers[:NOTIFIED_MAX]),
+        )
     return replace(state, revisions=(*earlier, revision)), DONE
 
 
@@ -87,12 +97,31 @@ def accept(state: State, command: c.AcceptRevision) -> Applied:
     revision = replace(revision, stage=RevisionStage.ANNOUNCING, away=command.away)
     if not command.channels:
         return _decided(state, revision, RevisionStage.APPLIED, command.at_wall), DONE
+    # All count as missed until they are delivered, including those that a full outbox sheds.
+    revision = replace(revision, unnotified=command.channels)
+    return _with_notices(_put(state, revision), revision, command.channels, command.at_wall), DONE
+
+
+def notify_newcomers(state: State, command: c.NotifyNewcomers) -> Applied:
+    """Queue their notices, once."""
+    for revision, handovers in with_newcomers(state.revisions):
+        if revision.number == command.number:
+            told = replace(revision, handovers=replace(handovers, newcomers=()))
+            history = tuple(told if one is revision else one for one in state.revisions or ())
+            channels = tuple(name for name in handovers.newcomers if name in command.channels)
+            return _with_notices(replace(state, revisions=history), told, channels, command.at_wall), DONE
+    return state, refuse(_MOVED_ON)
+
+
+def _with_notices(state: State, revision: Revision, channels: tuple[str, ...], at_wall: float) -> State:
     what = "back to the local files" if revision.is_release else revision.summary
+    if revision.handovers:
+        what = f"{revision.handovers.text}; {what}"
     notice = Notice(
         level=Level.UP,
         reason=f"by {revision.by}: {what}" if what else f"by {revision.by}",
         since_wall=revision.at_wall,
-        at_wall=command.at_wall,
+        at_wall=at_wall,
         severity=Severity.INFO,
         step=revision.number,
     )
@@ -104,11 +133,9 @@ def accept(state: State, command: c.AcceptRevision) -> Applied:
             sender=state.lease.holder,
             notice=notice,
         )
-        for channel in command.channels
+        for channel in channels
     )
-    # All count as missed until they are delivered, including those that a full outbox sheds.
-    revision = replace(revision, unnotified=command.channels)
-    return outbox.enqueue(_put(state, revision), 0, revision.subject, drafts, command.at_wall), DONE
+    return outbox.enqueue(state, 0, revision.subject, drafts, at_wall)
 
 
 def enact(state: State, command: c.EnactRevision) -> Applied:

@@ -350,5 +350,6 @@ _EFFECTS: Final[dict[type, _Effect]] = {
     c.AnswerRevision: revisions.answer,
     c.AcceptRevision: _by_alerter(revisions.accept),
     c.EnactRevision: _by_alerter(revisions.enact),
+    c.NotifyNewcomers: _by_alerter(revisions.notify_newcomers),
     c.RefuseRevision: _by_alerter(revisions.reject),
 }

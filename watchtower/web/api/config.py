@@ -10,7 +10,7 @@ from typing import Final
 from aiohttp import web
 from msgspec import Struct
 
-from watchtower.core.editing import ChangeBody, Editor, Plan
+from watchtower.core.editing import ChangeBody, Difference, Editor, Plan
 from watchtower.core.formatting import to_datetime
 from watchtower.core.ledger.revisions import running_on
 from watchtower.core.revisions import Revision, RevisionStage, base_of, by_number, in_force
@@ -35,6 +35,7 @@ TEXT_BYTES_MAX: Final = 4_194_304
 ESCAPED_BYTES_MAX: Final = 4 * TEXT_BYTES_MAX
 """Holds the longest text as a form or as JSON escapes it."""
 _REVISION: Final = Param("revision", "By default the one in force.", Positive)
+_SINCE: Final = Param("since", "Compare with this revision; by default with what it replaced.", Positive)
 
 
 class ConfigText(Struct, frozen=True):
@@ -120,6 +121,15 @@ class ConfigApi(Resource):
         revision = self._revision(parse_number(request.match_info["number"], "number"))
         return _revision_doc(self._snapshot(), revision)
 
+    @route("GET", REVISIONS + "/{number}/diff", Scope.ADMIN, query=(_SINCE,), errors=(409,))
+    async def get_difference(self, request: web.Request) -> Difference:
+        """All that a revision changes, with its secrets masked."""
+        revision = self._not_refused(parse_number(request.match_info["number"], "number"))
+        since = request.query.get("since")
+        earlier = self._not_refused(parse_number(since, "since")) if since else None
+        with self.editor() as editor:
+            return await editor.difference(revision, earlier)
+
     async def plan(self, change: ChangeBody) -> Plan:
         """Check a change on every peer. Raises HttpError."""
         await self._validate(change)
@@ -156,6 +166,12 @@ class ConfigApi(Resource):
         revision = by_number(self._snapshot().state.revisions, number)
         if revision is None:
             raise NotFound(f"revision {number} is not in the history")
+        return revision
+
+    def _not_refused(self, number: int) -> Revision:
+        revision = self._revision(number)
+        if revision.stage is RevisionStage.REFUSED:
+            raise NotFound(f"revision {number} was refused: it changed nothing, and its text is not kept")
         return revision
 
     def _with_text(self, number: int) -> Revision:

@@ -10,7 +10,14 @@ from support.core.builders import PEERS, WALL, Book
 from watchtower.core import commands as c
 from watchtower.core.ledger.revisions import APPLIED_KEPT, REFUSED_KEPT, running_on
 from watchtower.core.model import Outcome
-from watchtower.core.revisions import REVISIONS_SINCE, PeerAnswer, base_of, in_force
+from watchtower.core.revisions import (
+    DIFFERENCES_SINCE,
+    REVISIONS_SINCE,
+    Handovers,
+    PeerAnswer,
+    base_of,
+    in_force,
+)
 
 PROPOSAL = c.ProposeRevision(id="1", base=0, text_hash="t", by="jane", summary="+ shop", at_wall=WALL)
 ACCEPT = c.AcceptRevision(epoch=2, number=1, away=(), channels=(), at_wall=WALL)
@@ -110,3 +117,21 @@ def test_refusals_do_not_displace_applied_revisions(book: Book) -> None:
         book.must("a", replace(PROPOSAL, id=str(number + 1), base=min(number, 60)))
     kept = [one.number for one in book.state.revisions or ()]
     assert kept == [*range(61 - APPLIED_KEPT, 61), *range(121 - REFUSED_KEPT, 122)]
+
+
+@pytest.mark.parametrize("version", [DIFFERENCES_SINCE - 1, DIFFERENCES_SINCE])
+def test_a_new_channel_is_told_once_after_the_switch(version: int) -> None:
+    """Before its command version, the state has no trace of that."""
+    book, is_known = Book(), version == DIFFERENCES_SINCE
+    for peer in PEERS:
+        book.must(peer, c.Join(boot_id="new", version="2", command_version=version, at_wall=WALL))
+    book.lease("a")
+    book.must("a", c.Gate(epoch=2, version=version))
+    book.must("b", replace(PROPOSAL, local_hash="l", handovers=Handovers("cy is on call", ("cy",))))
+    assert [key in msgspec.json.encode(book.state) for key in (b"local_hash", b"handovers")] == [is_known] * 2
+    tell = c.NotifyNewcomers(epoch=2, number=1, channels=("cy",), at_wall=WALL)
+    assert not book.do("a", tell).ok
+    answer(book)
+    book.must("a", ACCEPT)
+    assert [book.do("a", tell).ok for _ in range(2)] == [is_known, False]
+    assert [one.channel for one in book.state.notifications.values()] == ["cy"] * is_known

@@ -1,0 +1,60 @@
+"""The part of an audit that needs the configuration, as a peer hands it to `watchtower audit`. Pure.
+
+The search for pairs is left to the command, because it can take a peer's memory.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from watchtower.audit.evidence import Evidence, proofs_of
+from watchtower.audit.findings import Failed, Finding, Gap, Outcome, Passed, Proof
+from watchtower.audit.report import day_of, judge
+from watchtower.core.dependency_map import DependencyMap, map_of
+from watchtower.core.model import State
+from watchtower.core.parts import AcceptedRisk, Part
+from watchtower.core.settings import Settings
+
+
+class Judged(Struct, frozen=True, kw_only=True):
+    """The map, and the outcomes of the rules by their type."""
+
+    parts: list[Part]
+    accepted: tuple[AcceptedRisk, ...]
+    proofs: dict[str, Proof]
+    failing_over: frozenset[str]
+    findings: list[Finding]
+    gaps: list[Gap]
+    passed: list[Passed]
+    failed: list[Failed]
+
+    @property
+    def outcomes(self) -> list[Outcome]:
+        """Of all types."""
+        return [*self.findings, *self.gaps, *self.passed, *self.failed]
+
+    def evidence(self, now_wall: float) -> Evidence:
+        """Enough to judge pairs of failures."""
+        return Evidence(
+            map=DependencyMap(self.parts),
+            today=day_of(now_wall),
+            proofs=self.proofs,
+            failing_over=self.failing_over,
+        )
+
+
+def judged(settings: Settings, state: State, now_wall: float) -> Judged:
+    """Apply the rules, with the experiments in the ledger."""
+    proofs = proofs_of(state.runs or (), settings)
+    evidence = Evidence(map=map_of(settings), settings=settings, today=day_of(now_wall), proofs=proofs)
+    parts, outcomes = list(evidence.map.parts.values()), list(judge(evidence, now_wall))
+    return Judged(
+        parts=parts,
+        accepted=settings.audit.accepted,
+        proofs=proofs,
+        failing_over=frozenset(part.name for part in parts if evidence.demands_failover(part)),
+        findings=[one for one in outcomes if isinstance(one, Finding)],
+        gaps=[one for one in outcomes if isinstance(one, Gap)],
+        passed=[one for one in outcomes if isinstance(one, Passed)],
+        failed=[one for one in outcomes if isinstance(one, Failed)],
+    )

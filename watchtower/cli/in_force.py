@@ -1,0 +1,153 @@
+"""Asks the peers about the configuration in force, or says that a command reads only a file.
+
+The peers send answers, never the text. So nothing of theirs is expanded, probed or run here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+from typing import Final, TypeVar
+
+import click
+import msgspec
+from click.core import ParameterSource
+
+from watchtower.cli.client import Client, NoAnswerError, Peers, RefusedError, failure_text
+from watchtower.cli.options import DEFAULT_CONFIG
+from watchtower.cli.output import note
+from watchtower.core.outline import Outline, key_hash
+from watchtower.core.secret import Secret
+from watchtower.core.settings import Settings
+from watchtower.errors import ConfigError
+
+_CONFIG: Final = "/api/v1/config"
+_OUTLINE_TIMEOUT_S: Final = 2.0
+_ANSWER_TIMEOUT_S: Final = 60.0
+_T = TypeVar("_T")
+
+
+def is_typed(parameter: str) -> bool:
+    """Whether an option is on the command line, and not a default or a variable."""
+    return click.get_current_context().get_parameter_source(parameter) is ParameterSource.COMMANDLINE
+
+
+class InForce:
+    """One command's questions to the peers. `why_not` is the reason for an answer of None."""
+
+    def __init__(self, client: Client, peers: Peers | None = None, *, ping_key: Secret | None = None) -> None:
+        self._ping_key = ping_key
+        self._client = client
+        self._is_refused = False
+        self._peers = peers or Peers(())
+        self.why_not = "--url asks a peer for that"
+
+    @cached_property
+    def outline(self) -> Outline | None:
+        """From the first peer that runs the configuration in force."""
+        try:
+            access = self._client.settings
+            if not self._peers.urls and not self._client.names_peers:
+                return None
+            peers = self._peers if self._peers.urls else self._client.peers("admin", "write", "read")
+        except (ConfigError, click.UsageError):
+            if self._client.urls:
+                raise
+            self.why_not = "the peers cannot be asked with this file and token"
+            return None
+        found = self._converted(lambda: self._get_outline(peers), Outline)
+        if found and access and found.cluster != access.cluster.name:
+            self.why_not = f"the peer that answers belongs to cluster {found.cluster}"
+            return None
+        return found
+
+    def unless_draft(self) -> Outline | None:
+        """The outline, unless the file is meant: it is named, or files are what the peers run."""
+        if is_typed("urls") or self._client.file is None:
+            return self.outline
+        if is_typed("config_path"):
+            return None
+        if self.outline and not self.outline.revision:
+            self.why_not = "each peer runs its own file, and --url asks one"
+            return None
+        return self.outline
+
+    def answer(self, path: str, kind: type[_T], body: object = None) -> _T | None:
+        """From the peer that gave the outline. Raises ConfigError if the question is wrong."""
+        found = self._converted(lambda: self._ask(f"{_CONFIG}/{path}", body), kind)
+        if found is not None:
+            self.note_source(". --config FILE examines a file")
+        return found
+
+    def file_instead(self) -> Path:
+        """What to read without an answer. Raises ConfigError if the user meant only the peers."""
+        if self._client.urls and (is_typed("urls") or self._client.file is None):
+            raise ConfigError(self.why_not)
+        return self._client.file or Path(DEFAULT_CONFIG)
+
+    def note_source(self, hint: str = "") -> None:
+        """Say whose configuration the output is about."""
+        if one := self.outline:
+            what = f"revision {one.revision}" if one.revision else "the file"
+            doubt = "" if one.quorum else "; it has no quorum, so there may be a newer revision"
+            note(f"this is about {what} that peer {one.peer} runs{doubt}{hint}")
+
+    def local_experiments(self) -> Settings | None:
+        """The settings on this machine, the only ones whose actions are run. Says if the peers' differ."""
+        local = self._client.file_settings
+        if local and self.outline and self.outline.config_hash != local.config_hash:
+            other = f"revision {self.outline.revision}" if self.outline.revision else "another file"
+            note(f"experiments are read only from the file on this machine, but the peers run {other}")
+        elif local and self._is_refused:  # without any answer, the command itself fails
+            note(f"experiments are read only from the file on this machine; {self.why_not}")
+        return local
+
+    def timezone(self) -> str:
+        """`alerting.timezone`, for times that name no zone."""
+        if self.outline:
+            return self.outline.timezone
+        access = self._client.settings
+        zone = access.alerting.timezone if access else "UTC"
+        note(
+            f"a time without a zone is in {zone}{', read only from the file' * bool(access)}; {self.why_not}"
+        )
+        return zone
+
+    def _get_outline(self, peers: Peers) -> object:
+        key = self._ping_key
+        path = f"{_CONFIG}/outline" + (f"?ping_key_sha256={key_hash(key)}" if key else "")
+        self._peers = peers
+        try:
+            return peers.get(path, timeout_s=_OUTLINE_TIMEOUT_S)
+        except RefusedError as error:
+            if error.status == 401:  # an outdated file has a revoked token, but reading may need none
+                self._peers = self._client.reader
+                with suppress(NoAnswerError):
+                    return self._peers.get(path, timeout_s=_OUTLINE_TIMEOUT_S)
+            raise
+
+    def _ask(self, path: str, body: object) -> object:
+        if body is None:
+            return self._peers.only(self._peers.urls[0]).get(path, timeout_s=_ANSWER_TIMEOUT_S)
+        try:
+            return self._peers.post(path, body, timeout_s=_ANSWER_TIMEOUT_S)
+        except RefusedError as error:
+            if error.status == 400:
+                raise ConfigError(str(error)) from None
+            raise
+
+    def _converted(self, ask: Callable[[], object], kind: type[_T]) -> _T | None:
+        try:
+            return msgspec.convert(ask(), kind)
+        except NoAnswerError as error:
+            status = error.status if isinstance(error, RefusedError) else 0
+            self.why_not, self._is_refused = failure_text(error), bool(status)
+            if status == 404:
+                self.why_not = "the peers run an earlier release, which cannot be asked"
+            elif status in (401, 403):
+                self.why_not = f"the peers want another token in --token or WATCHTOWER_TOKEN ({error})"
+        except msgspec.ValidationError:
+            self.why_not = "the answer of the peer is not understood"
+        return None
