@@ -51,6 +51,7 @@ def agent(address: str, listen: str | None, config_path: Path, *, print_key: boo
         click.echo("\n".join(key.reveal() for key in agent_keys(settings.cluster, host, port)))
         return
     log_to_stderr("info", "auto")
+    _LOG.info("this agent reads only %s: no revision changes what it runs", config_path)
     asyncio.run(_serve(Agent(own, direct_fault), settings.cluster, *endpoint, ", ".join(own)))
 
 
