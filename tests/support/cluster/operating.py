@@ -13,12 +13,14 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
 from support.cli.commands import FOREIGN
-from support.cluster.processes import Cluster, wait_for
+from support.cluster.processes import BUSY_FACTOR, Cluster, wait_for
 from support.ports import free_ports
 
 SERVICES = "web: {{url: {url}, interval: 1s, timeout: 1s}}"
@@ -87,20 +89,33 @@ class Operated(Cluster):
         doc = self.get(peer, "/readyz")
         return str(doc["body"]) if isinstance(doc, dict) and "body" in doc else ""
 
-    def verb(self, *arguments: str, peer: str = "a", name: bool = False) -> subprocess.CompletedProcess[str]:
-        """`watchtower ARGUMENTS --config FILE` on the host of `peer`; with `--peer` when `name`."""
+    @contextmanager
+    def begin(self, *arguments: str, peer: str = "a", name: bool = False) -> Iterator[subprocess.Popen[str]]:
+        """`watchtower ARGUMENTS --config FILE` on the host of `peer`; with `--peer` when `name`.
+
+        It is killed at the end of the block.
+        """
         environ = {key: value for key, value in os.environ.items() if key not in FOREIGN}
         environ |= {"WT_HTTP": f"{self.host[peer]}:{self.http[peer]}", "WT_DISK": str(self.disk(peer))}
         who = ["--peer", peer] if name else []
-        return subprocess.run(
+        with subprocess.Popen(
             [sys.executable, "-m", "watchtower", *arguments, "--config", str(self.file(peer)), *who],
             env=environ,
             stdin=subprocess.DEVNULL,
-            capture_output=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
             text=True,
-            timeout=60,
-            check=False,
-        )
+        ) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
+
+    def verb(self, *arguments: str, peer: str = "a", name: bool = False) -> subprocess.CompletedProcess[str]:
+        """As `begin`, but to its end."""
+        with self.begin(*arguments, peer=peer, name=name) as process:
+            printed = process.communicate(timeout=60 * BUSY_FACTOR)
+        return subprocess.CompletedProcess(process.args, process.returncode, *printed)
 
     def must(self, *arguments: str, peer: str = "a", name: bool = False) -> str:
         """What the verb prints, having succeeded."""
