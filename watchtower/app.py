@@ -218,6 +218,7 @@ def build(
 
     def start_tasks() -> None:
         tasks.restarted("following revisions", follower.run)
+        tasks.restarted("copying earlier revisions", lambda: revisions.copy_history(follower.changed))
         tasks.restarted("the watchdog", watchdog.run, PING_RETRY_S)
         tasks.restarted("reading from AWS", poller.run)
         tasks.restarted("the scheduled audit", audits, AUDIT_RETRY_S)

@@ -111,6 +111,8 @@ class RevisionFollower:
         self._switching = asyncio.Lock()
         self._accepted: tuple[str, str | None, Settings] | None = None
         self._asked: tuple[str, float] = ("", 0.0)
+        self.changed = asyncio.Event()
+        """Set whenever the loop is woken, for `Revisions.copy_history`, which must not delay a switch."""
         self.text = start.text
         self.running = RunningRevision(number=0 if start.text is None else start.current.number)
         self._note_trouble(start.trouble)
@@ -121,6 +123,7 @@ class RevisionFollower:
         if state.revisions is not self._seen[0] or self._cluster.session != self._seen[1]:
             self._seen = (state.revisions, self._cluster.session)
             self._wake.set()
+            self.changed.set()
 
     @property
     def has_ledger(self) -> bool:

@@ -12,6 +12,7 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from watchtower.clock import wait_event
 from watchtower.cluster.calls import Calls
 from watchtower.cluster.disk import reason
 from watchtower.cluster.frames import CALL_BYTES_MAX
@@ -32,6 +33,7 @@ from watchtower.core.revisions import (
     SUMMARY_MAX,
     Handovers,
     Revision,
+    RevisionStage,
     by_id,
     in_force,
 )
@@ -54,6 +56,7 @@ CHECK_TIMEOUT_S: Final = 30.0
 TRY_TIMEOUT_S: Final = 50.0
 PROPOSE_FOR_S: Final = 10.0
 RETRY_S: Final = 0.5
+COPY_EVERY_S: Final = 300.0
 _WITHDRAWN_KEPT: Final = 100
 
 
@@ -224,6 +227,35 @@ class Revisions:
     async def prune(self, kept: Collection[str]) -> None:
         """Remove the stored texts with other hashes."""
         await asyncio.to_thread(self._store.prune, {*kept, *dict(self._offered)})
+
+    async def copy_history(self, changed: asyncio.Event) -> None:
+        """Fetch the texts of applied revisions that this peer has missed, until cancelled.
+
+        Otherwise none could be rolled back to once the peers that accepted it have been replaced.
+        """
+        await changed.wait()
+        wait_s = RETRY_S
+        while True:
+            changed.clear()
+            wait_s = COPY_EVERY_S if await self._copy_missing() else min(2 * wait_s, COPY_EVERY_S)
+            if await wait_event(changed, wait_s):
+                wait_s = RETRY_S
+
+    async def _copy_missing(self) -> bool:
+        """False if one is still missing. After a restore, no peer has the earlier ones."""
+        proposers = {
+            one.text_hash: one.peer
+            for one in reversed(self._cluster.state.revisions or ())
+            if one.stage is RevisionStage.APPLIED and not one.is_release
+        }
+        if not proposers or not self._cluster.session:
+            return True
+        with suppress(OSError):  # the follower reports a disk that fails
+            for text_hash in await asyncio.to_thread(self._store.missing, proposers):
+                with suppress(ConfigError):
+                    await self.keep(await self._fetch(text_hash, proposers[text_hash]))
+            return not await asyncio.to_thread(self._store.missing, proposers)
+        return False
 
     def _record(self, current: Current, text: str | None) -> tuple[Current, tuple[str, ...]]:
         edits: tuple[str, ...] = ()

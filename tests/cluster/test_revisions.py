@@ -303,6 +303,23 @@ def test_a_peer_that_cannot_run_its_revision_any_more_starts_and_says_why(cluste
     cluster.write(*PEERS)
 
 
+def test_earlier_revisions_outlast_the_hosts_that_accepted_them(cluster: Revised) -> None:
+    """Each host in turn is replaced by one that never runs the earlier revision."""
+    text = cluster.text_with("earlier")
+    earlier = cluster.apply(text)
+    cluster.apply(cluster.text_with("later"))
+    for peer in PEERS:
+        cluster.stop(peer)
+        cluster.wipe(peer)
+        cluster.start(peer)
+        cluster.wait_well()
+        wait_for(
+            (cluster.texts(peer) / f"{hash_of_text(text.encode())}.yaml").exists, 20, f"a copy at {peer}"
+        )
+    cluster.must("config", "rollback", str(earlier), "--yes")
+    cluster.wait_verdict("earlier", "up")
+
+
 def test_a_revoked_token_stays_out_of_a_replaced_host(cluster: Revised) -> None:
     """Its stream ends. Then c is wiped: alone, unable to run the revision, and restarted without a quorum."""
     old, new = "left-the-company-0123456789", "joined-the-company-0123456789"

@@ -64,6 +64,11 @@ class TextStore:
         text = self._read(f"{text_hash}.yaml") if _HASH.fullmatch(text_hash) else None
         return text if text is not None and hash_of_text(text) == text_hash else None
 
+    def missing(self, hashes: Collection[str]) -> list[str]:
+        """Those without a file. No text is read. Raises OSError."""
+        present = {file.stem for file in self.path.glob("*.yaml")}
+        return [one for one in hashes if one not in present]
+
     def keep(self, text: bytes) -> str:
         """Store a text durably and return its hash. Raises OSError."""
         text_hash = hash_of_text(text)
