@@ -35,6 +35,7 @@ from watchtower.config.masking import parsed
 from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.schema import json_schema
 from watchtower.config.sources import REVISION, normalized
+from watchtower.core.access_rules import NO_LEDGER
 from watchtower.core.formatting import clean
 from watchtower.core.values import NAME
 from watchtower.errors import ConfigError
@@ -279,7 +280,7 @@ def _outcome(peers: Peers, revision: dict[str, Any]) -> dict[str, Any]:
         try:
             revision = peers.get(f"{REVISIONS}/{revision['number']}")
         except NoAnswerError as error:
-            if isinstance(error, RefusedError) and error.status in (401, 403):
+            if isinstance(error, RefusedError) and error.status in (401, 403) and str(error) != NO_LEDGER:
                 click.echo("The token that you used is not valid in the new configuration.", err=True)
                 return revision | {"stage": "applied", "running_on": [], "waiting_for": []}
     if revision["stage"] not in ("applied", "refused"):

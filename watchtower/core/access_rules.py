@@ -17,6 +17,10 @@ from msgspec.structs import replace
 from watchtower.core.secret import Secret
 from watchtower.core.settings import HttpSettings, Settings, Token
 
+NO_LEDGER: Final = (
+    "this peer accepts no token until it has the cluster's state, which says which ones are revoked: ask "
+    "another peer, or run `watchtower cluster token` on its host"
+)
 HOST_TOKEN_PREFIX: Final = "host-"  # noqa: S105 - only tells the peer when to look for one
 
 

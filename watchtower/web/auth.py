@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 
 from aiohttp import web
 
-from watchtower.core.access_rules import HOST_TOKEN_PREFIX, HostToken, Knowledge
+from watchtower.core.access_rules import HOST_TOKEN_PREFIX, NO_LEDGER, HostToken, Knowledge
 from watchtower.core.formatting import clean
 from watchtower.core.model import AUTHOR_MAX
 from watchtower.core.secret import Secret
@@ -33,10 +33,6 @@ PERSON: Final = web.RequestKey("person", str)
 """The user name that a trusted proxy sent, or ""."""
 RULES_WITHIN_S: Final = 3.0
 """How long a request waits for rules that are on their way. Commands give a read 4 s."""
-NO_LEDGER: Final = (
-    "this peer accepts no token until it has the cluster's state, which says which ones are revoked: ask "
-    "another peer, or run `watchtower cluster token` on its host"
-)
 _RULES_STEP_S: Final = 0.02
 _COOKIE_MAX: Final = 512
 _PORTS: Final = {"http": 80, "https": 443}

@@ -19,6 +19,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from watchtower.core import action_links, risk
+from watchtower.core.access_rules import NO_LEDGER
 from watchtower.core.alerting import routing
 from watchtower.core.archive import Selection
 from watchtower.core.chaos.runs import deciding_runs
@@ -59,7 +60,7 @@ from watchtower.web.api.silences import (
     window_docs,
 )
 from watchtower.web.api.status import StatusCache, freshness
-from watchtower.web.auth import FOREIGN_PAGE, NO_LEDGER, Access, Denied, Scope, author
+from watchtower.web.auth import FOREIGN_PAGE, Access, Denied, Scope, author
 from watchtower.web.overview import cause, headline, overview
 from watchtower.web.routes import (
     NAME,
@@ -367,7 +368,11 @@ class Login:
             await self._access.prepare(request, presented.strip())
             cookie = self._access.log_in(presented.strip())
         if cookie is None:
-            why = "Unknown token." if self._access.has_ledger else f"{NO_LEDGER.capitalize()}."
+            why = (
+                "Unknown token."
+                if self._access.has_ledger
+                else NO_LEDGER.capitalize().replace("`", '"') + "."
+            )
             return self._templates.page("login.html", request, status=401, refused=why, next_path=next_path)
         response = self._templates.redirect(next_path)
         self._access.set_cookie(request, response, cookie)
