@@ -224,3 +224,11 @@ def test_a_restore_does_not_mix_two_versions_of_an_experiment(host, expected, ke
     assert list(host.load(text).chaos) == ["flag"]
     start = started(host, restored(mask_for_backup(text, "salt"), "salt", LOCAL + entry % "db", text.__eq__))
     assert (start.trouble, list(start.settings.chaos)) == ("", kept)
+
+
+@pytest.mark.parametrize(("more", "code"), [("", 0), ("  typo: {urll: x}\n", 1)])
+def test_check_takes_what_config_show_prints(host, more, code) -> None:
+    """As `apply` does, unless it has other errors."""
+    host.path.write_text(mask(LOCAL) + more)
+    done = in_process("check", cwd=host.path.parent)
+    assert (done.returncode, "a peer must not start with it" in done.stdout) == (code, not code)

@@ -54,6 +54,7 @@ def check_placeholders(sources: Sources, tree: Table, content: dict[str, Any], f
             fix += "; until then what needs it is paused"
         is_tolerated = not (is_needed and path[0] in _FOR_ALERTS)
         faults.at(path, InvalidValue(IS_PLACEHOLDER, fix), is_tolerated=is_tolerated)
+        faults.drop(path)
 
 
 def _leave_out(path: KeyPath, content: dict[str, Any]) -> bool:

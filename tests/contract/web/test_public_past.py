@@ -212,6 +212,18 @@ def test_announced_maintenance_goes_on_under_a_new_name(site: Site) -> None:
     assert (site.feed(), muting.muted_if_down(rules, site.snap.settings)) == (feed, ["europe"])
 
 
+def test_maintenance_for_ever_is_shown(site: Site) -> None:
+    """Its end is beyond the dates of the API."""
+    site.configure(work=(-60, 7_000 * 365 * DAY_S))
+
+    async def page() -> str:
+        async with serving(site) as (_, http), http.get("/silences") as answer:
+            return await answer.text()
+
+    assert "until further notice" in asyncio.run(page())
+    assert list(site.feed().values()) == ["Planned maintenance: API"]
+
+
 def test_the_longest_page_is_recorded_in_parts(site: Site) -> None:
     """Each fits into an entry of the log."""
     rows = {f"eu{n}": f"Region {n}" for n in range(2_000)}
