@@ -37,6 +37,7 @@ from watchtower.core.chaos.runs import active_run
 from watchtower.core.model import State
 from watchtower.core.settings import Settings
 from watchtower.core.status import Clock, Snapshot
+from watchtower.doctor.examiner import PeerExaminer
 from watchtower.editor import ConfigEditor
 from watchtower.history.shared import SharedHistory, without_history
 from watchtower.history.store import History, NoHistory
@@ -274,6 +275,7 @@ def _control(
         undrain=peer.undrain,
         share_history=shared.answer,
         editor=ConfigEditor(peer.settings().me, lambda: cluster.state, peer.snapshot, revisions),
+        examiner=PeerExaminer(peer.settings(), lambda: replace(peer.snapshot(), revision=follower.running)),
         audit=audit_on_request,
         can_mention=is_slack,
     )

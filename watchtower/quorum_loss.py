@@ -384,13 +384,13 @@ class OtherPeers:
         others = [peer for peer in settings.cluster.peers if peer.name != settings.me]
         if not others:
             return {}
-        async with self._session(*others, sockets=_small_packet_socket) as session:
+        async with self._session(*others, sockets=small_packet_socket) as session:
             answers = await asyncio.gather(*(_query(session, peer) for peer in others))
         return {peer.name: answer for peer, answer in zip(others, answers, strict=True) if answer is not None}
 
     async def ask_patiently(self, peer: PeerSettings) -> QuorumDoc | None:
         """The valid response of one peer, if it arrives within SLOW_TIMEOUT_S."""
-        async with self._session(peer, sockets=_small_packet_socket, timeout_s=SLOW_TIMEOUT_S) as session:
+        async with self._session(peer, sockets=small_packet_socket, timeout_s=SLOW_TIMEOUT_S) as session:
             return await _query(session, peer)
 
     async def unanswered_when_large(self, settings: Settings) -> frozenset[str]:
@@ -409,7 +409,7 @@ class OtherPeers:
                 session.post(url, data=token, allow_redirects=False) as response,
             ):
                 is_reply = response.status == 200 and response.headers.get("X-Watchtower-Peer") == peer.name
-                return await _body(response) if is_reply else b""
+                return await read_body(response) if is_reply else b""
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError):
             return b""
 
@@ -433,7 +433,7 @@ async def _query(session: aiohttp.ClientSession, peer: PeerSettings) -> QuorumDo
         async with session.get(url, allow_redirects=False) as response:
             if response.headers.get("X-Watchtower-Peer") != peer.name:
                 return None
-            doc = msgspec.json.decode(await _body(response), type=QuorumDoc)
+            doc = msgspec.json.decode(await read_body(response), type=QuorumDoc)
             return doc if doc.status == _STATUS.get(response.status) else None
     except (aiohttp.ClientError, TimeoutError, OSError, ValueError, RecursionError):
         return None
@@ -445,20 +445,21 @@ async def _times_out_when_large(session: aiohttp.ClientSession, peer: PeerSettin
     url = f"{peer.http_url.rstrip('/')}/quorum?padding=1"
     try:
         async with session.get(url, headers=padding, allow_redirects=False) as response:
-            await _body(response)
+            await read_body(response)
     except (aiohttp.ClientError, OSError, ValueError) as error:
         return isinstance(error, TimeoutError)
     return False
 
 
-def _small_packet_socket(address: aiohttp.AddrInfoType) -> socket.socket:
+def small_packet_socket(address: aiohttp.AddrInfoType) -> socket.socket:
+    """For aiohttp: a socket whose packets pass where large ones are lost."""
     family, kind, protocol, _, _ = address
     made = socket.socket(family, kind, protocol)
     limit_segments(made, SMALL_SEGMENT_BYTES)
     return made
 
 
-async def _body(response: aiohttp.ClientResponse) -> bytes:
+async def read_body(response: aiohttp.ClientResponse) -> bytes:
     """Read the body. Raises ValueError beyond ANSWER_BYTES_MAX."""
     body = bytearray()
     async for part in response.content.iter_any():

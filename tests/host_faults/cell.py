@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 import traceback
+from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
 
@@ -38,8 +39,15 @@ def refusal(cell: Cell) -> str:
 
 def run(cell: Cell, folder: Path, *, is_quick: bool) -> Result:
     """Run the cell. The folder gets the peers' logs, and `seen.txt` with every message and ping."""
+    if not run_in_namespaces(folder, "host_faults.cell", cell.name, "quick" if is_quick else "whole"):
+        return Result(violations=["the cell did not run to its end"])
+    return Result(**json.loads((folder / "result.json").read_text()))
+
+
+def run_in_namespaces(folder: Path, module: str, *arguments: str) -> bool:
+    """Whether the module has run to its end, with the new `folder` at FOLDER. It prints to `seen.txt`."""
     folder.mkdir(parents=True)
-    program = [sys.executable, "-m", "host_faults.cell", cell.name, "quick" if is_quick else "whole"]
+    program = [sys.executable, "-m", module, *arguments]
     environ = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
     environ |= {"PYTHONPATH": str(TESTS), "PATH": f"{os.environ['PATH']}:/usr/sbin"}
     command = [*_UNSHARE, "sh", "-c", _PREPARE, str(folder), *program]
@@ -47,8 +55,8 @@ def run(cell: Cell, folder: Path, *, is_quick: bool) -> Result:
         try:
             subprocess.run(command, env=environ, stdout=seen, stderr=seen, timeout=TIMEOUT_S, check=True)
         except subprocess.SubprocessError:
-            return Result(violations=["the cell did not run to its end"])
-    return Result(**json.loads((folder / "result.json").read_text()))
+            return False
+    return True
 
 
 def _run_inside(cell: Cell, *, is_quick: bool) -> None:
@@ -89,11 +97,15 @@ def _write(line: str) -> None:
     os.write(sys.stdout.fileno(), f"{line}\n".encode())
 
 
-if __name__ == "__main__":
-    # No orderly exit, which could wait for what hangs: the end of the namespaces ends everything.
+def run_to_exit(work: Callable[[], None]) -> None:
+    """No orderly exit, which could wait for what hangs: the end of the namespaces ends everything."""
     try:
-        _run_inside(CELLS[sys.argv[1]], is_quick=sys.argv[2] != "whole")
+        work()
     except Exception:  # noqa: BLE001 - whatever it is, the process must end
         traceback.print_exc()
         os._exit(1)
     os._exit(0)
+
+
+if __name__ == "__main__":
+    run_to_exit(lambda: _run_inside(CELLS[sys.argv[1]], is_quick=sys.argv[2] != "whole"))

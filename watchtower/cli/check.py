@@ -6,24 +6,17 @@ The warnings come from lint.py. The tests of `--connect` change nothing, and onl
 from __future__ import annotations
 
 import asyncio
-import errno
 import math
 import os
 import secrets
-import socket
 import time
-from collections.abc import Awaitable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 import click
-from msgspec import Struct
-from msgspec.structs import asdict
 
-from watchtower.aws.readings import read_once
 from watchtower.cli import lint
-from watchtower.cli.client import network_error_text
 from watchtower.cli.heartbeat import schedule_text
 from watchtower.cli.options import config_option, json_option, peer_option
 from watchtower.cli.output import Cell, Row, print_json, print_table
@@ -34,31 +27,22 @@ from watchtower.config.masking import InvalidConfig
 from watchtower.config.tolerated import IS_PLACEHOLDER
 from watchtower.core.alerting import mentions, routing
 from watchtower.core.commands import Answer, Command
-from watchtower.core.formatting import duration_text, listed, plural
+from watchtower.core.examination import Tried
+from watchtower.core.formatting import duration_text, plural
 from watchtower.core.settings import Channel, Service, Settings
 from watchtower.core.targets import HeartbeatTarget
+from watchtower.doctor.trials import Trials
 from watchtower.errors import ConfigError
 from watchtower.host_file import HostFile
 from watchtower.notify import channels
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.recorder import Trace
 from watchtower.notify.transport import ThreadTransport
-from watchtower.outbound.sockets import NEXT_ADDRESS_AFTER_S
 
 SERVICES_SHOWN_MAX: Final = 200
 KINDS_SHOWN_MAX: Final = 4
 PAUSED_SHOWN_MAX: Final = 50
-TIMEOUT_S: Final = 4.0
-CONCURRENCY: Final = 20
 _RESULTS: Final = {True: Cell("ok", "good"), False: Cell("failed", "bad"), None: Cell("unknown", "warn")}
-
-
-class Outcome(Struct, frozen=True):
-    """The result of one test. `ok` is None if it cannot be determined from this machine."""
-
-    what: str
-    ok: bool | None
-    text: str
 
 
 @click.command
@@ -96,7 +80,7 @@ def check(*, config_path: Path, peer: str | None, connect: bool, send: bool, as_
     loads = estimate.loads(settings)
     warnings = lint.host_warnings(settings, loads) + lint.warnings(settings)
     if as_json:
-        tests = [asdict(outcome) for outcome in outcomes]
+        tests = [{"what": one.what, "ok": one.ok, "text": one.text} for one in outcomes]
         print_json({"ok": is_ok, **_document(settings, loads), "warnings": warnings, "findings": tests})
     else:
         click.echo(
@@ -308,102 +292,23 @@ def _rate(per_s: float) -> str:
 # Tests from this machine
 
 
-async def _run_tests(settings: Settings, me: str, *, connect: bool, send: bool) -> list[Outcome]:
+async def _run_tests(settings: Settings, me: str, *, connect: bool, send: bool) -> list[Tried]:
     """Run the tests as peer `me`, which is "" on other machines. The channels have been validated."""
     outcomes = []
     if connect:
-        outcomes += await _gather(_peer_tests(settings, me))
-        by_host: dict[str, list[str]] = {}
-        for service in settings.services.values():
-            if host := service.target.hostname():
-                by_host.setdefault(host, []).append(service.name)
-        outcomes += await _gather([_test_resolve(host, names) for host, names in by_host.items()])
-        outcomes += await _test_aws(settings, me)
+        trials = Trials(settings, me)
+        if me in settings.cluster.peer_names:
+            await trials.listen()
+        await trials.run(settings.services.values())
+        outcomes += trials.done
     for name, channel in settings.channels.items():
-        outcomes.append(Outcome(f"channel {name}", True, f"{channel.schema}:// is usable"))
+        outcomes.append(Tried(f"channel {name}", True, f"{channel.schema}:// is usable"))
     if send:
         outcomes += await send_test_messages(settings)
     return outcomes
 
 
-async def _gather(tests: Iterable[Awaitable[Outcome]]) -> list[Outcome]:
-    semaphore = asyncio.Semaphore(CONCURRENCY)
-
-    async def limited(test: Awaitable[Outcome]) -> Outcome:
-        async with semaphore:
-            return await test
-
-    return await asyncio.gather(*map(limited, tests))
-
-
-def _peer_tests(settings: Settings, me: str) -> Iterator[Awaitable[Outcome]]:
-    for peer in settings.cluster.peers:
-        raft, http = f"peer {peer.name} raft", f"peer {peer.name} http"
-        if peer.name == me:
-            yield _test_bind(f"{raft} (this machine)", peer.raft_host, peer.raft_port)
-            yield _test_bind(f"{http} (this machine)", settings.http.listen_host, settings.http.listen_port)
-        else:
-            url = urlsplit(peer.http_url)
-            yield _test_connect(raft, peer.raft_host, peer.raft_port)
-            yield _test_connect(http, url.hostname or "", url.port or (443 if url.scheme == "https" else 80))
-
-
-async def _test_bind(what: str, host: str, port: int) -> Outcome:
-    try:
-        infos = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        with socket.socket(infos[0][0], socket.SOCK_STREAM) as sock:
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            sock.bind(infos[0][4])
-    except OSError as error:
-        if error.errno == errno.EADDRINUSE:
-            return Outcome(what, None, f"port {port} is in use (by this peer, if it is running)")
-        return Outcome(what, False, f"cannot listen on {host}:{port}: {network_error_text(error, TIMEOUT_S)}")
-    return Outcome(what, True, f"can listen on {host}:{port}")
-
-
-async def _test_connect(what: str, host: str, port: int) -> Outcome:
-    """A refused connection is not a failure, because it shows that the host is reachable."""
-    try:
-        async with asyncio.timeout(TIMEOUT_S):
-            _, writer = await asyncio.open_connection(host, port, happy_eyeballs_delay=NEXT_ADDRESS_AFTER_S)
-    except ConnectionRefusedError:
-        return Outcome(
-            what, None, f"{host}:{port} refused the connection: reachable, but the peer is not running"
-        )
-    except (OSError, TimeoutError) as error:
-        return Outcome(what, False, f"{host}:{port}: {network_error_text(error, TIMEOUT_S)}")
-    writer.close()
-    return Outcome(what, True, f"{host}:{port} accepts connections")
-
-
-async def _test_resolve(host: str, services: list[str]) -> Outcome:
-    shown = listed(services, 3)
-    try:
-        async with asyncio.timeout(TIMEOUT_S):
-            infos = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError, TimeoutError) as error:
-        return Outcome(f"name {host}", False, f"{network_error_text(error, TIMEOUT_S)} (for {shown})")
-    addresses = sorted({str(entry[4][0]) for entry in infos})
-    return Outcome(f"name {host}", True, f"{', '.join(addresses[:4])} (for {shown})")
-
-
-async def _test_aws(settings: Settings, me: str) -> list[Outcome]:
-    """Make the calls that this host makes when it is the alerter."""
-    keys = {name: key for name, one in settings.services.items() if (key := one.target.aws_record())}
-    if not keys:
-        return []
-    readings = await read_once(sorted(set(keys.values())), SystemClock())
-    by_error: dict[str, list[str]] = {}
-    for name, key in keys.items():
-        by_error.setdefault(readings[key].error, []).append(name)
-    where = f"AWS from {socket.gethostname()}" + (f" (peer {me})" if me else "")
-    return [
-        Outcome(where, not error, f"{error or 'records and health can be read'} (for {listed(names, 3)})")
-        for error, names in by_error.items()
-    ]
-
-
-async def send_test_messages(settings: Settings) -> list[Outcome]:
+async def send_test_messages(settings: Settings) -> list[Tried]:
     """Send a test message to each alert channel, and search for it where the channel has `search`."""
     transport, outcomes = ThreadTransport(), []
     for name, channel in settings.alert_channels.items():
@@ -423,21 +328,21 @@ async def send_test_messages(settings: Settings) -> list[Outcome]:
         )
         refusal = await dispatcher.send_notice(name, "Test message", lines)
         outcomes.append(
-            Outcome(f"test message on {name}", not refusal, refusal or "accepted; check that it arrived")
+            Tried(f"test message on {name}", not refusal, refusal or "accepted; check that it arrived")
         )
         if channel.search and not refusal:
             outcomes.append(await _test_search(transport, channel, delivery_id))
     return outcomes
 
 
-async def _test_search(transport: ThreadTransport, channel: Channel, delivery_id: str) -> Outcome:
+async def _test_search(transport: ThreadTransport, channel: Channel, delivery_id: str) -> Tried:
     """The search must find the message that was just sent, and must not find a random ID."""
     now_wall = SystemClock().now().wall
     sent = await transport.search(channel, delivery_id, now_wall)
     other = await transport.search(channel, secrets.token_hex(8), now_wall)
     is_ok = (sent.trace, other.trace) == (Trace.PRESENT, Trace.ABSENT)
     detail = f"for the test message: {sent.detail}; for an unknown one: {other.detail}"
-    return Outcome(f"search on {channel.name}", is_ok, "works" if is_ok else f"does not work; {detail}")
+    return Tried(f"search on {channel.name}", is_ok, "works" if is_ok else f"does not work; {detail}")
 
 
 async def _no_log(command: Command, *, timeout_s: float = 2.0) -> Answer | None:  # noqa: ARG001 - the signature of Submit

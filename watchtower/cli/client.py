@@ -267,6 +267,11 @@ class Peers:
         ):
             self._opener.add_handler(handler)
 
+    @property
+    def token(self) -> str:
+        """The token that requests carry, or ""."""
+        return self._token
+
     def only(self, url: str) -> Peers:
         """The one peer at `url`, with the same token."""
         return Peers([url], self._token, base_path=self._base_path)

@@ -19,12 +19,13 @@ from urllib.parse import urlsplit
 import click
 from msgspec import Struct
 
-from watchtower.cli.check import Outcome, send_test_messages
+from watchtower.cli.check import send_test_messages
 from watchtower.cli.options import DEFAULT_CONFIG, FILE, json_option, read_settings
 from watchtower.cli.output import write_private
 from watchtower.config.loader import service_from_url
 from watchtower.config.urls import parse_channel_url
 from watchtower.core.addresses import parse_endpoint
+from watchtower.core.examination import Tried
 from watchtower.core.keys import InvalidValue
 from watchtower.core.settings import Channel, Settings
 from watchtower.core.values import read_name
@@ -322,7 +323,7 @@ def _quoted(text: str) -> str:
     return json.dumps(text.replace("${", "$${"), ensure_ascii=False)
 
 
-def explain(written: Written, test: Outcome | None, *, as_json: bool, test_skipped: bool) -> str:
+def explain(written: Written, test: Tried | None, *, as_json: bool, test_skipped: bool) -> str:
     """The report: the files, the result of the test message, and the next steps."""
     files = [str(file) for file in written.secret_files]
     if as_json:

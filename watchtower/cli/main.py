@@ -30,6 +30,7 @@ COMMANDS: Final = {
     "cluster": ("cluster", "List peers, change members, back up and restore."),
     "config": ("config", "Show the configuration and its history, or roll it back."),
     "demo": ("demo", "Run a sample cluster on this machine."),
+    "doctor": ("doctor", "Find what keeps the peers from working, and say what to do."),
     "drain": ("cluster", "Drain a peer before maintenance."),
     "drill": ("notifications", "Send a test alert that somebody has to acknowledge."),
     "heartbeat": ("heartbeat", "Show the ping addresses of heartbeat services."),

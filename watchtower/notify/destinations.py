@@ -1,9 +1,10 @@
-"""Finds out where channels and the watchdog will connect, so that names and CA files are ready in time."""
+"""Finds out where channels and the watchdog will connect, to have names and CA files ready, or to try it."""
 
 from __future__ import annotations
 
 import re
 import socket
+import time
 from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -16,6 +17,7 @@ from watchtower.notify.message import Message, direct
 from watchtower.notify.recorder import Proof, Rehearsal, recording
 from watchtower.notify.slack import Slack
 from watchtower.outbound import files
+from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.failures import CaFileError
 from watchtower.proxies import resolved_here
 
@@ -26,13 +28,49 @@ _DOCUMENTATION: Final = ("service_url", "setup_url")
 def prepare(settings: Settings) -> set[str]:
     """The hosts that sending will resolve. Reads the CA files that it needs, so it may block for seconds."""
     recorder.install()
-    message = direct(settings=settings, kind="test", title="Test", lines=(), delivery_id="0", at_wall=0.0)
+    message = _sample(settings)
     pings = (settings.watchdog.ping, settings.watchdog.peer_pings.get(settings.me))
     hosts = {host for url in pings if url is not None for host in resolved_here(url.reveal())}
     for channel in settings.channels.values():
         with suppress(DeliveryError):  # the dispatcher logs an unusable channel
             hosts |= _prepare(channel, message)
     return hosts
+
+
+class _Connecting(Rehearsal):
+    """Lets the first request connect, through the proxy and with TLS. The fence stops its first byte."""
+
+    def requested(self, url: str) -> None:
+        """Stop every later request."""
+        if self.exchanges:
+            super().requested(url)
+
+
+def try_connection(settings: Settings, channel: Channel, timeout_s: float) -> str | None:
+    """Why no connection to the channel can be made, or ""; None if only a message would show. It blocks."""
+    recorder.install()
+    trial, until_s = _Connecting(), time.monotonic() + timeout_s
+    trial.ca_file, trial.dialler = channel.ca_file, Dialler(lambda: time.monotonic() < until_s)
+    try:
+        with recording(Rehearsal()):
+            plugin = channels.build(channel)
+        if isinstance(plugin, Mail) and plugin.smtp_host:
+            # No login: a few that fail can lock the account.
+            trial.dialler.connect(
+                plugin.smtp_host, int(plugin.port or 0), timeout_s, is_verified=not plugin.is_plaintext
+            ).close()
+            return ""
+    except DeliveryError:
+        return "its URL is not usable"
+    except OSError as error:
+        return recorder.phrase(error)
+    if channels.proof_of(plugin) is not Proof.NONE:
+        transport.rehearse(channel, _sample(settings), trial)
+    return "" if trial.last.is_fenced else trial.last.error or None
+
+
+def _sample(settings: Settings) -> Message:
+    return direct(settings=settings, kind="test", title="Test", lines=(), delivery_id="0", at_wall=0.0)
 
 
 def _prepare(channel: Channel, message: Message) -> set[str]:

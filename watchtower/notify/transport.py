@@ -280,9 +280,9 @@ def search(
         return Found(trace=Trace.UNKNOWN, detail=f"the search failed: {own_fault(error)}")
 
 
-def rehearse(channel: Channel, message: Message) -> list[str]:
-    """The URLs with which an HTTP plugin would begin to send `message`. Nothing is sent or looked up."""
-    rehearsal = Rehearsal()
+def rehearse(channel: Channel, message: Message, rehearsal: Rehearsal | None = None) -> list[str]:
+    """The URLs with which an HTTP plugin would begin to send `message`. Nothing is sent."""
+    rehearsal = rehearsal or Rehearsal()
     # A plugin may raise anything for the request that was stopped.
     with contextlib.suppress(Exception), recording(rehearsal):
         _send(channels.build(channel), message, rehearsal)

@@ -65,7 +65,9 @@ def addresses_of(host: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(scoped))
 
 
-def connect(addresses: Sequence[str], port: int, timeout_s: float) -> socket.socket:
+def connect(
+    addresses: Sequence[str], port: int, timeout_s: float, segment_bytes: int = SEGMENT_BYTES
+) -> socket.socket:
     """A connected socket with that timeout. Raises the OSError that says most, or TimeoutError."""
     waiting, errors = _interleaved(addresses), list[OSError]()
     pause_s = min(NEXT_ADDRESS_AFTER_S, min(_ALL_BEGUN_S, timeout_s / 2) / len(waiting))
@@ -78,7 +80,7 @@ def connect(addresses: Sequence[str], port: int, timeout_s: float) -> socket.soc
                 if left_s <= 0:
                     errors.append(TimeoutError(errno.ETIMEDOUT, "no connection in time"))
                     break
-                if waiting and not _begin(waiting.pop(0), port, selector, errors):
+                if waiting and not _begin(waiting.pop(0), port, segment_bytes, selector, errors):
                     continue
                 if winner := _winner(selector, min(pause_s, left_s) if waiting else left_s, errors):
                     winner.settimeout(timeout_s)
@@ -99,12 +101,14 @@ def _interleaved(addresses: Sequence[str]) -> list[str]:
     return [one for one in chain.from_iterable(zip_longest(first, other)) if one]
 
 
-def _begin(address: str, port: int, selector: selectors.BaseSelector, errors: list[OSError]) -> bool:
+def _begin(
+    address: str, port: int, segment_bytes: int, selector: selectors.BaseSelector, errors: list[OSError]
+) -> bool:
     sock = None
     try:
         family, *_, goal = socket.getaddrinfo(address, port, flags=socket.AI_NUMERICHOST)[0]
         sock = _open(family)
-        limit_segments(sock, SMALL_SEGMENT_BYTES if (address, port) in _failed_s else SEGMENT_BYTES)
+        limit_segments(sock, SMALL_SEGMENT_BYTES if (address, port) in _failed_s else segment_bytes)
         sock.setblocking(False)
         with suppress(BlockingIOError):
             sock.connect(goal)

@@ -20,6 +20,7 @@ from msgspec import Meta, Struct
 from watchtower.core.access_rules import HostToken, Knowledge
 from watchtower.core.commands import Answer, Command
 from watchtower.core.editing import Editor
+from watchtower.core.examination import Examiner
 from watchtower.core.formatting import clean
 from watchtower.core.ledger.peers import version_of_all
 from watchtower.core.settings import Channel
@@ -160,6 +161,7 @@ class Control:
     drain: Callable[[float], Awaitable[str]]
     undrain: Callable[[], Awaitable[str]]
     share_history: Callable[[bytes], Awaitable[bytes]] | None = None
+    examiner: Examiner | None = None
     editor: Editor | None = None
     audit: Callable[[Snapshot], Struct] | None = None
     can_mention: Callable[[Channel], bool] = lambda _: False

@@ -32,6 +32,7 @@ from watchtower.web.api.builtin import BuiltinApi
 from watchtower.web.api.chaos import ChaosApi
 from watchtower.web.api.cluster import ClusterApi, ineligibility
 from watchtower.web.api.config import ConfigApi
+from watchtower.web.api.doctor import DoctorApi, DoctorExchange
 from watchtower.web.api.in_force import InForceApi
 from watchtower.web.api.incidents import IncidentsApi
 from watchtower.web.api.notifications import NotificationsApi
@@ -137,6 +138,7 @@ class WebServer:
         templates = Templates(status, self._access, self._base_path)
         self._health = Health(snapshot)
         self._exchange = HistoryExchange(snapshot, control)
+        self._doctor = DoctorExchange(snapshot, control)
         self._metrics = Metrics(snapshot, stream, self._counters)
         self._login = Login(templates, self._access)
         posts = PostsApi(snapshot, control)
@@ -163,6 +165,8 @@ class WebServer:
             config,
             InForceApi(snapshot, control),
             ClusterApi(snapshot, control),
+            DoctorApi(snapshot, control),
+            self._doctor,
             SchemaApi(snapshot, self.routes, self._base_path),
             stream,
             self._metrics,
@@ -248,7 +252,8 @@ class WebServer:
         paths = [(self._base_path + route.path, route) for route in self.routes()]
         if self._base_path:
             # Orchestrators and other peers connect directly, not through the proxy that adds the path.
-            paths += [(route.path, route) for route in routes_of(self._health) + routes_of(self._exchange)]
+            direct = (self._health, self._exchange, self._doctor)
+            paths += [(route.path, route) for handlers in direct for route in routes_of(handlers)]
         app.add_routes(web.route(route.method, path, partial(self._dispatch, route)) for path, route in paths)
         return app
 

@@ -131,6 +131,7 @@ def test_connect_tests_ports_names_and_channels(folder: Path) -> None:
         assert found["peer b raft"]["ok"] is True
         assert "in use" in found["peer a http (this machine)"]["text"]
         assert found["channel chat"]["ok"] is True
+        assert found["connection to chat"]["text"] == "connection refused"
         file.write_text(text.replace("http://127.0.0.1:1/", "http://nowhere.invalid/"), encoding="utf-8")
         done = in_process("check", "--connect", "--json", cwd=folder)
     assert done.returncode == 1

@@ -31,7 +31,7 @@ def test_what_is_open_is_exactly_what_the_reference_says() -> None:
         "/livez", "/readyz", "/leader", "/alerter", "/quorum", "/ping/{ping_key}/{name}",
         "/ping/{ping_key}/{name}/{signal}",
         "/login", "/logout", "/static/{file}", "/a/{number}/{code}", "/route53/{name}/failed",
-        "/peer/history", "/status/{page}", "/status/{page}/", "/status/{page}/status.json",
+        "/peer/history", "/peer/doctor", "/status/{page}", "/status/{page}/", "/status/{page}/status.json",
         "/status/{page}/feed.atom", "/status/{page}/{file:.+}",
     }  # fmt: skip
     acts = {route.path for route in _routes() if route.scope is Scope.WRITE}
@@ -48,7 +48,7 @@ def test_what_is_open_is_exactly_what_the_reference_says() -> None:
         "/status-pages/{page}/posts", "/status-pages/{page}/posts/{id}/delete",
         "/api/v1/oncall/{rotation}/swaps", "/api/v1/swaps/{id}",
         "/oncall/{rotation}/swaps", "/swaps/{id}/end",
-        "/api/v1/chaos/runs/{id}/abort",
+        "/api/v1/chaos/runs/{id}/abort", "/api/v1/cluster/doctor",
     }  # fmt: skip
     assert {route.path for route in _routes() if route.scope is Scope.ADMIN} == {
         "/api/v1/cluster/backup", "/api/v1/cluster/transfer", "/api/v1/cluster/resize",

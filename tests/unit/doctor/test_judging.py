@@ -1,0 +1,188 @@
+"""From what the peers have answered to the lines of `watchtower doctor`."""
+
+from __future__ import annotations
+
+from fnmatch import fnmatchcase
+from typing import Any
+
+import pytest
+
+from watchtower.core.examination import HIDDEN_NAME, Kind, PeerReport, Tried, Visit, Why
+from watchtower.doctor.evidence import HERE, Evidence, Status
+from watchtower.doctor.judging import judge
+
+Changes = dict[str, Any]
+
+
+def port(peer: str, trouble: str, kind: Kind = Kind.RAFT) -> Tried:
+    """A test of a port of `peer`."""
+    address = f"host-{peer}:{7700 if kind is Kind.RAFT else 8080}"
+    return Tried("", not trouble, "", kind, peer, trouble, address, "10.0.2.10")
+
+
+def ports(peer: str, trouble: str) -> tuple[Tried, ...]:
+    """Of both its ports."""
+    return port(peer, trouble), port(peer, trouble, Kind.HTTP)
+
+
+def name(host: str, trouble: str = "") -> Tried:
+    """A lookup."""
+    return Tried("", not trouble, "", Kind.NAME, host, trouble, took_s=2.0 if trouble == Why.SLOW else 0.0)
+
+
+def chat(trouble: str = "") -> Tried:
+    """A connection to the channel."""
+    return Tried("", not trouble or None, "", Kind.CHANNEL, "chat", trouble)
+
+
+def visit(peer: str, changes: Changes | str) -> Visit:
+    """A healthy peer but for `changes` of its report and of the visit, or why it does not answer."""
+    if isinstance(changes, str):
+        return Visit(peer=peer, url=f"http://host-{peer}:8080", trouble=changes)
+    links = {other: True for other in "abc" if other != peer}
+    fields = {"version": "1.0", "is_examined": True, "running_s": 600.0, "has_quorum": True, "links": links}
+    fields |= {"tests": (chat(),), "offset_s": 0.0, "error_s": 0.002, "trouble": "", **changes}
+    own = {key: fields.pop(key) for key in ("offset_s", "error_s", "trouble")}
+    return Visit(peer=peer, url="", report=PeerReport(peer=peer, **fields), **own)
+
+
+def lines(changes: dict[str, Changes | str], full: dict[str, str] | None = None) -> list[str]:
+    """What is printed. A key of `changes` names one peer or several."""
+    by_peer = {peer: one for peers, one in changes.items() for peer in peers}
+    found = judge(Evidence({HERE: [visit(peer, by_peer.get(peer, {})) for peer in "abc"]}, full))
+    assert all(bool(one.next_step) == (one.status is not Status.OK) for one in found)
+    return [f"{one.status} {one.text}. {one.next_step}".strip() for one in found]
+
+
+ALONE = {"has_quorum": False, "unready": "no quorum", "links": {}}
+SHOWN = {"is_examined": False, "running_s": None, "tests": ()}
+UNTRUSTED = "the certificate is not trusted"
+CASES: list[tuple[dict[str, Changes | str], str]] = [
+    ({"abc": Why.REFUSED}, "fail a, b and c do not answer at * (connection refused). Install or start*"),
+    ({"abc": Why.TIMEOUT}, "fail a, b and c do not answer at * (timeout). *sudo watchtower doctor*"),
+    (
+        {
+            "a": ALONE
+            | {
+                "links": {"b": False, "c": False},
+                "tests": ports("b", Why.TIMEOUT) + ports("c", Why.TIMEOUT),
+                "unhealthy": "it reaches no address of cluster.reference",
+            },
+            "bc": Why.TIMEOUT,
+        },
+        "fail b and c do not answer at host-b:7700 and host-c:7700 *. No peer that answers has a majority.",
+    ),
+    (
+        {"ab": {"links": {"c": False}, "tests": ports("c", Why.REFUSED)}, "c": Why.TIMEOUT},
+        "fail c does not answer at host-c:7700 (connection refused). *",
+    ),
+    (
+        {"b": {"tests": (port("c", Why.TIMEOUT),)}},
+        "fail b does not reach c at host-c:7700 (timeout). Allow that port from 10.0.2.10.",
+    ),
+    (
+        {"ab": {"tests": (port("c", Why.REFUSED, Kind.HTTP),)}, "c": {"listens_on_loopback": True}},
+        "fail a and b do not reach c at host-c:8080 *. Set http.listen of c *",
+    ),
+    (
+        {
+            "ab": {"tests": ports("c", Why.TIMEOUT)},
+            "c": ALONE | {"tests": ports("a", Why.TIMEOUT) + ports("b", Why.TIMEOUT)},
+        },
+        "fail c does not reach a and b, nor the other way *",
+    ),
+    (
+        {"a": {"tests": (*ports("c", Why.NO_NAME), name("host-c", Why.NO_NAME))}},
+        "fail a does not reach c *(the name does not resolve). Check that address*",
+    ),
+    ({"a": {"tests": (port("c", Why.STRANGER),)}}, "fail a does not reach c *another program or peer*"),
+    ({"a": {"tests": (port("c", Why.SILENT),)}}, ""),
+    ({"a": {"tests": ports("c", Why.REFUSED)}, "c": {"running_s": 0.5}}, ""),
+    (
+        {
+            "ab": SHOWN | {"trouble": Why.SECRET},
+            "c": ALONE | {"tests": (port("a", Why.SECRET), port("b", Why.SECRET))},
+        },
+        "fail c has another cluster secret or cluster name than a and b. *",
+    ),
+    ({"abc": SHOWN | {"trouble": Why.SECRET}}, "warn the file here has another cluster secret *"),
+    ({"abc": SHOWN | {"trouble": Why.OLD}}, "warn nothing was tested from a, b and c (an older release)*"),
+    ({"c": Why.TIMEOUT}, "warn nothing was tested from c (timeout). *"),
+    ({"c": SHOWN | {"trouble": Why.OLD}}, "warn mixed versions: a and b run 1.0; c runs an older build *"),
+    ({"a": {"command_version": 10}, "bc": {"command_version": 11}}, "warn mixed versions: a runs an older*"),
+    ({"c": {"offset_s": 3.0}}, "warn the clock of c is 3 s ahead of a and b. *"),
+    ({"c": {"offset_s": 3.0, "error_s": 3.0}}, ""),
+    (
+        {
+            "c": {
+                "offset_s": -86_400.0,
+                "tests": (chat(UNTRUSTED),),
+                "unhealthy": "its wall clock was stepped",
+            }
+        },
+        "fail the clock of c is 1 d behind a and b. *",
+    ),
+    ({"ab": {"offset_s": 60.0}}, "fail the clock of c is 1 min behind a and b. *"),
+    ({"abc": {"offset_s": 60.0}}, "warn the clock of this machine is 1 min behind a, b and c. *"),
+    ({"b": ALONE | {"disk_error": "no space left on device"}}, "fail the disk of b is full. *"),
+    (
+        {"b": {"disk_error": "read-only\x1b\n file system"}},
+        "fail *cannot be written (read-only file system)*",
+    ),
+    ({"b": {"free_bytes": 50 << 20}}, "warn the disk of b is nearly full: 50 MiB are free. *"),
+    ({"b": {"sync_s": 0.7}}, "warn the disk of b is slow: a sync takes 0.7 s. *"),
+    ({"abc": ALONE, "b": ALONE | {"sync_s": 3.0}}, "fail the disk of b is slow*There is no majority now."),
+    ({"c": {"tests": (name("shop", Why.SLOW),)}}, "warn the resolver of c is slow: a lookup takes 2.0 s. *"),
+    (
+        {
+            "c": ALONE
+            | {"tests": (name("host-a", Why.RESOLVER), *ports("a", Why.RESOLVER), chat(Why.RESOLVER))}
+        },
+        "fail the resolver of c is very slow or fails. *",
+    ),
+    ({"abc": {"tests": (name("shop", Why.SLOW), name("blog"))}}, "warn *a, b and c is slow for shop. *"),
+    ({"c": {"tests": (name("shop", Why.NO_NAME),)}}, "warn the resolver of c has no address for shop. *"),
+    (
+        {"c": {"tests": (chat(Why.NO_NAME), name(HIDDEN_NAME, Why.NO_NAME))}},
+        "warn c cannot connect to the channel chat; a and b can. *",
+    ),
+    ({"abc": {"tests": (chat(UNTRUSTED),)}}, "fail a, b and c cannot connect *certificate authorities*"),
+    ({"abc": {"rejections": {"chat": "HTTP 404"}}}, "fail the channel chat rejects all messages (HTTP 404)*"),
+    ({"a": {"config_hash": "x", "sections": {"notify": "1"}}}, "warn a has another * b and c, in notify. *"),
+    ({"abc": ALONE | {"running_s": 2.0}}, "warn a, b and c have just started*"),
+    ({"abc": ALONE}, "fail a, b and c are not ready: no quorum. *"),
+    ({"a": {"is_drained": True, "unready": "drained"}}, "warn a is drained. *"),
+    ({"ab": {"namesakes": {"c": "10.0.0.9"}}}, "fail two peers run under the name c, *"),
+]
+
+
+@pytest.mark.parametrize(("changes", "wanted"), CASES, ids=[wanted[:50] for _, wanted in CASES])
+def test_one_cause_has_one_line(changes: dict[str, Changes | str], wanted: str) -> None:
+    """Its symptoms have none, nor has what a busy or starting peer shows."""
+    troubles = [line for line in lines(changes) if not line.startswith("ok ")]
+    assert len(troubles) == bool(wanted), troubles
+    assert fnmatchcase("".join(troubles), wanted), troubles
+
+
+@pytest.mark.parametrize(
+    ("changes", "wanted"),
+    [
+        ({"c": {"offset_s": 0.04}}, "ok 3 of 3 peers, one version, clocks within 40 ms."),
+        ({"c": {"offset_s": 9.0, "version": "0.9"}}, "ok 3 of 3 peers."),
+        ({"c": Why.TIMEOUT}, "ok 3 of 3 peers."),
+        (
+            {"ab": {"links": {"c": False}}, "c": Why.REFUSED},
+            "ok 2 of 3 peers have a majority, one version, clocks within 2 ms.",
+        ),
+    ],
+)
+def test_the_first_line_claims_only_what_is_known(changes: dict[str, Changes | str], wanted: str) -> None:
+    """Not the version or the clock of a peer that has not shown them."""
+    assert lines(changes)[0] == wanted
+
+
+def test_a_full_disk_here_is_named_before_a_peer_has_its_folder() -> None:
+    """It is of no interest while all peers run."""
+    full = {HERE: "/var/lib/watchtower"}
+    assert lines({"abc": Why.REFUSED}, full)[0].startswith("fail the disk of this machine is full")
+    assert lines({}, full) == lines({})

@@ -1,0 +1,88 @@
+"""`watchtower doctor`: ask every peer that this machine reaches, and print what the rules make of it."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import click
+import msgspec
+
+from watchtower.cli.client import Client, client_options
+from watchtower.cli.output import print_json
+from watchtower.cli.stored_revision import running_access
+from watchtower.core.settings import Settings
+from watchtower.doctor.evidence import HERE, Evidence, Finding, Status
+from watchtower.doctor.examiner import KEPT_S, VISITS_S
+from watchtower.doctor.judging import FULL_BYTES, judge
+from watchtower.doctor.trials import free_bytes
+from watchtower.doctor.visits import Visitor, Wanted, seal_of
+from watchtower.errors import ConfigError
+
+WITHIN_S: Final = 13.5
+_LOOK_S: Final = KEPT_S + VISITS_S + 0.5
+_PASSING: Final = ("peers", "port", "majority")
+"""The checks that a start or an election fails for a moment."""
+_LABELS: Final = {Status.OK: ("ok  ", "green"), Status.WARN: ("WARN", "yellow"), Status.FAIL: ("FAIL", "red")}
+
+
+@click.command
+@client_options
+def doctor(*, client: Client, as_json: bool) -> None:
+    """Find what keeps the peers from working, and say what to do.
+
+    Each peer tests the others, its resolver and the channels; clocks, disks, versions and configurations are
+    compared. It sends no message, and needs no majority. Exits with 1 if a line says FAIL, else with 0.
+    """
+    findings = asyncio.run(_examine(client))
+    is_ok = all(one.status is not Status.FAIL for one in findings)
+    if as_json:
+        print_json({"ok": is_ok, "findings": msgspec.to_builtins(findings)})
+    else:
+        for one in findings:
+            label, colour = _LABELS[one.status]
+            click.echo(f"{click.style(label, fg=colour)}  {one.text}{one.next_step and f'. {one.next_step}'}")
+    raise click.exceptions.Exit(0 if is_ok else 1)
+
+
+async def _examine(client: Client) -> list[Finding]:
+    """Look again at what may pass, while there is time for a whole look."""
+    until_s = time.monotonic() + WITHIN_S
+    peers, settings = client.peers("write", "admin"), client.settings
+    goals = [("", url) for url in peers.urls]
+    if settings and settings.cluster.secrets:  # without `cluster:`, the file does not name its peer
+        goals = [(one.name, one.http_url) for one in settings.cluster.peers]
+    access = settings or _access_beside_url(client)
+    seal, full = seal_of(access.cluster) if access else None, await _full_folders(settings)
+    while True:
+        visitors = [Visitor(name, url, seal, peers.token) for name, url in goals]
+        await asyncio.gather(*(one.run(Wanted.ALL, until_s - time.monotonic()) for one in visitors))
+        visits = {one.visit.peer: one.others for one in visitors if one.others}
+        findings = judge(Evidence({HERE: [one.visit for one in visitors], **visits}, full))
+        if until_s - time.monotonic() < _LOOK_S or not any(one.check in _PASSING for one in findings):
+            return findings
+        await asyncio.sleep(KEPT_S)  # noqa: TID251 - until then the peers give the same answer
+
+
+def _access_beside_url(client: Client) -> Settings | None:
+    """A sealed question reveals nothing, so unlike the file's token it may go to any address."""
+    with suppress(ConfigError):
+        return running_access(client.file) if client.file else None
+    return None
+
+
+async def _full_folders(settings: Settings | None) -> dict[str, str]:
+    """A peer cannot make its first start on a full disk, so only a command on its host can name that."""
+    if settings is None:
+        return {}
+    folders = {name: str(Path(settings.storage_path) / name) for name in settings.cluster.peer_names}
+    folders[HERE] = settings.storage_path
+    sizes = await asyncio.gather(*map(free_bytes, folders.values()))
+    return {
+        name: folders[name]
+        for name, free in zip(folders, sizes, strict=True)
+        if free is not None and free < FULL_BYTES
+    }

@@ -1,0 +1,156 @@
+"""A peer's side of `watchtower doctor`: it tests its connections, and asks the others to test theirs.
+
+None of it needs the ledger, a majority or a working disk.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from typing import Final, Generic, TypeVar
+
+import msgspec
+
+from watchtower.core.examination import Examination, PeerReport, Tried, Visit
+from watchtower.core.formatting import clean, listed
+from watchtower.core.model import COMMAND_VERSION
+from watchtower.core.settings import Service, Settings
+from watchtower.core.status import Snapshot
+from watchtower.doctor.trials import TEST_S, Trials, free_bytes, needs_resolver
+from watchtower.doctor.visits import Question, Reply, Visitor, Wanted, seal_of
+from watchtower.proxies import is_loopback
+
+TRIALS_S: Final = TEST_S + 0.5
+VISITS_S: Final = TRIALS_S + 1.5
+KEPT_S: Final = 1.0
+NAMES_MAX: Final = 100
+"""Thousands of lookups at once could make a resolver turn the probes away."""
+
+_T = TypeVar("_T")
+
+
+class _Shared(Generic[_T]):
+    """Work that runs once for all who ask meanwhile or within KEPT_S, so that asking often adds no load."""
+
+    def __init__(self, work: Callable[[], Awaitable[_T]]) -> None:
+        self._work = work
+        self._lock = asyncio.Lock()
+        self._kept: tuple[float, _T] | None = None
+
+    async def result(self) -> _T:
+        asked_s = time.monotonic()
+        async with self._lock:
+            if self._kept is None or asked_s - self._kept[0] > KEPT_S:
+                result = await self._work()
+                self._kept = time.monotonic(), result
+            return self._kept[1]
+
+
+class PeerExaminer:
+    """Answers for one peer. Like its links, it keeps the secrets of the `started` settings."""
+
+    def __init__(self, started: Settings, snapshot: Callable[[], Snapshot]) -> None:
+        self._secrets = started.cluster.secrets
+        self._seal = seal_of(started.cluster)
+        self._snapshot = snapshot
+        self._started_s = time.monotonic()
+        self._own, self._others = _Shared(self._report), _Shared(self._visit_others)
+
+    async def examine(self) -> Examination:
+        """Test from this peer, and have the others do the same."""
+        report, visits = await asyncio.gather(self._own.result(), self._others.result())
+        return Examination(report=report, visits=visits)
+
+    async def answer(self, token: bytes) -> bytes:
+        """The sealed reply to a sealed question; empty unless that was made with the cluster secret."""
+        if self._seal is None:
+            return b""
+        try:
+            question = msgspec.json.decode(self._seal.unseal(token), type=Question)
+        except (ValueError, RecursionError):
+            return b""
+        found = None
+        if question.wanted is Wanted.ALL:
+            found = await self.examine()
+        elif question.wanted is Wanted.OWN:
+            found = Examination(report=await self._own.result())
+        return self._seal.seal(msgspec.json.encode(Reply(question.nonce, time.time(), found)))
+
+    async def _visit_others(self) -> tuple[Visit, ...]:
+        settings = self._snapshot().settings
+        visitors = [
+            Visitor(one.name, one.http_url, self._seal)
+            for one in settings.cluster.peers
+            if one.name != settings.me
+        ]
+        await asyncio.gather(*(one.run(Wanted.OWN, VISITS_S) for one in visitors))
+        return tuple(one.visit for one in visitors)
+
+    async def _tests(self, settings: Settings) -> tuple[Tried, ...]:
+        cluster = msgspec.structs.replace(settings.cluster, secrets=self._secrets)
+        trials = Trials(msgspec.structs.replace(settings, cluster=cluster), settings.me)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(trials.run(_named_services(settings)), TRIALS_S)
+        return tuple(trials.done)
+
+    async def _report(self) -> PeerReport:
+        settings, running_s = self._snapshot().settings, time.monotonic() - self._started_s
+        folder = f"{settings.storage_path}/{settings.me}"
+        tests, free = await asyncio.gather(self._tests(settings), free_bytes(folder))
+        snap = self._snapshot()
+        cluster, rows = snap.cluster, snap.state.channels
+        # The ledger has only what has lasted, and not the lag of a moment.
+        is_lasting = snap.state.row(settings.me).unhealthy_reason or snap.is_only_resolver_at_fault
+        return PeerReport(
+            peer=settings.me,
+            version=snap.version,
+            is_examined=True,
+            command_version=COMMAND_VERSION,
+            running_s=running_s,
+            links={
+                one: cluster.links.get(one, False)
+                for one in settings.cluster.peer_names
+                if one != settings.me
+            },
+            has_quorum=cluster.has_quorum,
+            unready=snap.ready_reason or cluster.stall_reason,
+            unhealthy=snap.unhealthy_reason if is_lasting else "",
+            is_drained=bool(snap.drained_until_wall),
+            listens_on_loopback=is_loopback(settings.http.listen_host),
+            namesakes=cluster.namesakes,
+            config_hash=settings.config_hash,
+            sections=settings.section_hashes,
+            warnings=tuple(clean(one, 500) for one in _warnings(snap) if one),
+            folder=folder,
+            disk_error=cluster.trouble,
+            sync_s=cluster.sync_s,
+            free_bytes=free,
+            rejections={
+                one: rows[one].trouble for one in settings.channels if one in rows and rows[one].trouble
+            },
+            tests=tests,
+        )
+
+
+def _named_services(settings: Settings) -> Iterator[Service]:
+    """Those that this peer looks up itself, up to NAMES_MAX names."""
+    hosts = set[str]()
+    for service in settings.probed_by(settings.me):
+        host = service.target.hostname()
+        if needs_resolver(host) and not service.target.is_resolved_elsewhere():
+            hosts.add(host)
+            if len(hosts) > NAMES_MAX:
+                return
+            yield service
+
+
+def _warnings(snap: Snapshot) -> Iterator[str]:
+    yield from (snap.foreign_data, snap.settings.storage_warning, snap.mismatch, snap.revision.warning)
+    if snap.reload_error:
+        yield "the latest reload was refused, and `watchtower check` says why"
+    if snap.waits_for_start:
+        yield f"a change of {listed(snap.waits_for_start, 5)} waits for a restart"
+    if not snap.settings.alert_channels:
+        yield "no channel is configured under `notify:`, so no alert is sent"

@@ -1,0 +1,361 @@
+"""From the evidence to the lines of `watchtower doctor`. Pure.
+
+There is one line for one cause. So the rules for causes come first, and those for symptoms leave out what
+these explain. What a busy or starting peer can show is never more than a warning.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from watchtower.core.examination import HIDDEN_NAME, Kind, PeerReport, Why
+from watchtower.core.formatting import clean, listed, plural, rounded_duration, span
+from watchtower.core.status import SLOW_SYNC_S
+from watchtower.core.verdicts.quorum import CLOCK_OFFSET_MAX_S
+from watchtower.doctor import network_rules
+from watchtower.doctor.evidence import HERE, LOG, Evidence, Finding, Status, grouped, joined, they
+
+CLOCK_WARN_S: Final = 1.0
+FULL_BYTES: Final = 2**20
+NEARLY_FULL_BYTES: Final = 100 * 2**20
+STARTING_S: Final = 30.0
+TEXT_MAX: Final = 600
+_STOPPING: Final = ("peers", "secret", "port", "packets", "namesake", "disk", "resolver")
+"""The checks whose failure can cost a link or the majority."""
+
+
+class _Offset(NamedTuple):
+    """How far a clock is ahead of this machine's. The most exact one is the least."""
+
+    error_s: float
+    ahead_s: float
+
+    def gap_s(self, other: _Offset) -> float:
+        """The least that the two clocks differ by."""
+        return abs(self.ahead_s - other.ahead_s) - self.error_s - other.error_s
+
+
+def judge(seen: Evidence) -> list[Finding]:
+    """What is well, then the failures, then the warnings."""
+    offsets, resolvers = _offsets(seen), [*_resolvers(seen)]
+    found = [
+        *network_rules.absent_peers(seen),
+        *network_rules.secrets(seen),
+        *network_rules.ports(seen, _named(resolvers, "resolver")),
+        *network_rules.packets(seen),
+        *network_rules.namesakes(seen),
+        *_disks(seen),
+        *resolvers,
+        *_clocks(offsets),
+        *_versions(seen),
+    ]
+    for rule in (_channels, _names, _configurations, _majority, _health, _unexamined):
+        found += [*rule(seen, found)]
+    if seen.reports and not seen.has_quorum and (cause := next(_stopping(found), None)):
+        is_sure = len(seen.reports) * 2 >= len(seen.peers)
+        effect = "There is no majority now." if is_sure else "No peer that answers has a majority."
+        found[found.index(cause)] = replace(cause, next_step=f"{cause.next_step} {effect}")
+    found = sorted((*_summary(seen, found, offsets), *found), key=lambda one: [*Status].index(one.status))
+    return [
+        replace(one, text=clean(one.text, TEXT_MAX), next_step=clean(one.next_step, TEXT_MAX))
+        for one in found
+    ]
+
+
+def _named(found: Sequence[Finding], *checks: str) -> set[str]:
+    return {peer for one in found if one.check in checks for peer in one.peers}
+
+
+def _stopping(found: Sequence[Finding]) -> Iterator[Finding]:
+    return (one for one in found if one.status is Status.FAIL and one.check in _STOPPING)
+
+
+def _summary(seen: Evidence, found: Sequence[Finding], offsets: Mapping[str, _Offset]) -> Iterator[Finding]:
+    """It claims only what is known of all that run."""
+    count, is_whole = len(seen.running), seen.running == seen.peers
+    if not count or not (is_whole or seen.has_quorum):
+        return
+    parts = [f"{count} of {plural(len(seen.peers), 'peer')}{'' if is_whole else ' have a majority'}"]
+    if not seen.examined and not any(one.links for one in seen.reports.values()):
+        parts = [they(seen.running, "answers", "answer")]
+    if len(seen.reports) == count and not _named(found, "version"):
+        parts.append("one version" if count > 1 else f"version {seen.reports[seen.running[0]].version}")
+    if len(offsets) == count > 1 and not _named(found, "clock"):
+        ahead = [one.ahead_s for one in offsets.values()]
+        within_s = max(max(ahead) - min(ahead), max(offsets.values()).error_s, 0.001)
+        parts.append(f"clocks within {span(round(within_s, 3))}")
+    yield Finding(Status.OK, "summary", tuple(seen.running), ", ".join(parts))
+
+
+# Causes on one host
+
+
+def _disks(seen: Evidence) -> Iterator[Finding]:
+    for name, one in seen.reports.items():
+        folder, free = (
+            one.folder or "its data folder",
+            NEARLY_FULL_BYTES if one.free_bytes is None else one.free_bytes,
+        )
+        status, step = Status.FAIL, f"Free space for {folder}."
+        if free < FULL_BYTES or "no space" in one.disk_error or "quota" in one.disk_error:
+            text = "is full"
+        elif one.disk_error:
+            text, step = (
+                f"cannot be written ({one.disk_error})",
+                f"Check the mount and the owner of {folder}.",
+            )
+        elif one.sync_s >= SLOW_SYNC_S:
+            status = Status.WARN if seen.has_quorum or seen.is_younger(name, STARTING_S) else Status.FAIL
+            text = f"is slow: a sync takes {one.sync_s:.1f} s"
+            step = f"Move {folder} to a faster disk, or stop what keeps this one busy."
+        elif free < NEARLY_FULL_BYTES:
+            status, text = Status.WARN, f"is nearly full: {free >> 20} MiB are free"
+        else:
+            continue
+        yield Finding(status, "disk", (name,), f"the disk of {name} {text}", step)
+
+
+def _resolvers(seen: Evidence) -> Iterator[Finding]:
+    faults = ((_resolver_fault(seen, one), name) for name, one in seen.reports.items())
+    for fault, names in grouped(pair for pair in faults if pair[0]).items():
+        tests = [test for name in names for test in seen.reports[name].tests]
+        is_cut = any(test.kind != Kind.NAME and _is_of_resolver(test.trouble) for test in tests)
+        took_s = max((test.took_s for test in tests), default=0.0)
+        text = f"the resolver of {joined(names)} {fault}" + (
+            f": a lookup takes {took_s:.1f} s" if took_s else ""
+        )
+        step = "Check each nameserver in /etc/resolv.conf there."
+        yield Finding(Status.FAIL if is_cut else Status.WARN, "resolver", names, text, step)
+
+
+def _resolver_fault(seen: Evidence, report: PeerReport) -> str:
+    """A name that is slow everywhere, among quick ones, is the fault of its zone."""
+    names = [one for one in report.tests if one.kind == Kind.NAME]
+    bad = [one for one in names if one.trouble in (Why.SLOW, Why.RESOLVER)]
+    quick = {one.subject for peer, one in seen.tests(Kind.NAME) if peer != report.peer and not one.trouble}
+    if len(bad) * 2 > len(names) or (len(bad) > 1 and all(one.subject in quick for one in bad)):
+        return "is slow" if any(one.trouble == Why.SLOW for one in bad) else "is very slow or fails"
+    return (
+        "is slow or fails" if report.unhealthy.startswith(("its resolver is", "its resolver answers")) else ""
+    )
+
+
+def _is_of_resolver(trouble: str) -> bool:
+    return trouble.startswith("the resolver")
+
+
+def _offsets(seen: Evidence) -> dict[str, _Offset]:
+    read = [
+        (by, one.peer, _Offset(one.error_s, one.offset_s))
+        for by, one in seen.visits
+        if one.offset_s is not None
+    ]
+    direct = {peer: offset for by, peer, offset in read if by == HERE}
+    best = dict(direct)
+    for by, peer, offset in read:
+        if by in direct:
+            through = _Offset(direct[by].error_s + offset.error_s, direct[by].ahead_s + offset.ahead_s)
+            best[peer] = min(through, best.get(peer, through))
+    return dict(sorted(best.items()))
+
+
+def _clocks(offsets: Mapping[str, _Offset]) -> Iterator[Finding]:
+    """The right time is the one that most peers have. Among equals, this machine's clock decides."""
+
+    def doubt(offset: _Offset) -> tuple[bool, int, float]:
+        against = sum(offset.gap_s(other) > CLOCK_WARN_S for other in offsets.values())
+        return offset.error_s > CLOCK_WARN_S, against, abs(offset.ahead_s)
+
+    if not offsets:
+        return
+    right, step = min(offsets.values(), key=doubt), "Synchronize the wrong one: `timedatectl set-ntp true`."
+    wrong = {name: one for name, one in offsets.items() if one.gap_s(right) > CLOCK_WARN_S}
+    if not wrong and right.gap_s(_Offset(0.0, 0.0)) > CLOCK_OFFSET_MAX_S:
+        wrong = {HERE: _Offset(0.0, 0.0)}
+    for name, one in wrong.items():
+        by_s, others = one.ahead_s - right.ahead_s, joined(peer for peer in offsets if peer not in wrong)
+        side = "ahead of" if by_s > 0 else "behind"
+        text = f"the clock of {name} is {rounded_duration(abs(by_s))} {side} {others}"
+        status = Status.FAIL if name != HERE and one.gap_s(right) > CLOCK_OFFSET_MAX_S else Status.WARN
+        yield Finding(status, "clock", () if name == HERE else (name,), text, step)
+
+
+def _versions(seen: Evidence) -> Iterator[Finding]:
+    """Builds between two releases have the same number, but may differ in routes and commands."""
+
+    def version(one: PeerReport) -> str:
+        same = [other for other in seen.reports.values() if other.version == one.version]
+        lacks_route = _is_old(seen, one.peer) and not all(_is_old(seen, other.peer) for other in same)
+        is_older = lacks_route or 0 < one.command_version < max(other.command_version for other in same)
+        return f"an older build of {one.version}" if is_older else one.version
+
+    versions = grouped((version(one), name) for name, one in seen.reports.items())
+    if len(versions) > 1:
+        text = "; ".join(f"{they(names, 'runs', 'run')} {one}" for one, names in versions.items())
+        step = "Upgrade the older peers, one at a time."
+        yield Finding(Status.WARN, "version", tuple(seen.reports), f"mixed versions: {text}", step)
+
+
+def _is_old(seen: Evidence, peer: str) -> bool:
+    return peer not in seen.examined and Why.OLD in seen.troubles(peer).values()
+
+
+# What those causes may explain
+
+
+def _channels(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
+    tests, resolvers, clocks = [*seen.tests(Kind.CHANNEL)], _named(found, "resolver"), _named(found, "clock")
+    troubles = {
+        (one.subject, name): one.trouble
+        for name, one in tests
+        if one.trouble
+        and not (name in resolvers and _is_of_resolver(one.trouble))
+        and not (name in clocks and "certificate" in one.trouble)
+    }
+    able, unable = grouped((one.subject, name) for name, one in tests if one.ok), grouped(troubles.keys())
+    for (names, others), channels in grouped(
+        ((names, able.get(one, ())), one) for one, names in unable.items()
+    ).items():
+        why = "; ".join(dict.fromkeys(troubles[one, name] for one in channels for name in names))
+        noun = "channels" if channels[1:] else "channel"
+        text = f"{joined(names)} cannot connect to the {noun} {listed(channels, 5)}"
+        text += f"; {joined(others)} can" if others else ""
+        what = "certificate authorities" if "certificate" in why else "firewall, proxy and DNS"
+        step = (
+            f"Check {'' if others else 'the URL under `notify:`, and '}the {what} of {joined(names)} ({why})."
+        )
+        yield Finding(
+            Status.FAIL if len(names) == len(seen.running) else Status.WARN, "channel", names, text, step
+        )
+    current = (one for one in seen.reports.values() if one.has_quorum)
+    for channel, why in dict(pair for one in current for pair in one.rejections.items()).items():
+        step = "Correct its URL under `notify:`, and run `watchtower notify test`."
+        yield Finding(Status.FAIL, "channel", (), f"the channel {channel} rejects all messages ({why})", step)
+    for why, names in grouped(
+        (one.trouble, name) for name, one in seen.tests(Kind.AWS) if one.trouble
+    ).items():
+        step = "Run `watchtower check --connect` there; `watchtower route53 policy` prints the rights."
+        yield Finding(Status.WARN, "aws", names, f"{joined(names)} cannot read from AWS: {why}", step)
+
+
+def _names(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
+    """The name of a peer or a channel that does not resolve is in the line about that."""
+    failed = ((name, one) for name, one in seen.tests(Kind.RAFT, Kind.HTTP) if one.trouble)
+    shown = {(name, one.address.rpartition(":")[0]) for name, one in failed}
+    resolvers, channels = _named(found, "resolver"), _named(found, "channel")
+    by_host = grouped(
+        ((one.subject, one.trouble == Why.SLOW), name)
+        for name, one in seen.tests(Kind.NAME)
+        if one.trouble and name not in resolvers and (name, one.subject) not in shown
+        if not (one.subject == HIDDEN_NAME and name in channels)
+    )
+    for (names, is_slow), hosts in grouped(
+        ((names, slow), host) for (host, slow), names in by_host.items()
+    ).items():
+        fault = "is slow" if is_slow else "has no address"
+        text = f"the resolver of {joined(names)} {fault} for {listed(hosts, 3)}"
+        step = "Check the name, its zone, and the nameservers in /etc/resolv.conf there."
+        yield Finding(Status.WARN, "name", names, text, step)
+
+
+def _configurations(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
+    for text, names in grouped(
+        (text, name) for name, one in seen.reports.items() for text in one.warnings
+    ).items():
+        step = f"See to that there; {LOG} has more."
+        yield Finding(Status.WARN, "configuration", names, f"on {joined(names)}, {text.rstrip('.')}", step)
+    # A peer without the ledger cannot know the revision in force.
+    cut_off = {name for one in _stopping(found) for name in one.peers if seen.has_quorum} | _named(
+        found, "secret"
+    )
+    hashes = grouped(
+        (one.config_hash, name)
+        for name, one in seen.examined.items()
+        if one.has_quorum or name not in cut_off
+    )
+    groups = sorted(hashes.values(), key=len, reverse=True)
+    for names in groups[1:]:
+        usual, own = seen.reports[groups[0][0]].sections, seen.reports[names[0]].sections
+        sections = listed(sorted({key for key, _ in usual.items() ^ own.items()}), 5)
+        text = f"{they(names, 'has', 'have')} another configuration than {joined(groups[0])}"
+        text += sections and f", in {sections}"
+        step = "Give all the same file and reload them, or run `watchtower apply FILE`."
+        yield Finding(Status.WARN, "configuration", names, text, step)
+
+
+def _majority(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
+    """The peers that do not take part for a reason that no other line gives."""
+    causes = {name for one in _stopping(found) for name in one.peers} | _named(found, "disk")
+    if causes and not seen.has_quorum:
+        return
+    reasons = {
+        name: why
+        for name, one in seen.reports.items()
+        if name not in causes and (why := _outside(one, causes))
+    }
+    young = tuple(name for name in seen.reports if seen.is_younger(name, STARTING_S))
+    if reasons and young:
+        text = f"{they(young, 'has', 'have')} just started, and the cluster is not ready yet"
+        yield Finding(Status.WARN, "majority", young, text, "Run this again in half a minute.")
+        return
+    for why, names in grouped((why, name) for name, why in reasons.items()).items():
+        text = f"{they(names, 'is', 'are')} not ready: {why}"
+        step = f"Read `watchtower cluster members`, and {LOG} there."
+        yield Finding(Status.WARN if seen.has_quorum else Status.FAIL, "majority", names, text, step)
+
+
+def _outside(report: PeerReport, causes: Collection[str]) -> str:
+    if report.is_drained:
+        return ""
+    unlinked = joined(name for name, is_up in report.links.items() if not is_up and name not in causes)
+    return (
+        report.unready
+        or (unlinked and f"no link to {unlinked}")
+        or ("" if report.has_quorum else "no quorum")
+    )
+
+
+def _health(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
+    if drained := tuple(name for name, one in seen.reports.items() if one.is_drained):
+        step = "After the maintenance, end that with `watchtower drain --undo --peer NAME`."
+        yield Finding(Status.WARN, "health", drained, f"{they(drained, 'is', 'are')} drained", step)
+    # Unless `cluster.reference` is set, a peer that reaches no other doubts its own network.
+    explained = {
+        "resolver": _named(found, "resolver"),
+        "clock": _named(found, "clock"),
+        "cluster.reference": _named(found, "port")
+        if seen.running[1:]
+        else set(seen.running if seen.peers[1:] else ()),
+        " late": seen.reports.keys() - seen.examined.keys(),  # these also show the lag of a moment
+    }
+    reasons = (
+        (one.unhealthy, name)
+        for name, one in seen.reports.items()
+        if one.unhealthy
+        and not any(word in one.unhealthy and name in peers for word, peers in explained.items())
+    )
+    for why, names in grouped(reasons).items():
+        text = f"{they(names, 'is', 'are')} unhealthy: {why}"
+        yield Finding(Status.WARN, "health", names, text, f"Look at the load, the network and {LOG} there.")
+
+
+def _unexamined(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
+    """Silence must not pass for health."""
+    reasons = []
+    for name in sorted({*seen.running} - seen.examined.keys() - _named(found, "secret", "access", "port")):
+        # A peer that only others know of was left out for the same reason as they were.
+        troubles = [*seen.troubles(name).values()] or [one.trouble for one in seen.direct.values()]
+        why = Why.OLD if _is_old(seen, name) else troubles[-1]
+        if not _named(found, {Why.OLD.value: "version", Why.SECRET.value: "secret"}.get(why, "")):
+            reasons.append((why, name))
+    for why, names in grouped(reasons).items():
+        if why == Why.OLD:
+            step = "Upgrade, or run `watchtower check --connect` there."
+        elif "token" in why:
+            step = "Use the file with the secret, or a token of scope write (http.tokens, WATCHTOWER_TOKEN)."
+        else:
+            step = "Run `sudo watchtower doctor` there."
+        yield Finding(Status.WARN, "access", names, f"nothing was tested from {joined(names)} ({why})", step)

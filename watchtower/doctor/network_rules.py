@@ -1,0 +1,180 @@
+"""The rules of `watchtower doctor` about who runs and who reaches whom. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from watchtower.core.examination import Kind, Tried, Why
+from watchtower.doctor.evidence import HERE, LOG, Evidence, Finding, Status, grouped, joined, they
+
+LISTENING_AFTER_S: Final = 3.0
+"""A peer that has just started may have been tried a moment before."""
+_OF_NAMES: Final = (Why.NO_NAME, Why.RESOLVER)
+
+
+def absent_peers(seen: Evidence) -> Iterator[Finding]:
+    """One line for the peers that nobody reaches for the same reason."""
+    absent = {name: _absence(seen, name) for name in seen.peers if name not in seen.running}
+    if (absent or not seen.running) and [*seen.full_folders] == [HERE]:
+        text = f"the disk of {HERE} is full, so no peer can start here"
+        yield Finding(Status.FAIL, "disk", (), text, f"Free space for {seen.full_folders[HERE]}.")
+    for name in sorted(absent.keys() & seen.full_folders.keys()):
+        del absent[name]
+        text = f"the disk of {name} is full, and {name} does not run"
+        yield Finding(
+            Status.FAIL, "disk", (name,), text, f"Free space for {seen.full_folders[name]}, and start it."
+        )
+    for why, names in grouped((why, name) for name, (why, _) in absent.items()).items():
+        where = joined(address for name in names for address in absent[name][1])
+        text = f"{they(names, 'does', 'do')} not answer{where and f' at {where}'} ({why})"
+        hint = "" if seen.reports or why == Why.REFUSED else " Or run `sudo watchtower doctor` on a host."
+        yield Finding(Status.FAIL, "peers", names, text, _start(why) + hint)
+    for _, visit in seen.visits:
+        if not visit.peer:
+            status = Status.WARN if seen.reports else Status.FAIL
+            text = f"no peer answers at {visit.url} ({visit.trouble})"
+            yield Finding(status, "peers", (), text, "Start it, or name the peers with --config or --url.")
+
+
+def _absence(seen: Evidence, name: str) -> tuple[str, list[str]]:
+    """Why and where. A host that has answered to anybody is up."""
+    tried = [(one.trouble, one.address) for _, one in seen.tests(Kind.RAFT) if one.subject == name]
+    tried = tried or [(one.trouble, one.url) for _, one in seen.visits if one.peer == name]
+    by_trouble = grouped(tried) or {"no link": ()}
+    why = min(by_trouble, key=lambda one: (one not in (Why.REFUSED, Why.SILENT), one in _OF_NAMES))
+    return why, [*by_trouble[why]]
+
+
+def _start(why: str) -> str:
+    if why == Why.REFUSED:
+        return f"Install or start watchtower there; if it ends, {LOG} says why. If it runs, allow that port."
+    if why == Why.SILENT:
+        return f"Look at the load and at {LOG} there, and restart watchtower."
+    if why in _OF_NAMES or why.startswith(Why.STRANGER):
+        return "Check that address in cluster.peers, and in DNS."
+    return "Check that the host is up and runs watchtower, and allow its ports in cluster.peers."
+
+
+def secrets(seen: Evidence) -> Iterator[Finding]:
+    """The peer whose secret differs from most. Among equals, the file here decides."""
+    pairs = [(name, one.subject) for name, one in seen.tests(Kind.RAFT) if one.trouble == Why.SECRET]
+    # Both have the same secret if one has examined the other. The certificate is then another program's.
+    pairs = [pair for pair in pairs if not _has_examined(seen, *pair)]
+    pairs += [(by, one.peer) for by, one in seen.visits if one.trouble == Why.SECRET and by != HERE]
+    unlike_here = tuple(name for name, one in seen.direct.items() if one.trouble == Why.SECRET)
+    for name, others in _hubs(pairs, unlike_here):
+        text = f"{name} has another cluster secret or cluster name than {joined(others)}"
+        step = "Give all the same cluster.secret and cluster.name, and restart those that you change."
+        yield Finding(Status.FAIL, "secret", (name,), text, step)
+    if unlike_here and not pairs:
+        text = f"the file here has another cluster secret or cluster name than {joined(unlike_here)}"
+        yield Finding(Status.WARN, "access", unlike_here, text, "Use the file and the secrets that they run.")
+
+
+def _has_examined(seen: Evidence, caller: str, peer: str) -> bool:
+    return any(
+        (by, one.peer) == (caller, peer) and one.report and one.report.is_examined for by, one in seen.visits
+    )
+
+
+def ports(seen: Evidence, bad_resolvers: Collection[str]) -> Iterator[Finding]:
+    """The ports of running peers that another does not reach."""
+    closed: dict[tuple[str, str], list[Tried]] = {}
+    for name, test in _failed_ports(seen):
+        if not (test.trouble == Why.RESOLVER and name in bad_resolvers):
+            closed.setdefault((name, test.subject), []).append(test)
+    # Where all packets of one direction are lost, so are the answers for the other.
+    lost = {pair for pair, tests in closed.items() if sum(_is_blocked(one.trouble) for one in tests) > 1}
+    mutual = {pair for pair in lost if pair[::-1] in lost}
+    for name, others in _hubs(mutual):
+        tests = [
+            (pair[0], test)
+            for other in others
+            for pair in ((name, other), (other, name))
+            for test in closed[pair]
+        ]
+        numbers = joined(one.address.rpartition(":")[2] for _, one in tests)
+        text = f"{name} does not reach {joined(others)}, nor the other way ({tests[0][1].trouble})"
+        ends = joined(one.source or end for end, one in tests)
+        step = f"Check the routes, and allow the ports {numbers} between {ends}."
+        yield Finding(Status.FAIL, "port", (name, *others), text, step)
+    alike = grouped(
+        ((target, joined(one.address for one in tests), joined(one.trouble for one in tests)), name)
+        for (name, target), tests in closed.items()
+        if (name, target) not in mutual
+    )
+    for (target, where, why), names in alike.items():
+        text = f"{they(names, 'does', 'do')} not reach {target} at {where} ({why})"
+        sources = joined(closed[name, target][0].source or name for name in names)
+        yield Finding(
+            Status.FAIL, "port", (*names, target), text, _open(seen, closed[names[0], target], sources)
+        )
+
+
+def _failed_ports(seen: Evidence) -> Iterator[tuple[str, Tried]]:
+    for name, test in seen.tests(Kind.RAFT, Kind.HTTP):
+        target, trouble = test.subject, test.trouble
+        if trouble == Why.SECRET:
+            trouble = Why.STRANGER if _has_examined(seen, name, target) else ""
+        elif trouble == Why.SILENT and seen.reports[name].links.get(target):
+            trouble = ""  # it is only busy
+        elif not trouble and test.kind == Kind.HTTP:
+            visits = (one for by, one in seen.visits if (by, one.peer) == (name, target) and not one.report)
+            trouble = next((one.trouble for one in visits if _is_misdirected(one.trouble)), "")
+        is_early = trouble == Why.REFUSED and seen.is_younger(target, LISTENING_AFTER_S)
+        if trouble and target in seen.running and not is_early:
+            yield name, replace(test, trouble=trouble)
+
+
+def _is_misdirected(trouble: str) -> bool:
+    return trouble.startswith(Why.STRANGER) or "certificate" in trouble or "TLS" in trouble
+
+
+def _is_blocked(trouble: str) -> bool:
+    return trouble not in (*_OF_NAMES, Why.SILENT) and not _is_misdirected(trouble)
+
+
+def _open(seen: Evidence, tests: Sequence[Tried], sources: str) -> str:
+    first, report = tests[0], seen.reports.get(tests[0].subject)
+    if not _is_blocked(first.trouble):
+        return "Check that address in cluster.peers, and in DNS."
+    if first.kind == Kind.HTTP and first.trouble == Why.REFUSED and report and report.listens_on_loopback:
+        return f"Set http.listen of {first.subject} to that address, and restart it."
+    return f"Allow {'those ports' if tests[1:] else 'that port'} from {sources}."
+
+
+def packets(seen: Evidence) -> Iterator[Finding]:
+    """The links that pass only small packets."""
+    for name, others in _hubs((name, test.subject) for name, test in seen.tests(Kind.PACKETS)):
+        links = (
+            f"links from {name} to {joined(others)} drop"
+            if others[1:]
+            else f"link between {name} and {others[0]} drops"
+        )
+        step = 'Lower the MTU on that path, or allow ICMP "fragmentation needed" and "packet too big".'
+        yield Finding(Status.FAIL, "packets", (name, *others), f"the {links} large packets", step)
+
+
+def namesakes(seen: Evidence) -> Iterator[Finding]:
+    """Two processes under one name."""
+    for name, address in dict(
+        pair for one in seen.reports.values() for pair in one.namesakes.items()
+    ).items():
+        text = f"two peers run under the name {name}, one of them at {address}"
+        yield Finding(Status.FAIL, "namesake", (name,), text, "Stop one of them.")
+
+
+def _hubs(
+    pairs: Iterable[tuple[str, str]], suspects: Collection[str] = ()
+) -> Iterator[tuple[str, list[str]]]:
+    """Cover the pairs with few peers, each with its partners: the fault is likely where they meet."""
+    left = {frozenset(pair) for pair in pairs if pair[0] != pair[1]}
+    while left:
+        counts = Counter(name for pair in left for name in pair)
+        *_, hub = min((-count, name not in suspects, name) for name, count in counts.items())
+        yield hub, sorted(name for pair in left if hub in pair for name in pair - {hub})
+        left = {pair for pair in left if hub not in pair}

@@ -1,0 +1,291 @@
+"""The tests of `check --connect`, which each peer also runs for `doctor`. They send no message.
+
+They block in threads of their own: a late event loop then causes no timeout, and a lookup that hangs delays
+neither the peer's other work nor the end of a command.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import shutil
+import socket
+import ssl
+import time
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Final, TypeVar
+from urllib.parse import urlsplit
+
+from msgspec.structs import replace
+
+from watchtower.aws.readings import read_once
+from watchtower.clock import SystemClock
+from watchtower.cluster.disk import WAIT_S, reason
+from watchtower.cluster.trust import Trust
+from watchtower.core.examination import HIDDEN_NAME, Kind, Tried, Why
+from watchtower.core.formatting import listed, span
+from watchtower.core.settings import Channel, PeerSettings, Service, Settings
+from watchtower.missing_names import NO_SUCH_NAME
+from watchtower.notify import destinations
+from watchtower.outbound import sockets
+from watchtower.outbound.failures import network_phrase
+from watchtower.outbound.names import NAMES, ResolverError, is_address
+from watchtower.outbound.threads import Threads
+from watchtower.probes.probe import SLOW_LOOKUP_S
+from watchtower.proxies import is_loopback
+from watchtower.quorum_loss import OtherPeers
+
+TIMEOUT_S: Final = 4.0
+TEST_S: Final = 6.0
+"""For a lookup and a connection together."""
+CONCURRENCY: Final = 20
+PACKET_ROUNDS: Final = 2
+
+_T = TypeVar("_T")
+_threads: Final = Threads("trial")
+
+
+class Trials:
+    """One run of tests as peer `me`, which is "" on other machines. It may be cancelled at any time."""
+
+    def __init__(self, settings: Settings, me: str) -> None:
+        self._settings = settings
+        self._me = me
+        self._others = [one for one in settings.cluster.peers if one.name != me]
+        self._done: list[Tried] = []
+
+    @property
+    def done(self) -> list[Tried]:
+        """The tests that have ended: peers, names, channels, AWS."""
+        return sorted(self._done, key=lambda one: ([*Kind].index(Kind(one.kind)), one.what))
+
+    async def run(self, services: Iterable[Service]) -> None:
+        """Test the other peers, the channels, AWS, and the names of these and of `services`."""
+        channels = (partial(self._channel, one) for one in self._settings.channels.values())
+        await asyncio.gather(
+            self._each(self._ports()),
+            self._packets(),
+            self._each(self._names(services)),
+            self._hidden_names(),
+            self._each(channels),
+            self._aws(),
+        )
+
+    async def listen(self) -> None:
+        """Test whether the peer could listen on its ports."""
+        peer, http = self._settings.cluster.peer(self._me), self._settings.http
+        ports = (Kind.RAFT, peer.raft_host, peer.raft_port), (Kind.HTTP, http.listen_host, http.listen_port)
+        for kind, host, port in ports:
+            late = Tried(f"peer {self._me} {kind} (this machine)", False, Why.RESOLVER, kind)
+            self._done.append(await _in_thread(partial(_bind, late, host, port), late))
+
+    async def _each(self, tests: Iterator[Callable[[], Awaitable[Tried]]]) -> None:
+        async def work() -> None:
+            for test in tests:
+                self._done.append(await test())
+
+        await asyncio.gather(*(work() for _ in range(CONCURRENCY)))
+
+    def _ports(self) -> Iterator[Callable[[], Awaitable[Tried]]]:
+        cluster, trust = self._settings.cluster, None
+        if cluster.peers[1:]:
+            trust = Trust(cluster=cluster.name, peer=self._settings.me, secrets=cluster.secrets)
+        for peer in self._others:
+            url = urlsplit(peer.http_url)
+            http_port = url.port or (443 if url.scheme == "https" else 80)
+            yield partial(_port, peer, Kind.RAFT, peer.raft_host, peer.raft_port, trust)
+            yield partial(_port, peer, Kind.HTTP, url.hostname or "", http_port, None)
+
+    async def _packets(self) -> None:
+        """Several times in a row: a busy peer may answer one request in time, and the other just too late."""
+        others, settings = OtherPeers(), replace(self._settings, me=self._me)
+        only_small = {one.name for one in self._others}
+        for _ in range(PACKET_ROUNDS):
+            if only_small:
+                answers, unanswered = await asyncio.gather(
+                    others.ask(settings), others.unanswered_when_large(settings)
+                )
+                only_small &= unanswered.intersection(answers)
+        text = "small packets pass and large ones do not"
+        self._done += [
+            Tried(f"peer {name} packets", None, text, Kind.PACKETS, name, text) for name in only_small
+        ]
+
+    def _names(self, services: Iterable[Service]) -> Iterator[Callable[[], Awaitable[Tried]]]:
+        users: dict[str, list[str]] = {}
+        for peer in self._others:
+            for host in filter(needs_resolver, {peer.raft_host, urlsplit(peer.http_url).hostname or ""}):
+                users.setdefault(host, []).append(f"peer {peer.name}")
+        for service in services:
+            if host := service.target.hostname():
+                users.setdefault(host, []).append(service.name)
+        return (partial(_name, host, listed(names, 3)) for host, names in users.items())
+
+    async def _hidden_names(self) -> None:
+        async def hidden(host: str) -> Tried:
+            one = await _name(host, "sending")
+            return replace(one, what=HIDDEN_NAME, subject=HIDDEN_NAME, ok=one.ok or None)
+
+        hosts = await _in_thread(partial(destinations.prepare, self._settings), set[str]())
+        await self._each(partial(hidden, host) for host in sorted(hosts) if needs_resolver(host))
+
+    async def _channel(self, channel: Channel) -> Tried:
+        trouble: str | None = await _in_thread(
+            partial(destinations.try_connection, self._settings, channel, TIMEOUT_S), Why.TIMEOUT
+        )
+        untried = f"{channel.schema}:// cannot be tried without a message"
+        text = untried if trouble is None else trouble or "connected, and sent nothing"
+        what = f"connection to {channel.name}"
+        return Tried(what, trouble == "" or None, text, Kind.CHANNEL, channel.name, trouble or "")
+
+    async def _aws(self) -> None:
+        """Make the calls that this host makes when it is the alerter."""
+        keys = {
+            name: key for name, one in self._settings.services.items() if (key := one.target.aws_record())
+        }
+        if not keys:
+            return
+        where = f"AWS from {socket.gethostname()}" + (f" (peer {self._me})" if self._me else "")
+        unfinished = Tried(where, None, "no answer in time", Kind.AWS, trouble="no answer in time")
+        self._done.append(unfinished)
+        readings = await read_once(sorted(set(keys.values())), SystemClock())
+        self._done.remove(unfinished)
+        by_error: dict[str, list[str]] = {}
+        for name, key in keys.items():
+            by_error.setdefault(readings[key].error, []).append(name)
+        for error, names in by_error.items():
+            text = f"{error or 'records and health can be read'} (for {listed(names, 3)})"
+            self._done.append(Tried(where, not error, text, Kind.AWS, trouble=error and text))
+
+
+def needs_resolver(host: str) -> bool:
+    """False for an address and for `localhost`."""
+    return bool(host) and not (is_address(host.strip("[]")) or is_loopback(host))
+
+
+def trouble_of(error: BaseException) -> str:
+    """Why a connection failed."""
+    if isinstance(error, ResolverError):
+        return Why.RESOLVER
+    return Why.TIMEOUT if isinstance(error, TimeoutError) else network_phrase(error) or "no valid answer"
+
+
+async def free_bytes(folder: str) -> int | None:
+    """The room on the disk of `folder`; None if that cannot be found out."""
+    with suppress(OSError):
+        usage = await _in_thread(partial(shutil.disk_usage, folder), None, WAIT_S)
+        # Some network file systems report no size at all.
+        return usage.free if usage and usage.total else None
+    return None
+
+
+async def _in_thread(work: Callable[[], _T], late: _T, timeout_s: float = TEST_S) -> _T:
+    running = _threads.submit(work)
+    with suppress(TimeoutError):
+        await asyncio.wait_for(asyncio.wrap_future(running), timeout_s)
+    return running.result() if running.done() else late
+
+
+# Ports
+
+
+def _bind(test: Tried, host: str, port: int) -> Tried:
+    try:
+        family, *_, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
+        with socket.socket(family, socket.SOCK_STREAM) as sock:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            sock.bind(address)
+    except OSError as error:
+        if error.errno == errno.EADDRINUSE:
+            return replace(test, ok=None, text=f"port {port} is in use (by this peer, if it is running)")
+        return replace(test, text=f"cannot listen on {_address(host, port)}: {reason(error)}")
+    return replace(test, ok=True, text=f"can listen on {_address(host, port)}")
+
+
+async def _port(peer: PeerSettings, kind: Kind, host: str, port: int, trust: Trust | None) -> Tried:
+    address, source, until_s = _address(host, port), "", time.monotonic() + TEST_S
+    try:
+        found = await asyncio.wait_for(
+            NAMES.resolve_async(host.strip("[]"), is_verified=bool(trust)), TIMEOUT_S
+        )
+    except OSError as error:
+        trouble = Why.RESOLVER if isinstance(error, TimeoutError) else trouble_of(error)
+    else:
+        source = _source(found.addresses, port)
+        connect = partial(_connect, found.addresses, port, peer.name, trust)
+        trouble = await _in_thread(connect, Why.TIMEOUT, until_s - time.monotonic())
+    # A refused connection is not a failure, because it shows that the host is reachable.
+    ok, text = {
+        "": (True, " accepts connections"),
+        Why.SILENT: (True, " accepts connections, but no peer answers"),
+        Why.STRANGER: (None, f": {trouble}"),
+        Why.SECRET: (None, f" has {trouble}"),
+        Why.REFUSED: (None, " refused the connection: reachable, but the peer is not running"),
+        Why.TIMEOUT: (False, f": no answer within {TIMEOUT_S:.0f} s"),
+    }.get(trouble, (False, f": {trouble}"))
+    return Tried(f"peer {peer.name} {kind}", ok, address + text, kind, peer.name, trouble, address, source)
+
+
+def _connect(addresses: tuple[str, ...], port: int, peer: str, trust: Trust | None) -> str:
+    """In small packets, so that the loss of large ones is not taken for a closed port."""
+    try:
+        with sockets.connect(addresses, port, TIMEOUT_S, sockets.SMALL_SEGMENT_BYTES) as sock:
+            return _shake_hands(sock, peer, trust) if trust else ""
+    except OSError as error:
+        return trouble_of(error)
+
+
+def _shake_hands(sock: socket.socket, peer: str, trust: Trust) -> str:
+    """Without a handshake, the peer would count and log a refused caller. No link is asked for."""
+    try:
+        with trust.client.wrap_socket(sock) as tls:
+            return "" if trust.peer_name(tls) == peer else Why.STRANGER
+    except ssl.SSLCertVerificationError:
+        return Why.SECRET
+    except ssl.SSLError as error:
+        return Why.SILENT if isinstance(error, ssl.SSLEOFError) else Why.STRANGER
+    except OSError:
+        return Why.SILENT
+
+
+def _source(addresses: Iterable[str], port: int) -> str:
+    """The own address on the route to the first that has one. Connecting by UDP sends nothing."""
+    for address in addresses:
+        family = socket.AF_INET6 if ":" in address else socket.AF_INET
+        with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as sock:
+            sock.connect((address, port))
+            return str(sock.getsockname()[0])
+    return ""
+
+
+def _address(host: str, port: int) -> str:
+    return f"[{host.strip('[]')}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+# Names
+
+
+async def _name(host: str, users: str) -> Tried:
+    late = Tried(f"name {host}", False, f"no answer within {TIMEOUT_S:.0f} s", Kind.NAME, host, Why.RESOLVER)
+    test = await _in_thread(partial(_look_up, late), late, TIMEOUT_S)
+    if test.trouble == Why.SLOW:  # one slow lookup can be an empty cache, or a busy machine
+        again = await _in_thread(partial(_look_up, late), test, 2 * SLOW_LOOKUP_S)
+        test = test if again.trouble else again
+    return replace(test, text=f"{test.text} (for {users})")
+
+
+def _look_up(test: Tried) -> Tried:
+    began_s = time.monotonic()
+    try:
+        text = ", ".join(sorted(sockets.addresses_of(test.subject))[:4])
+    except UnicodeError:
+        return replace(test, text=Why.NO_NAME, trouble=Why.NO_NAME)
+    except OSError as error:
+        return replace(
+            test, text=reason(error), trouble=Why.NO_NAME if error.errno in NO_SUCH_NAME else Why.RESOLVER
+        )
+    if (took_s := time.monotonic() - began_s) < SLOW_LOOKUP_S:
+        return replace(test, ok=True, text=text, trouble="")
+    return replace(test, ok=True, text=f"{text} after {span(took_s)}", trouble=Why.SLOW, took_s=took_s)

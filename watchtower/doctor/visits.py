@@ -1,0 +1,242 @@
+"""Asks one peer over HTTP for its report. The command does so, and each peer for the others.
+
+The question is sealed with the cluster secret, or else comes with a token. Where neither is accepted, or the
+release is older, the report is made from what the peer shows to any reader. All goes in small packets, so
+that a link which loses large ones can be named.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from email.utils import parsedate_to_datetime
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+import aiohttp
+import msgspec
+from msgspec import Struct, field
+from msgspec.structs import replace
+from yarl import URL
+
+from watchtower.core.examination import (
+    API_PATH,
+    SEALED,
+    SEALED_PATH,
+    Examination,
+    PeerReport,
+    Seconds,
+    Visit,
+    Why,
+)
+from watchtower.core.settings import ClusterSettings
+from watchtower.doctor.trials import trouble_of
+from watchtower.outbound.sessions import Resolver
+from watchtower.quorum_loss import Seal, read_body, small_packet_socket
+
+FIRST_ANSWER_S: Final = 5.0
+CLOCK_READINGS: Final = 5
+CLOCK_READINGS_S: Final = 0.5
+_FAILURES: Final = (aiohttp.ClientError, OSError, ValueError, RecursionError)
+
+
+class Wanted(StrEnum):
+    """What a sealed question asks for."""
+
+    TIME = "time"
+    OWN = "own"
+    ALL = "all"
+
+
+class Question(Struct, frozen=True):
+    """The reply repeats `nonce`, so that an earlier one cannot pass for it."""
+
+    nonce: str
+    wanted: Wanted
+
+
+class Reply(Struct, frozen=True):
+    """`wall` is the host's time of day, also while the peer still keeps to the one from before a step."""
+
+    nonce: str
+    wall: Seconds
+    examination: Examination | None = None
+
+
+class _Check(Struct, frozen=True):
+    status: str = ""
+    output: str = ""
+    value: Seconds | str = field(default="", name="observedValue")
+
+
+class _Readiness(Struct, frozen=True, kw_only=True):
+    peer: str = field(name="serviceId")
+    version: str
+    status: str
+    output: str = ""
+    checks: dict[str, list[_Check]] = {}
+
+    def check(self, name: str) -> _Check:
+        return next(iter(self.checks.get(name, ())), _Check())
+
+
+class _Member(Struct, frozen=True):
+    name: str
+    linked: bool | None = None
+
+
+class _Members(Struct, frozen=True):
+    peers: list[_Member]
+
+
+class _Response(NamedTuple):
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+
+
+def seal_of(cluster: ClusterSettings) -> Seal | None:
+    """None for a single peer without a secret."""
+    return Seal(cluster, "doctor") if cluster.secrets else None
+
+
+class Visitor:
+    """One visit to `url`, where `peer` is expected, or any peer if that is "".
+
+    `visit` holds what is known so far, and `others` what the other peers have answered to this one.
+    """
+
+    def __init__(self, peer: str, url: str, seal: Seal | None, token: str = "") -> None:
+        self.visit = Visit(peer=peer, url=url.rstrip("/"))
+        self.others: tuple[Visit, ...] = ()
+        self._seal = seal
+        self._token = token
+
+    async def run(self, wanted: Wanted, timeout_s: float) -> None:
+        """Find out as much as the time allows."""
+        try:
+            connector = aiohttp.TCPConnector(
+                resolver=Resolver(self.visit.url), socket_factory=small_packet_socket
+            )
+            self._session = aiohttp.ClientSession(
+                connector=connector, headers={"Accept-Encoding": "identity"}, auto_decompress=False
+            )
+            async with self._session, asyncio.timeout(timeout_s):
+                await self._ask(wanted)
+        except _FAILURES as error:
+            self._note(trouble=self.visit.trouble or trouble_of(error))
+
+    def _note(self, **found: object) -> None:
+        self.visit = replace(self.visit, **found)
+
+    async def _ask(self, wanted: Wanted) -> None:
+        if (shown := await asyncio.wait_for(self._readiness(), FIRST_ANSWER_S)) is None:
+            return
+        found = None
+        if await self._read_clock() and (reply := await self._sealed(wanted)):
+            found = reply.examination
+        elif self._token and self.visit.trouble != Why.OLD:
+            found = await self._by_token()
+        if found:
+            # Behind a load balancer, each request may reach another peer.
+            offset_s = self.visit.offset_s if found.report.peer == shown.peer else None
+            self._note(peer=found.report.peer, report=found.report, offset_s=offset_s)
+            self.others = found.visits
+        elif (response := await self._api("/api/v1/cluster")).status == 200:
+            members = msgspec.json.decode(response.body, type=_Members).peers
+            self._note(
+                report=replace(
+                    shown, links={one.name: one.linked for one in members if one.linked is not None}
+                )
+            )
+
+    async def _readiness(self) -> PeerReport | None:
+        began_wall = time.time()
+        response = await self._request(f"{self.visit.url}/readyz")
+        try:
+            doc = msgspec.json.decode(response.body, type=_Readiness)
+        except ValueError:
+            self._note(trouble=f"{Why.STRANGER}, with HTTP {response.status}")
+            return None
+        if self.visit.peer not in ("", doc.peer):
+            self._note(trouble=f"{Why.STRANGER}, which is {doc.peer}")
+            return None
+        sync_s = doc.check("disk:sync_time").value
+        report = PeerReport(
+            peer=doc.peer,
+            version=doc.version,
+            has_quorum=doc.check("cluster:quorum").status == "pass",
+            unready=doc.output if doc.status == "fail" else "",
+            unhealthy=doc.check("vantage:doubt").output,
+            disk_error=doc.check("disk:trouble").output,
+            sync_s=0.0 if isinstance(sync_s, str) else sync_s,
+        )
+        self._note(peer=doc.peer, report=report)
+        if response.headers.get("Server") == "watchtower":  # a proxy sends its own date
+            with suppress(ValueError, OverflowError):
+                second = parsedate_to_datetime(response.headers.get("Date", "")).timestamp()
+                self._note_clock(began_wall, second + 0.5, 0.5)
+        return report
+
+    async def _read_clock(self) -> bool:
+        """False if the peer answers no sealed question."""
+        until_s = time.monotonic() + CLOCK_READINGS_S
+        for _ in range(CLOCK_READINGS):
+            began_wall = time.time()
+            if (reply := await self._sealed(Wanted.TIME)) is None:
+                return False
+            self._note_clock(began_wall, reply.wall)
+            if time.monotonic() > until_s:
+                break
+        return True
+
+    def _note_clock(self, began_wall: float, their_wall: float, rounding_s: float = 0.0) -> None:
+        """The quickest reading counts, as in NTP: a slow answer must not look like a wrong clock."""
+        half_s = abs(time.time() - began_wall) / 2
+        if self.visit.offset_s is None or half_s + rounding_s < self.visit.error_s:
+            self._note(offset_s=their_wall - began_wall - half_s, error_s=half_s + rounding_s)
+
+    async def _sealed(self, wanted: Wanted) -> Reply | None:
+        """Without a secret the question is empty, and only shows whether the peer has the route."""
+        question, seal = Question(secrets.token_hex(8), wanted), self._seal
+        body = seal.seal(msgspec.json.encode(question)) if seal else b""
+        response = await self._request(self.visit.url + SEALED_PATH, body, {"Content-Type": SEALED})
+        if seal and response.status == 200 and (content := seal.unseal(response.body)):
+            reply = msgspec.json.decode(content, type=Reply)
+            if reply.nonce != question.nonce:
+                raise ValueError("the reply is to another question")
+            return reply
+        refused = Why.SECRET if seal else Why.NO_ACCESS
+        meanings = (
+            {200: refused, 403: refused, 404: Why.OLD} if "X-Watchtower-Peer" in response.headers else {}
+        )
+        self._note(trouble=meanings.get(response.status, f"HTTP {response.status}"))
+        return None
+
+    async def _by_token(self) -> Examination | None:
+        response = await self._api(API_PATH, b"")
+        if response.status == 200:
+            return msgspec.json.decode(response.body, type=Examination)
+        if self.visit.trouble != Why.SECRET:
+            self._note(trouble=f"the token is answered with HTTP {response.status}")
+        return None
+
+    async def _api(self, path: str, body: bytes | None = None) -> _Response:
+        """Unlike the routes for peers, these are only below the base path, which the peer names."""
+        headers = {"Authorization": f"Bearer {self._token}"} if self._token else {}
+        response = await self._request(self.visit.url + path, body, headers)
+        if response.status == 404 and (base := response.headers.get("X-Watchtower-Base-Path")):
+            return await self._request(URL(self.visit.url).with_path(base.rstrip("/") + path), body, headers)
+        return response
+
+    async def _request(
+        self, url: str | URL, body: bytes | None = None, headers: Mapping[str, str] | None = None
+    ) -> _Response:
+        method = "GET" if body is None else "POST"
+        async with self._session.request(
+            method, url, data=body, headers=headers, allow_redirects=False
+        ) as response:
+            return _Response(response.status, response.headers, await read_body(response))
