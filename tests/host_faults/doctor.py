@@ -61,6 +61,11 @@ def _slow_disk(hosts: Hosts) -> None:
         wait_for(lambda: "a sync takes" in str(hosts.get("a", "/readyz")), 20, "some slow syncs")
 
 
+def _hang_disk(hosts: Hosts) -> None:
+    hosts.mounts["a"].set("hang")
+    wait_for(lambda: (doc := hosts.get("a", "/quorum")) and "status_code" in doc, 20, "a peer that stalls")
+
+
 def _only_a_in_reach(hosts: Hosts) -> None:
     for peer in ("b", "c"):
         hosts.networks.filter(peer, f"ip saddr {hosts.networks.gateway} tcp dport {hosts.http[peer]} drop")
@@ -78,6 +83,7 @@ FAULTS: dict[str, Fault] = {
     "clock-a-year": _on("b", faults.wall_clock(step_s=365 * 86_400)),
     "full-disk": _fill_disk,
     "slow-disk": _slow_disk,
+    "slow-links": _on("c", faults.delayed_links(0.1)),
     "slow-resolver": _on("c", faults.nameservers(delay_s=1.5)),
     "dead-nameserver": _on("c", faults.nameservers(count=1, is_silent=True)),
     "oldest-release": _older(RELEASES[0]),
@@ -85,7 +91,11 @@ FAULTS: dict[str, Fault] = {
     "channel": _on("c", faults.to_channel(faults.DROP)),
     "proxy": _on("c", faults.proxy(cut="refused")),
 }
-LAST: dict[str, Fault] = {"frozen": _on("b", faults.stopped), "only-a-in-reach": _only_a_in_reach}
+LAST: dict[str, Fault] = {
+    "hanging-disk": _hang_disk,
+    "frozen": _on("b", faults.stopped),
+    "only-a-in-reach": _only_a_in_reach,
+}
 """After these, the test cannot ask the peers whether they have started."""
 _CUTTING = {"port-rejected", "one-way", "large-packets", "large-packets-to-host", "secret", "full-disk"}
 
@@ -95,7 +105,9 @@ def _prepare(names: list[str]) -> Hosts:
     has_clock = any(name.startswith("clock") for name in names)
     hosts = Hosts(
         Setup(
-            mount="data" if "slow-disk" in names else "", has_own_clock=has_clock, has_proxy="proxy" in names
+            mount="data" if {"slow-disk", "hanging-disk"} & {*names} else "",
+            has_own_clock=has_clock,
+            has_proxy="proxy" in names,
         )
     )
     shutil.copytree(FOLDER / "a/secrets", FOLDER / "secrets", dirs_exist_ok=True)

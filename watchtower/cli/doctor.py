@@ -11,19 +11,21 @@ from typing import Final
 import click
 import msgspec
 
-from watchtower.cli.client import Client, client_options
+from watchtower.cli.client import Client, Peers, client_options
 from watchtower.cli.output import print_json
 from watchtower.cli.stored_revision import running_access
 from watchtower.core.settings import Settings
 from watchtower.doctor.evidence import HERE, Evidence, Finding, Status
 from watchtower.doctor.examiner import KEPT_S, VISITS_S
 from watchtower.doctor.judging import FULL_BYTES, judge
-from watchtower.doctor.trials import free_bytes
+from watchtower.doctor.trials import free_bytes, in_thread
 from watchtower.doctor.visits import Visitor, Wanted, seal_of
 from watchtower.errors import ConfigError
 
 WITHIN_S: Final = 13.5
 _LOOK_S: Final = KEPT_S + VISITS_S + 0.5
+_INSTALLED_DATA: Final = Path("/var/lib/watchtower")
+"""The working directory of the systemd unit."""
 _PASSING: Final = ("peers", "port", "majority")
 """The checks that a start or an election fails for a moment."""
 _LABELS: Final = {Status.OK: ("ok  ", "green"), Status.WARN: ("WARN", "yellow"), Status.FAIL: ("FAIL", "red")}
@@ -51,11 +53,13 @@ def doctor(*, client: Client, as_json: bool) -> None:
 async def _examine(client: Client) -> list[Finding]:
     """Look again at what may pass, while there is time for a whole look."""
     until_s = time.monotonic() + WITHIN_S
-    peers, settings = client.peers("write", "admin"), client.settings
+    if (read := await in_thread(lambda: _read_files(client), None, VISITS_S)) is None:
+        text = f"the configuration or the data folder of {HERE} cannot be read within {VISITS_S:.0f} s"
+        return [Finding(Status.FAIL, "disk", (), text, "Check that disk, and run this on another machine.")]
+    (peers, access), settings = read, client.settings
     goals = [("", url) for url in peers.urls]
     if settings and settings.cluster.secrets:  # without `cluster:`, the file does not name its peer
         goals = [(one.name, one.http_url) for one in settings.cluster.peers]
-    access = settings or _access_beside_url(client)
     seal, full = seal_of(access.cluster) if access else None, await _full_folders(settings)
     while True:
         visitors = [Visitor(name, url, seal, peers.token) for name, url in goals]
@@ -65,6 +69,10 @@ async def _examine(client: Client) -> list[Finding]:
         if until_s - time.monotonic() < _LOOK_S or not any(one.check in _PASSING for one in findings):
             return findings
         await asyncio.sleep(KEPT_S)  # noqa: TID251 - until then the peers give the same answer
+
+
+def _read_files(client: Client) -> tuple[Peers, Settings | None]:
+    return client.peers("write", "admin"), client.settings or _access_beside_url(client)
 
 
 def _access_beside_url(client: Client) -> Settings | None:
@@ -78,11 +86,14 @@ async def _full_folders(settings: Settings | None) -> dict[str, str]:
     """A peer cannot make its first start on a full disk, so only a command on its host can name that."""
     if settings is None:
         return {}
-    folders = {name: str(Path(settings.storage_path) / name) for name in settings.cluster.peer_names}
-    folders[HERE] = settings.storage_path
-    sizes = await asyncio.gather(*map(free_bytes, folders.values()))
-    return {
-        name: folders[name]
-        for name, free in zip(folders, sizes, strict=True)
-        if free is not None and free < FULL_BYTES
-    }
+    bases = (Path(), _INSTALLED_DATA)
+    folders = [(HERE, str(_INSTALLED_DATA)), (HERE, settings.storage_path)]
+    folders += [
+        (name, str(base / settings.storage_path / name))
+        for base in bases
+        for name in settings.cluster.peer_names
+    ]
+    sizes = await asyncio.gather(*(free_bytes(folder) for _, folder in folders))
+    return dict(
+        one for one, free in zip(folders, sizes, strict=True) if free is not None and free < FULL_BYTES
+    )

@@ -79,7 +79,7 @@ class Trials:
         ports = (Kind.RAFT, peer.raft_host, peer.raft_port), (Kind.HTTP, http.listen_host, http.listen_port)
         for kind, host, port in ports:
             late = Tried(f"peer {self._me} {kind} (this machine)", False, Why.RESOLVER, kind)
-            self._done.append(await _in_thread(partial(_bind, late, host, port), late))
+            self._done.append(await in_thread(partial(_bind, late, host, port), late))
 
     async def _each(self, tests: Iterator[Callable[[], Awaitable[Tried]]]) -> None:
         async def work() -> None:
@@ -128,11 +128,11 @@ class Trials:
             one = await _name(host, "sending")
             return replace(one, what=HIDDEN_NAME, subject=HIDDEN_NAME, ok=one.ok or None)
 
-        hosts = await _in_thread(partial(destinations.prepare, self._settings), set[str]())
+        hosts = await in_thread(partial(destinations.prepare, self._settings), set[str]())
         await self._each(partial(hidden, host) for host in sorted(hosts) if needs_resolver(host))
 
     async def _channel(self, channel: Channel) -> Tried:
-        trouble: str | None = await _in_thread(
+        trouble: str | None = await in_thread(
             partial(destinations.try_connection, self._settings, channel, TIMEOUT_S), Why.TIMEOUT
         )
         untried = f"{channel.schema}:// cannot be tried without a message"
@@ -175,13 +175,14 @@ def trouble_of(error: BaseException) -> str:
 async def free_bytes(folder: str) -> int | None:
     """The room on the disk of `folder`; None if that cannot be found out."""
     with suppress(OSError):
-        usage = await _in_thread(partial(shutil.disk_usage, folder), None, WAIT_S)
+        usage = await in_thread(partial(shutil.disk_usage, folder), None, WAIT_S)
         # Some network file systems report no size at all.
         return usage.free if usage and usage.total else None
     return None
 
 
-async def _in_thread(work: Callable[[], _T], late: _T, timeout_s: float = TEST_S) -> _T:
+async def in_thread(work: Callable[[], _T], late: _T, timeout_s: float = TEST_S) -> _T:
+    """The result of blocking `work`, or `late`. Work that hangs is left behind."""
     running = _threads.submit(work)
     with suppress(TimeoutError):
         await asyncio.wait_for(asyncio.wrap_future(running), timeout_s)
@@ -215,7 +216,7 @@ async def _port(peer: PeerSettings, kind: Kind, host: str, port: int, trust: Tru
     else:
         source = _source(found.addresses, port)
         connect = partial(_connect, found.addresses, port, peer.name, trust)
-        trouble = await _in_thread(connect, Why.TIMEOUT, until_s - time.monotonic())
+        trouble = await in_thread(connect, Why.TIMEOUT, until_s - time.monotonic())
     # A refused connection is not a failure, because it shows that the host is reachable.
     ok, text = {
         "": (True, " accepts connections"),
@@ -269,9 +270,9 @@ def _address(host: str, port: int) -> str:
 
 async def _name(host: str, users: str) -> Tried:
     late = Tried(f"name {host}", False, f"no answer within {TIMEOUT_S:.0f} s", Kind.NAME, host, Why.RESOLVER)
-    test = await _in_thread(partial(_look_up, late), late, TIMEOUT_S)
+    test = await in_thread(partial(_look_up, late), late, TIMEOUT_S)
     if test.trouble == Why.SLOW:  # one slow lookup can be an empty cache, or a busy machine
-        again = await _in_thread(partial(_look_up, late), test, 2 * SLOW_LOOKUP_S)
+        again = await in_thread(partial(_look_up, late), test, 2 * SLOW_LOOKUP_S)
         test = test if again.trouble else again
     return replace(test, text=f"{test.text} (for {users})")
 

@@ -268,6 +268,28 @@ def test_other_code_in_the_process_sees_the_real_resolver(dns):
     assert "127.0.0.9" not in {one[4][0] for one in socket.getaddrinfo("localhost", 1)}
 
 
+# Trying a channel
+
+
+def tried(url):
+    """Why no connection can be made."""
+    made = settings({"chat": url})
+    return destinations.try_connection(made, made.channels["chat"], 4.0)
+
+
+def test_a_channel_is_tried_without_a_message(ca, caplog):
+    """The certificate is checked, no request or mail arrives, and a protocol without a fence is not tried."""
+    with HttpSink(tls=ca.context) as hook, MailSink() as relay:
+        for scheme in ("jsons", "ntfys", "gotifys", "mmosts"):
+            assert tried(f"{scheme}://hook.test:{hook.port}/{HEX}") == ""
+        assert tried(f"jsons://other.test:{hook.port}/") == untrusted("jsons")
+        assert tried(f"mailto://hook.test:{relay.port}{MAIL}") == ""
+        assert tried(f"mailto://hook.test:{free_port()}{MAIL}") == "connection refused"
+        assert tried(f"irc://hook.test:{relay.port}/#ops") is None
+        assert (len(hook.received), len(relay.received)) == (0, 0)
+    assert HEX not in caplog.text
+
+
 # Looking ahead
 
 
