@@ -1,6 +1,6 @@
 # One watchtower peer. Build from the root of the repository:
 #   docker build --file deploy/Dockerfile --tag watchtower .
-# The Python here is the one the tests run on. A reproducible build names it by digest: docs/install.md.
+# The Python here is the one the tests run on. A reproducible build names it by digest: docs/internals/releases.md.
 ARG BASE=docker.io/library/python:3.11-slim-bookworm
 FROM $BASE AS build
 WORKDIR /source
@@ -29,8 +29,9 @@ VOLUME /var/lib/watchtower
 EXPOSE 7700 8080
 STOPSIGNAL SIGTERM
 # Alive means that the peer answers; services that are down must not get their monitor restarted.
+# It ignores http_proxy, which is meant for probes and channels.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=20s --retries=3 \
-    CMD ["python", "-c", "import urllib.request; urllib.request.urlopen('http://127.0.0.1:8080/livez', timeout=4)"]
+    CMD ["python", "-c", "import urllib.request as u; u.build_opener(u.ProxyHandler({})).open('http://127.0.0.1:8080/livez', timeout=4)"]
 ENTRYPOINT ["watchtower"]
 # Which peer this is comes from WATCHTOWER_PEER.
 CMD ["run", "--config", "/etc/watchtower/watchtower.yaml"]

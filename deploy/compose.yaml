@@ -4,9 +4,8 @@ name: watchtower
 
 x-peer: &peer
   image: watchtower
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
+  # The service `a` builds it for all. Several builds of one tag collide, and no registry has it.
+  pull_policy: never
   restart: unless-stopped
   init: true
   read_only: true
@@ -16,7 +15,7 @@ x-peer: &peer
   mem_limit: 512m
   pids_limit: 1024
   stop_grace_period: 30s
-  secrets: [watchtower]
+  secrets: [watchtower, admin-token]
   logging:
     driver: local
     options: {max-size: 10m, max-file: "3"}
@@ -24,6 +23,8 @@ x-peer: &peer
 services:
   a:
     <<: *peer
+    build: {context: .., dockerfile: deploy/Dockerfile}
+    pull_policy: build
     environment: {WATCHTOWER_PEER: a}
     ports: ["127.0.0.1:8081:8080"]
     volumes: ["./watchtower.compose.yaml:/etc/watchtower/watchtower.yaml:ro", "a:/var/lib/watchtower"]
@@ -41,6 +42,7 @@ services:
   # Where the alerts of watchtower.compose.yaml arrive: docker compose logs --follow sink
   sink:
     image: watchtower
+    pull_policy: never
     entrypoint: [python, /sink.py]
     command: []
     healthcheck: {disable: true}
@@ -59,3 +61,5 @@ secrets:
   # Made once by you, at least 128 bits, readable by uid 10001, never committed.
   watchtower:
     file: ./watchtower.secret
+  admin-token:
+    file: ./watchtower.admin-token

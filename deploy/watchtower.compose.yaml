@@ -8,7 +8,9 @@ cluster:
     c: {raft: "c:7700", http: "http://c:8080", zone: here}
 
 http:
-  listen: 0.0.0.0:8080
+  listen: "[::]:8080"
+  tokens:
+    admin: {scope: admin, token: "${file:/run/secrets/admin-token}"}
 
 storage:
   path: /var/lib/watchtower

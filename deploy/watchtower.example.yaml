@@ -1,9 +1,8 @@
-# The one file of the cluster, identical on all peers. Which peer a process is comes from --peer or WATCHTOWER_PEER.
-# Check it with: watchtower check --config /etc/watchtower/watchtower.yaml
+# A larger example than what `watchtower init` writes, with the same files of secrets: docs/install.md.
 cluster:
   name: prod
   # At least 128 bits: `openssl rand -hex 32`. Peers know each other by this secret.
-  secret: ${file:/etc/watchtower/secret}
+  secret: ${file:watchtower.secret}
   # Three hosts that fail for different reasons: other zones, better other providers.
   peers:
     a: {raft: 10.0.1.10:7700, http: "http://10.0.1.10:8080", zone: eu-west-1a}
@@ -16,17 +15,21 @@ http:
   # Behind a firewall or a proxy: whoever reaches this port may read.
   listen: 0.0.0.0:8080
   # Heartbeats come to /ping/KEY/nightly-backup; without a key none is accepted. `openssl rand -hex 16`
-  ping_key: ${PING_KEY}
-  # Who may act on the peers: drain, resize, backup, reload over HTTP. `openssl rand -hex 32`
-  # tokens: {admin: {scope: admin, token: "${ADMIN_TOKEN}"}}
+  ping_key: ${file:watchtower.ping-key}
+  # Changes need a token: silences, apply, drain, backup. `openssl rand -hex 32`
+  tokens:
+    admin: {scope: admin, token: "${file:watchtower.admin-token}"}
 
 storage:
   path: /var/lib/watchtower
 
-# The first channel hears everything that names no other.
+allow:
+  files: [secrets]
+
+# The first channel gets the alerts of every service that names no other.
 notify:
-  chat: slack://${SLACK_TOKENS}
-  mail: mailtos://${SMTP_USER}:${SMTP_PASS}@smtp.example.com/?from=alerts@example.com&to=ops@example.com
+  chat: slack://${file:secrets/slack-tokens}
+  mail: mailtos://alerts:${file:secrets/mail-password}@smtp.example.com/?from=alerts@example.com&to=ops@example.com
 
 services:
   shop:

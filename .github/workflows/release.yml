@@ -1,4 +1,4 @@
-# A tag such as v1.2.3 is tested, built and published: docs/install.md. Started by hand, it publishes nothing.
+# A tag such as v1.2.3 is tested, built and published: docs/internals/releases.md. Started by hand, it publishes nothing.
 name: release
 
 on:

@@ -21,7 +21,8 @@ data:
           raft: watchtower-2.peers.watchtower.svc.cluster.local:7700
           http: http://watchtower-2.peers.watchtower.svc.cluster.local:8080
     http:
-      listen: 0.0.0.0:8080
+      # IPv6 and IPv4, whichever the pod has.
+      listen: "[::]:8080"
       tokens:
         admin: {scope: admin, token: "${ADMIN_TOKEN}"}
     storage:

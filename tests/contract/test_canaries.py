@@ -60,7 +60,7 @@ SHOWN = 120
 CHANNELS = 18
 NEVER_RUN = frozenset(
     ("demo", "init", "run", "probe", "drain", "drill", "notify test", "cluster bootstrap", "cluster rescue",
-     "cluster restore", "cluster resize", "cluster transfer", "cluster backup")
+     "cluster restore", "cluster resize", "cluster transfer", "cluster backup", "bundle", "install")
 )  # fmt: skip
 """Verbs that act, or ask no running cluster."""
 

@@ -26,16 +26,18 @@ import click
 import msgspec
 from click.core import ParameterSource
 
-from watchtower import __version__
+from watchtower import __version__, installed
 from watchtower.cli.demo_socket import Access, find_demo
 from watchtower.cli.options import (
     CONFIG_VARIABLE,
     DEFAULT_CONFIG,
     FILE,
+    URL_VARIABLE,
     Callback,
     combine,
     config_option,
     json_option,
+    or_installed,
     parse_time,
 )
 from watchtower.cli.output import fail
@@ -57,7 +59,8 @@ _url_option = click.option(
     "--url",
     "urls",
     multiple=True,
-    envvar="WATCHTOWER_URL",
+    envvar=URL_VARIABLE,
+    is_eager=True,
     show_envvar=True,
     help="HTTP address of a peer. Repeat it to name more; they are tried in order.",
 )
@@ -66,6 +69,8 @@ _peers_file_option = click.option(
     "config_path",
     type=FILE,
     envvar=CONFIG_VARIABLE,
+    is_eager=True,
+    callback=or_installed,
     show_envvar=True,
     help=f"Connect to the peers in this file.  [default: {DEFAULT_CONFIG}, if it exists]",
 )
@@ -103,7 +108,7 @@ def file_or_client_options(callback: Callback) -> Callback:
 def _with_client(callback: Callback) -> Callback:
     @functools.wraps(callback)
     def with_client(*, urls: Sequence[str], config_path: Path | None, token: str | None, **rest: Any) -> Any:
-        is_default = (
+        is_default = config_path != installed.CONFIG and (
             click.get_current_context().get_parameter_source("config_path") is ParameterSource.DEFAULT
         )
         client = Client(urls, None if is_default else config_path, token or "")
@@ -154,7 +159,7 @@ class Client:
     @property
     def file(self) -> Path | None:
         """The file that is named, or the default one if it exists."""
-        return self._config_path or (Path(DEFAULT_CONFIG) if Path(DEFAULT_CONFIG).exists() else None)
+        return self._config_path or (Path(DEFAULT_CONFIG) if os.access(DEFAULT_CONFIG, os.F_OK) else None)
 
     def fall_back_to(self, path: Path) -> None:
         """Use the peers in the file at `path` if there is no other file."""
@@ -182,7 +187,9 @@ class Client:
         tokens = (
             one.token.reveal() for scope in scopes for one in settings.http.tokens if one.scope == scope
         )
-        urls = [peer_url(settings, name) for name in settings.cluster.peer_names]
+        own = os.environ.get("WATCHTOWER_PEER") if self.file == installed.CONFIG else None
+        names = sorted(settings.cluster.peer_names, key=lambda name: name != own)
+        urls = [peer_url(settings, name) for name in names]
         return Peers(urls, self._token or next(tokens, ""), base_path=settings.http.base_path)
 
     @functools.cached_property

@@ -1,4 +1,4 @@
-"""`watchtower init`: ask four questions and write a first configuration file.
+"""`watchtower init`: ask four questions and write a first configuration file and its bundle.
 
 Secrets go into separate files with mode 0600, so that the configuration can be shared. The result is loaded
 from a temporary folder first, so an unusable answer leaves nothing behind.
@@ -10,6 +10,7 @@ import asyncio
 import json
 import re
 import secrets
+import shlex
 from collections.abc import Callable
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -26,15 +27,19 @@ from watchtower.config.loader import service_from_url
 from watchtower.config.urls import parse_channel_url
 from watchtower.core.addresses import parse_endpoint
 from watchtower.core.examination import Tried
+from watchtower.core.formatting import joined
 from watchtower.core.keys import InvalidValue
 from watchtower.core.settings import Channel, Settings
 from watchtower.core.values import read_name
 from watchtower.errors import ConfigError, DeliveryError
+from watchtower.install.bundle import SECRETS, gather, pack
 from watchtower.notify import channels
 
 RAFT_PORT: Final = 7700
 HTTP_PORT: Final = 8080
 _PEER_NAMES: Final = "abcdefghi"
+_TOKEN_FILE: Final = "watchtower.admin-token"  # noqa: S105 - the name of a file
+_CHANNEL_FILE: Final = f"{SECRETS}/chat"
 
 _CHANNEL_HELP: Final = """\
 Where should alerts go? Give a notification URL, for example
@@ -43,14 +48,11 @@ Where should alerts go? Give a notification URL, for example
   ntfys://ntfy.sh/your-topic                   also discord://, tgram://, pagerduty://, json:// ...
 Leave it empty to add one later; no alerts are sent until then."""
 
-_NOTIFY: Final = """\
-  chat: ${file:watchtower.chat}"""
-_NO_NOTIFY: Final = """\
-  # chat: slack://T0000/B0000/secret
-  # mail: mailtos://user:password@smtp.example.com/?from=alerts@example.com&to=ops@example.com"""
+_NOTIFY: Final = "  chat: ${file:secrets/chat}"
+_NO_NOTIFY: Final = "  # chat: ${file:secrets/chat}   # which holds a URL like slack://T0000/B0000/secret"
 _TEMPLATE: Final = """\
 # The configuration of the cluster, identical on every peer. --peer says which peer a process is.
-# After a change: run `watchtower apply` with this file. Or copy it to all peers and send each a SIGHUP.
+# After a change: `watchtower apply` with this file. Before the peers are installed: `watchtower bundle`.
 
 cluster:
   name: {name}
@@ -64,19 +66,25 @@ cluster:
 
 http:
   # Dashboard, API, metrics. Anyone who reaches this port can read them.
-  listen: 0.0.0.0:{listen_port}
+  listen: {listen}
   # The key in the addresses that jobs ping: watchtower heartbeat list
   ping_key: ${{file:watchtower.ping-key}}
-  # Tokens for changes: silences, watchtower apply, drain and cluster resize, reload over HTTP.
+  # Changes need a token. Commands take it from here; to log in on the pages, paste it.
   tokens:
     admin: {{scope: admin, token: "${{file:watchtower.admin-token}}"}}
 
 storage:
+  # For an installed peer, this is below /var/lib/watchtower.
   path: data
+
+# The files that a change by `watchtower apply` or in the browser may read. Put further secrets there.
+allow:
+  files: [secrets]
 
 # Notification channels. The first one gets all alerts that no route or `alert:` sends elsewhere.
 notify:
 {notify}
+  # mail: ${{file:secrets/mail}}   # mailtos://user:password@smtp.example.com/?from=...&to=...
 
 # Services to monitor. The scheme selects the probe: http https tcp tls dns ... A URL is enough.
 services:
@@ -124,6 +132,7 @@ class Written(Struct, frozen=True, kw_only=True):
     """The files that were written, and the settings loaded from them."""
 
     config: Path
+    bundle: Path
     secret_files: tuple[Path, ...]
     settings: Settings
 
@@ -143,7 +152,7 @@ class Written(Struct, frozen=True, kw_only=True):
     type=FILE,
     default=DEFAULT_CONFIG,
     show_default=True,
-    help="File to write. Files with secrets are written beside it.",
+    help="File to write. Its secrets and the bundle are written beside it.",
 )
 @click.option("--force", is_flag=True, help="Overwrite existing files.")
 @click.option("--no-test", is_flag=True, help="Do not send a test message.")
@@ -160,7 +169,7 @@ def init(
     no_test: bool,
     as_json: bool,
 ) -> None:
-    """Write a first configuration file. Asks four questions."""
+    """Write a first configuration file. Asks four questions, and also writes the bundle for `install`."""
     if not force:
         _check_absent(output)
     name = _ask(name, "Name of the cluster", "prod", _check_name)
@@ -196,30 +205,35 @@ def write(answers: Answers, path: Path, *, force: bool) -> Written:
     endpoints = _endpoints(answers.peers, answers.port_base)
     service_from_url(answers.watch)
     _check_channel(answers.alert)
-    secret_file = path.with_name("watchtower.secret")
-    ping_file, channel_file = path.with_name("watchtower.ping-key"), path.with_name("watchtower.chat")
     contents = {
-        secret_file: secrets.token_hex(32),
-        ping_file: secrets.token_hex(16),
-        path.with_name("watchtower.admin-token"): secrets.token_hex(32),
+        "watchtower.secret": secrets.token_hex(32),
+        "watchtower.ping-key": secrets.token_hex(16),
+        _TOKEN_FILE: secrets.token_hex(32),
     }
     if answers.alert:
-        contents[channel_file] = answers.alert
+        contents[_CHANNEL_FILE] = answers.alert
+    secret_files = tuple(path.parent / name for name in contents)
+    bundle = path.with_name(f"{answers.name}.bundle")
     if not force:
-        _check_absent(path, *contents)
+        _check_absent(path, bundle, *secret_files)
     text = _config_text(answers, endpoints)
-    with TemporaryDirectory(prefix="watchtower-init-") as scratch:
-        _write_all(Path(scratch) / path.name, text, contents)
-        read_settings(Path(scratch) / path.name)
-    _write_all(path, text, contents)
-    return Written(config=path, secret_files=tuple(contents), settings=read_settings(path))
+    try:
+        # The bundle is made of the new files alone: a folder `secrets` may have been there before.
+        with TemporaryDirectory(prefix="watchtower-init-") as scratch:
+            _write_all(trial := Path(scratch) / path.name, text, contents)
+            packed = pack(gather(trial, read_settings(trial), {}).files)
+        _write_all(path, text, contents)
+        write_private(bundle, packed)
+    except OSError as error:
+        raise ConfigError(f"{error.filename or path} cannot be written: {error.strerror}") from None
+    return Written(config=path, bundle=bundle, secret_files=secret_files, settings=read_settings(path))
 
 
-def _write_all(path: Path, text: str, contents: dict[Path, str]) -> None:
+def _write_all(path: Path, text: str, contents: dict[str, str]) -> None:
     """Write the configuration to `path` and the secrets beside it."""
-    path.parent.mkdir(parents=True, exist_ok=True)
-    for file, content in contents.items():
-        write_private(path.with_name(file.name), f"{content}\n".encode())
+    path.with_name(SECRETS).mkdir(0o700, parents=True, exist_ok=True)
+    for name, content in contents.items():
+        write_private(path.parent / name, f"{content}\n".encode())
     path.write_text(text, encoding="utf-8")
 
 
@@ -260,7 +274,8 @@ def _endpoints(text: str, port_base: int | None = None) -> list[Endpoint]:
     addresses = []
     for part in re.split(r"[,\s]+", text.strip(", ")):
         try:
-            addresses.append(parse_endpoint(part, default_port=0))
+            is_bare_ipv6 = part.count(":") > 1 and not re.search(r"[\[/]", part)
+            addresses.append(parse_endpoint(f"[{part}]" if is_bare_ipv6 else part, default_port=0))
         except InvalidValue as error:
             raise ConfigError(f"peer address '{part}': {error.what} ({error.fix})") from None
     count = len(addresses)
@@ -285,11 +300,13 @@ def _endpoints(text: str, port_base: int | None = None) -> list[Endpoint]:
 
 def _config_text(answers: Answers, endpoints: list[Endpoint]) -> str:
     """The text of watchtower.yaml. Values from the user are quoted."""
-    first = endpoints[0].http_port
+    first, hosts = endpoints[0].http_port, [one.host for one in endpoints]
+    port = f"${{HTTP_PORT:-{first}}}" if _share_a_host(hosts) else first
+    is_ipv4 = all(host.replace(".", "").isdigit() for host in hosts)
     return _TEMPLATE.format(
         name=_quoted(answers.name),
         peers="\n".join(_peer_line(name, peer) for name, peer in zip(_PEER_NAMES, endpoints, strict=False)),
-        listen_port=f"${{HTTP_PORT:-{first}}}" if _share_a_host([one.host for one in endpoints]) else first,
+        listen=f"0.0.0.0:{port}" if is_ipv4 else f'"[::]:{port}"',
         notify=_NOTIFY if answers.alert else _NO_NOTIFY,
         service=_service_name(answers.watch),
         watch=_quoted(answers.watch),
@@ -329,27 +346,46 @@ def explain(written: Written, test: Tried | None, *, as_json: bool, test_skipped
     if as_json:
         ok, detail = (test.ok, test.text) if test else (None, "")
         return json.dumps(
-            {"config": str(written.config), "secret_files": files, "test": ok, "detail": detail}
+            {
+                "config": str(written.config),
+                "bundle": str(written.bundle),
+                "secret_files": files,
+                "test": ok,
+                "detail": detail,
+            }
         )
+    option = "" if written.config == Path(DEFAULT_CONFIG) else f" --config {shlex.quote(str(written.config))}"
     lines = [f"Wrote {written.config} and {len(files)} files with secrets that only you can read:"]
     lines += [f"  {file}" for file in files]
+    lines.append(
+        f"{written.bundle} holds them all. If you edit one, write it again: watchtower bundle{option}"
+    )
     if test and test.ok:
         lines += ["", "A test message was accepted. Check that it arrived."]
     elif test:
         lines += ["", "The test message was not delivered:", f"  {test.what}: {test.text}"]
-        lines.append("Correct the URL in watchtower.chat, then try again: watchtower check --send")
+        lines.append(f"Correct the URL in {_CHANNEL_FILE}, then try again: watchtower check --send{option}")
     elif not test_skipped:
         lines += ["", "No channel yet: no alerts are sent. Add one under `notify:`."]
-    steps = [f"  {number}. {step}" for number, step in enumerate(_next_steps(written), 1)]
+    steps = [f"  {number}. {step}" for number, step in enumerate(_next_steps(written, option), 1)]
     return "\n".join([*lines, "", "Next:", *steps])
 
 
-def _next_steps(written: Written) -> list[str]:
-    peers, config = written.settings.cluster.peers, written.config.name
+def _next_steps(written: Written, option: str) -> list[str]:
+    peers = written.settings.cluster.peers
     hosts = [peer.raft_host for peer in peers]
-    start = "Start the peers:" if len(peers) > 1 else "Start the peer:"
-    for peer in peers:
-        variable = f"HTTP_PORT={urlsplit(peer.http_url).port} " if _share_a_host(hosts) else ""
-        start += f"\n       {variable}watchtower run --config {config} --peer {peer.name}"
-    copy = ["Copy all these files to each host."] if len(set(hosts)) > 1 else []
-    return [*copy, start, f"Look at the result: watchtower status --config {config}"]
+    if _share_a_host(hosts):
+        start = "Start the peers:" + "".join(
+            f"\n       HTTP_PORT={urlsplit(peer.http_url).port} watchtower run{option} --peer {peer.name}"
+            for peer in peers
+        )
+    else:
+        start = (
+            f"Copy {written.bundle} to {joined(hosts)}, and run there:\n"
+            f"       sudo watchtower install {written.bundle.name}"
+        )
+    return [
+        start,
+        f"Check the result: watchtower doctor{option}",
+        f"Open {peers[0].http_url} and log in with the token in {written.config.with_name(_TOKEN_FILE)}.",
+    ]

@@ -16,7 +16,9 @@ from typing import Any, Final
 from zoneinfo import ZoneInfo
 
 import click
+from click.core import ParameterSource
 
+from watchtower import installed
 from watchtower.core.keys import InvalidValue
 from watchtower.core.settings import DnsSettings, Settings
 from watchtower.core.values import parse_duration, read_root_server, read_timezone, read_trust_anchor
@@ -25,6 +27,7 @@ from watchtower.errors import ConfigError
 Callback = Callable[..., Any]
 
 CONFIG_VARIABLE: Final = "WATCHTOWER_CONFIG"
+URL_VARIABLE: Final = "WATCHTOWER_URL"
 DEFAULT_CONFIG: Final = "watchtower.yaml"
 FILE: Final = click.Path(path_type=Path, dir_okay=False)
 
@@ -40,12 +43,34 @@ _OFFSET: Final = re.compile(
 )
 _TIME_HINT: Final = "write it like '2026-03-29 02:30', '2026-03-29 02:30 Europe/Berlin' or '23:00'"
 
+
+def or_installed(context: click.Context, option: click.Parameter, path: Path | None) -> Path | None:
+    """The file of the peer that `install` has put on this host, if nothing names a file or an address.
+
+    The process then also gets the peer's variables, so the option is eager: `--peer` reads one of them.
+    """
+    is_named = context.get_parameter_source(option.name) is not ParameterSource.DEFAULT
+    has_address = isinstance(urls := context.params.get("urls"), tuple) and urls
+    if is_named or has_address or os.environ.get(URL_VARIABLE) or os.access(DEFAULT_CONFIG, os.F_OK):
+        return path
+    # `sudo watchtower run` would leave root's files in the data folder.
+    if context.command.name == "run" or not os.access(installed.CHECKSUMS, os.R_OK):
+        return path
+    try:
+        os.environ.update(installed.read_variables(installed.VARIABLES) | dict(os.environ))
+    except OSError:
+        return path
+    return installed.CONFIG
+
+
 config_option = click.option(
     "--config",
     "config_path",
     type=FILE,
     default=DEFAULT_CONFIG,
     envvar=CONFIG_VARIABLE,
+    is_eager=True,
+    callback=or_installed,
     show_default=True,
     show_envvar=True,
     help="Configuration file.",

@@ -8,7 +8,6 @@ disconnected.
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import logging
 import secrets
 import socket
@@ -32,6 +31,7 @@ from watchtower.cluster.trust import Trust
 from watchtower.core.settings import LAN, PeerSettings
 from watchtower.errors import ClusterError
 from watchtower.outbound.sessions import Resolver
+from watchtower.outbound.sockets import is_own_address
 from watchtower.supervision import TaskSupervisor
 
 _log = logging.getLogger(__name__)
@@ -521,7 +521,7 @@ class Listener:
 def _sockets(host: str, port: int) -> list[socket.socket]:
     """Bind `host` if it is a local address, else all interfaces: a name may mean 127.0.1.1 only here."""
     literal = "127.0.0.1" if host == "localhost" else host.strip("[]")
-    if _is_local(literal):
+    if is_own_address(literal):
         family = socket.AF_INET6 if ":" in literal else socket.AF_INET
         return [_listening((literal, port), family=family)]
     if socket.has_dualstack_ipv6():
@@ -533,21 +533,6 @@ def _listening(address: tuple[str, int], **options: Any) -> socket.socket:
     listening = socket.create_server(address, backlog=CONNECTIONS_MAX, **options)
     listening.setblocking(False)
     return listening
-
-
-def _is_local(literal: str) -> bool:
-    """True when `literal` is an IP address that this machine has."""
-    try:
-        version = ipaddress.ip_address(literal).version
-    except ValueError:
-        return False
-    family = socket.AF_INET6 if version == 6 else socket.AF_INET
-    with socket.socket(family, socket.SOCK_STREAM) as probe:
-        try:
-            probe.bind((literal, 0))
-        except OSError:
-            return False
-    return True
 
 
 class Rejections:

@@ -21,6 +21,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower import installed
 from watchtower.cluster import journal, snapshot
 from watchtower.cluster.disk import Disk, FolderDisk, reason
 from watchtower.cluster.journal import (
@@ -536,6 +537,11 @@ def _candidates(written: Path, config_path: Path) -> list[Path]:
     if written.is_absolute():
         return [written]
     folders = _relative(written, config_path)
+    is_installed = config_path.absolute() == installed.CONFIG and os.access(installed.DATA, os.X_OK)
+    if is_installed and (installed.DATA / written).resolve() not in map(Path.resolve, folders):
+        # The unit's working directory. After `sudo -u`, that of a command is often closed to it.
+        reachable = (one for one in folders if os.access(one, os.F_OK))
+        folders = [*reachable, installed.DATA / written]
     home = Path(os.path.expanduser(written))  # noqa: PTH111 - Path.expanduser raises for a user without a home
     return [*folders, home] if home.is_absolute() else folders
 

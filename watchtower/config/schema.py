@@ -230,7 +230,7 @@ HTTP: Final = Section(
     HttpSettings,
     Key(
         Value(parse_listen, "host:port or :port"),
-        "address to listen on",
+        'address to listen on; `"[::]:8080"` is every address of IPv6 and IPv4',
         name="listen",
         default="0.0.0.0:8080",
     ),

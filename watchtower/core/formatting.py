@@ -249,6 +249,11 @@ def listed(names: Sequence[str], limit: int, total: int | None = None) -> str:
     return ", ".join(shown) + (f" and {more} more" if more > 0 else "")
 
 
+def joined(names: Sequence[str]) -> str:
+    """`a`, `a and b`, `a, b and c`."""
+    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
+
+
 def with_more(lines: Sequence[str], total: int) -> tuple[str, ...]:
     """`lines`, followed by a line `and 3 more` if they are fewer than `total`."""
     return (*lines, f"and {total - len(lines)} more") if total > len(lines) else tuple(lines)

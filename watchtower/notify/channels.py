@@ -245,9 +245,11 @@ def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
     except Exception as error:  # noqa: BLE001 - a parser of any of 170 plugins may raise anything
         raise DeliveryError(f"channel {channel.name}: the URL is unusable ({type(error).__name__})") from None
     if found is None:
+        webhook = {"http": "json", "https": "jsons"}.get(channel.schema)
+        hint = f"for a webhook of your own, write {webhook}:// instead; otherwise " if webhook else ""
         raise DeliveryError(
             f"channel {channel.name}: no notification service understands this {channel.schema}:// URL; "
-            "see https://appriseit.com/services/ for the form of each service"
+            f"{hint}see https://appriseit.com/services/ for the form of each service"
         )
     plugin, arguments = found
     if not plugin.enabled:

@@ -7,6 +7,7 @@ each for the whole timeout.
 from __future__ import annotations
 
 import errno
+import ipaddress
 import math
 import os
 import selectors
@@ -63,6 +64,17 @@ def addresses_of(host: str) -> tuple[str, ...]:
     found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     scoped = (f"{one[0]}%{one[-1]}" if len(one) == 4 and one[-1] else str(one[0]) for *_, one in found)
     return tuple(dict.fromkeys(scoped))
+
+
+def is_own_address(literal: str) -> bool:
+    """True when `literal` is an IP address that this machine has."""
+    try:
+        family = socket.AF_INET6 if ipaddress.ip_address(literal).version == 6 else socket.AF_INET
+        with socket.socket(family, socket.SOCK_STREAM) as probe:
+            probe.bind((literal, 0))
+    except (ValueError, OSError):
+        return False
+    return True
 
 
 def connect(

@@ -26,6 +26,7 @@ from watchtower.core.status import ClusterStatus, HistoryReader, Snapshot
 from watchtower.core.view import HeldVerdict
 from watchtower.errors import ClusterError
 from watchtower.outbound.names import NAMES
+from watchtower.outbound.sockets import is_own_address
 from watchtower.supervision import TaskSupervisor
 from watchtower.web.api.alertmanager import AlertmanagerApi
 from watchtower.web.api.builtin import BuiltinApi
@@ -85,6 +86,7 @@ SEND_TIMEOUT_S: Final = 60.0
 """How long a client may accept no data."""
 _LOGGED_EVERY_S: Final = 60.0
 _LOGINS_EVERY_POLLS: Final = 30
+_ALL_IPV4: Final = "0.0.0.0"  # noqa: S104 - only where the file says [::]
 _BACKLOG: Final = 128
 _PAUSE_S: Final = 0.2
 
@@ -402,15 +404,27 @@ class Listener:
         self._loop = asyncio.get_running_loop()
         # A peer that listens on its own name must start while the resolver is down.
         own = await NAMES.resolve_async(self._host, is_verified=False)
-        found = [socket.getaddrinfo(one, self._port, flags=socket.AI_NUMERICHOST)[0] for one in own.addresses]
+        is_everywhere = self._host == "::"
+        # One manifest must work on nodes with only IPv6, and on kernels without it.
+        hosts = [_ALL_IPV4] if is_everywhere and not is_own_address("::") else own.addresses
+        found = [socket.getaddrinfo(one, self._port, flags=socket.AI_NUMERICHOST)[0] for one in hosts]
         try:
             for family, address in dict.fromkeys((family, address) for family, *_, address in found):
                 self._sockets.append(_listening(family, address))
         except OSError:
             self._close()
             raise
+        if is_everywhere and _ALL_IPV4 not in hosts:
+            self._add_ipv4()
         for listening in self._sockets:
             self._listen(listening)
+
+    def _add_ipv4(self) -> None:
+        """A socket of its own, so that clients keep their IPv4 addresses."""
+        try:
+            self._sockets.append(_listening(socket.AF_INET, (_ALL_IPV4, self.port)))
+        except OSError as error:  # earlier releases left that port to other programs
+            log.warning("HTTP is served over IPv6 only: port %d of IPv4: %s", self.port, error.strerror)
 
     async def stop(self) -> None:
         """Stop accepting. The server closes the open connections."""

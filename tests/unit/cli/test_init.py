@@ -52,7 +52,7 @@ def test_peers_on_one_machine_get_ports_of_their_own(tmp_path: Path) -> None:
     assert urls == ["http://127.0.0.1:8080", "http://127.0.0.1:8081", "http://127.0.0.1:8082"]
     second = load(written.config, peer="b", environ={"HTTP_PORT": "8081"})
     assert second.http.listen_port == 8081
-    assert "HTTP_PORT=8082 watchtower run --config watchtower.yaml --peer c" in explain(
+    assert f"HTTP_PORT=8082 watchtower run --config {written.config} --peer c" in explain(
         written, None, as_json=False, test_skipped=True
     )
 
@@ -71,7 +71,7 @@ def test_file_without_a_channel_is_valid(tmp_path: Path) -> None:
     """It shows how to add one."""
     written = write(answers(alert=""), tmp_path / "watchtower.yaml", force=False)
     assert written.settings.channels == {}
-    assert "# chat: slack://" in written.config.read_text(encoding="utf-8")
+    assert "# chat: ${file:secrets/chat}" in written.config.read_text(encoding="utf-8")
 
 
 def test_nothing_is_overwritten_without_force(tmp_path: Path) -> None:
@@ -92,6 +92,7 @@ def test_nothing_is_overwritten_without_force(tmp_path: Path) -> None:
         ({"peers": ""}, "peer address"),
         ({"peers": "10.0.1.10:0"}, "port"),
         ({"watch": "gopher://x"}, "scheme"),
+        ({"alert": "http://hooks.example.com/x"}, "write json://"),
         ({"alert": "not a url"}, "notification URL"),
         ({"alert": "nosuch://x"}, "no notification service"),
     ],
@@ -166,7 +167,8 @@ def test_files_are_copied_only_to_other_hosts(tmp_path: Path, peers: str, copies
     """Three peers on one machine share them."""
     written = write(answers(peers=peers), tmp_path / "watchtower.yaml", force=False)
     output = explain(written, None, as_json=False, test_skipped=True)
-    assert ("Copy all these files" in output) is copies
+    assert ("sudo watchtower install prod.bundle" in output) is copies
+    assert "log in with the token in" in output
     assert "and 4 files with secrets" in output
 
 
@@ -183,3 +185,9 @@ def test_each_answer_is_checked_when_it_is_given(tmp_path: Path) -> None:
     assert load(file, peer="a", environ={}).cluster.name == "my-team"
     again = CliRunner().invoke(main, ["init", "--output", str(file)])
     assert (again.exit_code, "already exist" in again.output, "Name of" in again.output) == (1, True, False)
+
+
+@pytest.mark.parametrize("peers", ["[2001:db8::1]", "2001:db8::1 2001:db8::2 2001:db8::3", "a.example.com"])
+def test_peers_that_may_use_ipv6_listen_there(tmp_path: Path, peers: str) -> None:
+    """Otherwise each would report the others as down."""
+    assert write(answers(peers=peers), tmp_path / "w.yaml", force=False).settings.http.listen_host == "::"

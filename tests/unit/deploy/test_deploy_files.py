@@ -1,20 +1,25 @@
 """The files of deploy/ against each other and against the program they start.
 
 Decides that ports, paths, names and options agree: an image, a compose file, a unit and two example
-configurations tell one story. It starts nothing.
+configurations tell one story.
 """
 
 from __future__ import annotations
 
 import configparser
+import contextlib
 import json
 import re
 import shlex
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 from ruamel.yaml import YAML
+from support.cli.commands import refusing_address
+from support.cluster.processes import Target
 from support.repo.source import ROOT, unknown_words
 
 from watchtower.cli.main import main
@@ -127,11 +132,29 @@ def test_compose_starts_the_peers_of_its_configuration() -> None:
 def test_compose_hands_over_the_secret_that_the_configuration_reads() -> None:
     """The secret's file is mounted where `${file:...}` looks, and is never committed."""
     compose = yaml_of("compose.yaml")
-    (name,) = compose["secrets"]
-    assert yaml_of("watchtower.compose.yaml")["cluster"]["secret"] == f"${{file:/run/secrets/{name}}}"
-    file_name = compose["secrets"][name]["file"].removeprefix("./")
-    assert file_name in (DEPLOY / ".gitignore").read_text(encoding="utf-8").splitlines()
-    assert all(service["secrets"] == [name] for service in peers_of_compose().values())
+    read = re.findall(r"\$\{file:/run/secrets/(.+?)\}", (DEPLOY / "watchtower.compose.yaml").read_text())
+    assert read == list(compose["secrets"])
+    for secret in compose["secrets"].values():
+        assert secret["file"].removeprefix("./") in (DEPLOY / ".gitignore").read_text().splitlines()
+    assert all(service["secrets"] == read for service in peers_of_compose().values())
+
+
+def test_compose_builds_its_image_once_and_never_pulls_it() -> None:
+    """Two builds of one tag collide, and in a registry the name is somebody else's."""
+    services = yaml_of("compose.yaml")["services"].values()
+    ways = [("build" in one, one["pull_policy"]) for one in services]
+    assert ways == [(True, "build"), *[(False, "never")] * 3]
+
+
+@pytest.mark.parametrize(("status", "exit_code"), [(200, 0), (503, 1)])
+def test_the_health_check_ignores_a_proxy(status: int, exit_code: int) -> None:
+    """Docker passes the client's proxy to every container."""
+    code = json.loads(instructions("HEALTHCHECK")[0].partition("CMD")[2])[2]
+    with contextlib.closing(Target()) as peer:
+        peer.status = status
+        command = [sys.executable, "-c", code.replace(HTTP_PORT, str(peer.port))]
+        environ = {"http_proxy": f"http://{refusing_address()}"}
+        assert subprocess.run(command, env=environ, capture_output=True, check=False).returncode == exit_code
 
 
 def test_compose_peers_have_limits_and_no_privilege() -> None:
@@ -150,9 +173,9 @@ def test_a_configuration_loads_for_each_of_its_peers(name: str, tmp_path: Path) 
     text = (DEPLOY / name).read_text(encoding="utf-8")
     filled = tmp_path / name
     filled.write_text(re.sub(r"\$\{file:[^}]+\}", f"${{file:{secret}}}", text), encoding="utf-8")
-    environ = dict.fromkeys(re.findall(r"\$\{([A-Z_]+)\}", text), "T0-B0-x") | {"PING_KEY": "q" * 32}
     for peer in yaml_of(name)["cluster"]["peers"]:
-        settings = load(filled, peer=peer, environ=environ)
+        settings = load(filled, peer=peer, environ={})
+        assert [token.scope for token in settings.http.tokens] == ["admin"]
         assert settings.me == peer
         assert settings.storage_path == DATA
         assert set(yaml_of(name)["services"]) < set(settings.services)

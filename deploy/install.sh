@@ -1,0 +1,54 @@
+#!/bin/sh
+# Installs or upgrades the command `watchtower` from this checkout, in /opt/watchtower: docs/install.md.
+#   sudo deploy/install.sh
+# PYTHON names another interpreter than python3.
+set -eu
+source=$(cd "$(dirname "$0")/.." && pwd)
+home=/opt/watchtower
+python=${PYTHON:-python3}
+# The peer's user has to read what is installed.
+umask 022
+
+fail() {
+  echo "$1" >&2
+  exit 1
+}
+
+pip() {
+  "$home/bin/python" -I -m pip --quiet --disable-pip-version-check --no-cache-dir "$@"
+}
+
+[ "$(id -u)" = 0 ] || fail "Only root can install watchtower: run this with sudo."
+if ! pip --version >/dev/null 2>&1; then
+  if ! "$python" -Ic 'import ensurepip' 2>/dev/null && command -v apt-get >/dev/null; then
+    echo "Installing the package python3-venv ..."
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-remove python3-venv >/dev/null
+  fi
+  "$python" -Ic 'import sys; sys.exit(sys.version_info < (3, 11))' ||
+    fail "watchtower needs Python 3.11 or later. Name one like this: sudo PYTHON=python3.12 $0"
+  "$python" -Im venv "$home"
+fi
+
+wheels=$(mktemp -d)
+stopped=
+trap 'rm -rf "$wheels"; [ -z "$stopped" ] || systemctl start watchtower' EXIT
+trap 'exit 1' HUP INT TERM
+echo "Installing watchtower in $home ..."
+# What needs the network is done while a peer still runs.
+pip wheel --constraint "$source/requirements.txt" --wheel-dir "$wheels" "${source}[all]"
+# A running peer would load modules of both versions.
+if systemctl is-active --quiet watchtower 2>/dev/null; then
+  stopped=yes
+  systemctl stop watchtower
+fi
+pip install --no-index "$wheels"/*.whl
+# Two commits may have the same version, and then pip has kept the old one.
+pip install --no-index --no-deps --force-reinstall "$wheels"/watchtower_ha-*.whl
+
+# On Red Hat's systems, sudo does not look in /usr/local/bin.
+case :$PATH: in
+*:/usr/local/bin:*) ln -sf "$home/bin/watchtower" /usr/local/bin/ ;;
+*) ln -sf "$home/bin/watchtower" /usr/bin/ ;;
+esac
+"$home/bin/watchtower" --version

@@ -1,0 +1,89 @@
+"""docs/install.md as it is typed, on three hosts under a real systemd. `pytest -s` shows the transcript."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import subprocess
+import sys
+import time
+
+import pytest
+from support.cluster.machines import machines
+from support.cluster.networks import Networks
+from support.cluster.processes import PEERS, Target, wait_for
+from support.ports import free_port
+from support.repo.source import ROOT
+
+PROCESS = "systemctl show --property=MainPID watchtower"
+INSTALL = "sudo watchtower install prod.bundle"
+
+
+def documented_commands():
+    """The lines of the recipe."""
+    recipe = (ROOT / "docs/install.md").read_text().partition("## Three hosts")[2].partition("\n##")[0]
+    return "".join(re.findall(r"```sh\n(.*?)```", recipe, re.DOTALL)).splitlines()
+
+
+def test_the_recipe_is_short():
+    """At most eleven commands, and none hides another."""
+    assert 0 < len(documented_commands()) <= 11
+    assert not re.search("[;&|]", "".join(documented_commands()))
+
+
+@pytest.mark.full
+def test_from_nothing_to_an_alert(tmp_path, measured):
+    """Then an upgrade, a bundle with which no peer starts, and a reboot, none of which alerts."""
+    subprocess.run(["git", "clone", "--quiet", ROOT, tmp_path / "watchtower"], check=True)
+    port, alerts = free_port(), tmp_path / "alerts"
+    with contextlib.ExitStack() as stack:
+        networks = stack.enter_context(Networks(PEERS))
+        hosts = stack.enter_context(machines(tmp_path, networks))
+        shop = stack.enter_context(contextlib.closing(Target(networks.gateway)))
+        with alerts.open("w") as file:
+            sink = subprocess.Popen([sys.executable, ROOT / "deploy/sink.py", str(port)], stdout=file)
+        stack.callback(stack.enter_context(sink).terminate)
+        answers = f"\nhost-a host-b host-c\n{shop.url}\njson://{networks.gateway}:{networks.forward(port)}\n"
+
+        began, (first, *others) = time.monotonic(), documented_commands()
+        subprocess.run(["scp", "-F", hosts.ssh_config, *first.split()[1:]], cwd=tmp_path, check=True)
+        printed = "".join(hosts.output("a", line, answers * line.endswith("init")) for line in others)
+        for words in ("a runs, and waits for b and c.", "b runs, and waits for c.", "ok    3 of 3 peers"):
+            assert words in printed
+        shop.status = 503
+        wait_for(lambda: "[DOWN]" in alerts.read_text(), 60, "the alert")
+        measured(f"{1 + len(others)} commands, and {time.monotonic() - began:.0f} s to the alert")
+
+        _operate(hosts)
+        shop.status = 200
+        wait_for(lambda: "[RECOVERED]" in alerts.read_text(), 90, "the recovery")
+        assert re.findall(r"(?m)^\[(\w+)\]", alerts.read_text()) == ["DOWN", "RECOVERED"]
+
+
+def _operate(hosts):
+    process = hosts.output("b", PROCESS)
+    assert "has joined" in hosts.output("b", INSTALL)
+    assert hosts.output("b", PROCESS) == process
+    hosts.output(
+        "b", "echo 'NEWER = 1' >> watchtower/watchtower/__init__.py; sudo watchtower/deploy/install.sh"
+    )
+    hosts.output("b", "/opt/watchtower/bin/python -Ic 'from watchtower import NEWER'")
+    assert "has joined" in hosts.output("b", "sudo watchtower install")
+    assert hosts.output("b", PROCESS) != process
+
+    hosts.output("a", "sed -i '/listen:/s/8080/80/' watchtower.yaml; watchtower bundle")
+    refused = hosts.run("a", INSTALL)
+    assert refused.returncode == 1
+    assert re.search(r"cannot listen for HTTP.*previous files are back", refused.stdout, re.DOTALL)
+    assert "has joined" in hosts.output("a", "sudo watchtower install")
+
+    # Commands find the installed file, peer and data, also from a folder that is closed to them.
+    assert "Only c accepts it" in hosts.output(
+        "c", "chmod 700 .; sudo -u watchtower watchtower cluster token"
+    )
+    assert "--peer c" in hosts.output("c", "sudo watchtower drain --for 5m")
+    hosts.shut_down("c")
+    hosts.boot("c")
+    wait_for(
+        lambda: "3 of 3 peers active" in hosts.run("c", "watchtower status").stdout, 30, "c after its boot"
+    )

@@ -1,0 +1,250 @@
+"""`watchtower bundle` and `watchtower install`: from a configuration to a peer that systemd runs."""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+import sys
+import time
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+import watchtower
+from watchtower import installed
+from watchtower.cli.client import POLL_S, NoAnswerError, Peers, RefusedError
+from watchtower.cli.options import FILE, config_option, json_option, peer_option
+from watchtower.cli.output import fail, note, print_json, write_private
+from watchtower.cli.stored_revision import stored_number
+from watchtower.core.formatting import clean, joined, listed, plural
+from watchtower.core.settings import Settings
+from watchtower.errors import ConfigError
+from watchtower.host_file import HostFile
+from watchtower.install import systemd
+from watchtower.install.bundle import gather, pack, unpack
+from watchtower.install.host import Host
+from watchtower.install.plan import Plan, make_plan
+
+ANSWER_WITHIN_S: Final = 90.0
+CONNECT_WITHIN_S: Final = 4.0
+JOIN_WITHIN_S: Final = 20.0
+_IN_PLACE: Final = f"{installed.FOLDER} and {systemd.NAME} are in place"
+_PACKAGE: Final = Path(watchtower.__file__)
+_LOOPBACK: Final = dict.fromkeys(("0.0.0.0", "::"), "127.0.0.1")  # noqa: S104 - only compared
+
+
+@click.command
+@config_option
+@click.option("--output", type=FILE, help="File to write.  [default: CLUSTER.bundle]")
+@json_option
+def bundle(*, config_path: Path, output: Path | None, as_json: bool) -> None:
+    """Pack the configuration file and its secrets for `install`.
+
+    `init` writes the first bundle. Write it again after you have changed the file or added a secret.
+    """
+    file = HostFile(path=config_path, peer=None, environ=os.environ, is_peer=False, will_probe=False)
+    settings = file.judge(None)
+    output = output or Path(f"{settings.cluster.name}.bundle")
+    try:
+        contents = gather(config_path, settings, os.environ)
+        if output.resolve() in {
+            (config_path.parent / one).resolve() for one in (config_path.name, *contents.files)
+        }:
+            raise ConfigError(f"{output} is a part of the configuration: give another --output")
+        write_private(output, pack(contents.files))
+    except OSError as error:
+        fail(_os_error_text(error))
+    if as_json:
+        print_json({"bundle": str(output), "files": list(contents.files), "left_out": contents.left_out})
+        return
+    click.echo(f"Wrote {output} with {plural(len(contents.files), 'file')}. Only you can read it.")
+    click.echo(f"  {listed(list(contents.files), 50)}")
+    if contents.left_out:
+        click.echo(
+            f"Each host also needs {joined(contents.left_out)}. Variables go into {installed.VARIABLES}."
+        )
+
+
+@click.command
+@click.argument("bundle_path", metavar="[BUNDLE]", type=FILE, required=False)
+@peer_option
+@click.option("--dry-run", is_flag=True, help="Show what would be done, and change nothing.")
+@click.option(
+    "--root",
+    type=click.Path(path_type=Path, file_okay=False),
+    default="/",
+    metavar="DIR",
+    help="Install into the system below DIR, such as an image, and start nothing.",
+)
+@click.option(
+    "--new-secret", is_flag=True, help="Accept a bundle with another cluster secret than this host."
+)
+@json_option
+def install(
+    bundle_path: Path | None, *, peer: str | None, dry_run: bool, root: Path, new_secret: bool, as_json: bool
+) -> None:
+    """Install and start the peer of this host, under systemd.
+
+    Finds which peer this is by the addresses of the host. Repeat it with a new BUNDLE, or without one after
+    an upgrade. It never overwrites data or an edited file, and restarts the peer only after a change.
+    """
+    try:
+        host = Host(root)
+        if host.can_have_user and os.geteuid() != 0 and not dry_run:
+            raise ConfigError("only root can install a peer: run this with sudo")
+        plan = make_plan(host, unpack(bundle_path) if bundle_path else {}, peer, is_new_secret=new_secret)
+        is_managed = host.is_this_system and systemd.is_running()
+        _check_startable(plan, is_managed=is_managed)
+        starts = is_managed and _needs_start(plan)
+        if dry_run:
+            lines = _planned(host, plan, starts=starts)
+        else:
+            outcome = _install_and_run(host, plan, starts=starts) if is_managed else _install_only(host, plan)
+            lines = [*_done(host, plan), outcome]
+    except OSError as error:
+        fail(_os_error_text(error))
+    if as_json:
+        files = {str(step.path): step.action for step in plan.steps}
+        changed = starts or any(step.changes for step in plan.steps)
+        print_json({"peer": plan.settings.me, "changed": changed, "files": files, "detail": lines[-1]})
+    else:
+        click.echo("\n".join(lines))
+
+
+def _os_error_text(error: OSError) -> str:
+    hint = "; run this with sudo" if error.errno == errno.EACCES and os.geteuid() else ""
+    return f"{error.filename or 'a file cannot be written'}: {error.strerror or error}{hint}"
+
+
+def _check_startable(plan: Plan, *, is_managed: bool) -> None:
+    has_own_unit = any(step.path == installed.UNIT and step.action == "keep" for step in plan.steps)
+    needed = (plan.program, Path(sys.executable), _PACKAGE) if is_managed else (plan.program,)
+    if not has_own_unit and (hidden := next(filter(systemd.is_hidden, needed), None)):
+        text = (
+            f"the unit hides home and temporary folders, so it cannot use {hidden.resolve()}. "
+            "Install watchtower with `sudo deploy/install.sh`, and run that one."
+        )
+        if is_managed:
+            raise ConfigError(text)
+        note(text)
+    if is_managed and not systemd.is_active():
+        own, http = plan.settings.cluster.peer(plan.settings.me), plan.settings.http
+        for address, port in ((http.listen_host, http.listen_port), (own.raft_host, own.raft_port)):
+            if _is_taken(address, port):
+                raise ConfigError(
+                    f"another program listens on port {port} (see `ss -ltnp`). Stop it, or choose another "
+                    "port in the configuration and run `watchtower bundle`. Nothing was changed."
+                )
+
+
+def _is_taken(address: str, port: int) -> bool:
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    is_both = address == "::" and socket.has_dualstack_ipv6()
+    try:
+        socket.create_server((address, port), family=family, dualstack_ipv6=is_both).close()
+    except OSError as error:
+        return error.errno == errno.EADDRINUSE
+    return False
+
+
+def _needs_start(plan: Plan) -> bool:
+    read_at_start = (_PACKAGE, installed.CONFIG, installed.VARIABLES, *(step.path for step in plan.steps))
+    return any(step.changes for step in plan.steps) or not systemd.has_started_after(read_at_start)
+
+
+def _planned(host: Host, plan: Plan, *, starts: bool) -> list[str]:
+    rows = [("create", f"the user {installed.USER}")] * host.lacks_user
+    data = host.at(installed.DATA)
+    rows.append(("unchanged" if data.exists() else "create", str(data)))
+    rows += ((one.action, f"{host.at(one.path)}{' (edited)' * (one.action == 'keep')}") for one in plan.steps)
+    if starts:
+        rows.append(("restart" if systemd.is_active() else "start", systemd.NAME))
+    return [
+        *(f"{action:10} {what}" for action, what in rows),
+        f"This host is peer {plan.settings.me}. Nothing was changed (dry run).",
+    ]
+
+
+def _done(host: Host, plan: Plan) -> list[str]:
+    texts = {
+        "replace": "Replaced {}.",
+        "remove": "Removed {}, which the bundle no longer has.",
+        "keep": "Kept {}, which was edited. To replace it, move it away and repeat this.",
+    }
+    lines = [texts[step.action].format(host.at(step.path)) for step in plan.steps if step.action in texts]
+    is_replaced = any(step.path == installed.CONFIG and step.changes for step in plan.steps)
+    if is_replaced and host.is_this_system and (number := stored_number(installed.CONFIG, plan.settings)):
+        lines.append(f"Revision {number} stays in force. To change it: watchtower apply {installed.CONFIG}")
+    return lines
+
+
+def _install_only(host: Host, plan: Plan) -> str:
+    host.apply(plan.steps)
+    me = plan.settings.me
+    if not host.can_have_user:
+        return (
+            f"{_IN_PLACE} below {host.root}, for peer {me}. There is no /etc/passwd to add its user to: "
+            "run `watchtower install` once in the finished system."
+        )
+    if not host.is_this_system:
+        return f"user, {_IN_PLACE} below {host.root}. Peer {me} starts when that system boots."
+    return (
+        f"user, {_IN_PLACE}. systemd does not run here, so peer {me} was not started. Its command is:\n"
+        f"  runuser -u {installed.USER} -- {plan.program} run --config {installed.CONFIG} --peer {me}"
+    )
+
+
+def _install_and_run(host: Host, plan: Plan, *, starts: bool) -> str:
+    """Only a start shows what the unit's sandbox forbids. A peer that ran before gets its files back."""
+    undo = host.undoing(plan.steps) if systemd.is_active() else []
+    host.apply(plan.steps)
+    try:
+        if starts:
+            systemd.restart()
+        return f"user, {_IN_PLACE}. Peer {plan.settings.me} {_wait(plan.settings)}"
+    except ConfigError as error:
+        if not undo:
+            raise
+        host.apply(undo)
+        systemd.restart()
+        raise ConfigError(f"{error}\nThe previous files are back, and it was started with them.") from None
+
+
+def _wait(settings: Settings) -> str:
+    """Wait until the peer is ready, or has had time to find the others. Raises ConfigError."""
+    http = settings.http
+    host = _LOOPBACK.get(http.listen_host, http.listen_host)
+    address = f"[{host}]:{http.listen_port}" if ":" in host else f"{host}:{http.listen_port}"
+    peer = Peers([f"http://{address}{http.base_path}"], base_path=http.base_path)
+    began_boot = silent_boot = time.monotonic()
+    while systemd.is_active() and silent_boot - began_boot < ANSWER_WITHIN_S:
+        doc = _readiness(peer)
+        if doc.get("serviceId") != settings.me:
+            silent_boot = time.monotonic()
+        elif text := _state_text(doc, settings, time.monotonic() - silent_boot):
+            return text
+        time.sleep(POLL_S)
+    raise ConfigError(f"Peer {settings.me} does not start. Its log:\n{systemd.recent_log()}")
+
+
+def _readiness(peer: Peers) -> dict[str, Any]:
+    try:
+        doc = peer.get("/readyz")
+    except NoAnswerError as error:
+        return error.doc if isinstance(error, RefusedError) else {}
+    return doc if isinstance(doc, dict) else {}
+
+
+def _state_text(doc: dict[str, Any], settings: Settings, answering_s: float) -> str:
+    """How the sentence about the peer ends; "" while it is too early to say."""
+    if doc["status"] != "fail":
+        return "runs, and has joined the cluster." if settings.cluster.peers[1:] else "runs."
+    linked = {one["name"] for one in doc.get("joining", {}).get("peers", ()) if one["linked"]}
+    missing = [name for name in settings.cluster.peer_names if name not in (*linked, settings.me)]
+    if "joining" in doc and missing and doc["checks"]["disk:trouble"][0]["status"] == "pass":
+        return f"runs, and waits for {joined(missing)}." if answering_s > CONNECT_WITHIN_S else ""
+    if answering_s > JOIN_WITHIN_S:
+        return f"runs, but is not ready: {clean(doc['output'])}. Run `watchtower doctor`."
+    return ""

@@ -1,0 +1,123 @@
+"""What an installation will do: which peer the host is, and which files change.
+
+The files are judged as they will be, before any is written.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from urllib.parse import urlsplit
+
+from msgspec import Struct
+
+from watchtower import installed
+from watchtower.config.access import load_access
+from watchtower.config.loader import PEER_VARIABLE
+from watchtower.core.settings import ClusterSettings, Settings
+from watchtower.errors import ConfigError
+from watchtower.host_file import HostFile
+from watchtower.install import systemd
+from watchtower.install.host import Host, Step
+from watchtower.outbound import sockets
+
+
+class Plan(Struct, frozen=True):
+    """`settings` are those of the host's file after the steps; `program` is what the unit starts."""
+
+    settings: Settings
+    steps: list[Step]
+    program: Path
+
+
+def make_plan(host: Host, files: Mapping[str, bytes], peer: str | None, *, is_new_secret: bool) -> Plan:
+    """The plan for the `files` of a bundle; without files, for an upgrade. Raises ConfigError and OSError."""
+    if not files and not host.at(installed.CONFIG).exists():
+        raise ConfigError("no peer is installed here yet: name the bundle that `watchtower init` wrote")
+    has_variables = host.at(installed.VARIABLES).exists()
+    variables = installed.read_variables(host.at(installed.VARIABLES)) if has_variables else {}
+    known = variables.get(PEER_VARIABLE)
+    if peer and known and peer != known:
+        raise ConfigError(f"this host is peer {known}, not {peer}: see {installed.VARIABLES}")
+    steps = host.plan({installed.FOLDER / name: content for name, content in files.items()})
+    settings = _judge(host, steps, variables, peer or known)
+    me = peer or known or _own_name(settings.cluster)
+    if has_variables and not known:
+        raise ConfigError(f"add the line {PEER_VARIABLE}={me} to {installed.VARIABLES}")
+    program = _program(host)
+    own = {installed.UNIT: systemd.unit(program)}
+    if not has_variables:
+        variables = {PEER_VARIABLE: me}
+        if b"${HTTP_PORT" in files.get(installed.CONFIG.name, b""):  # by `init`, where peers share a host
+            variables["HTTP_PORT"] = str(urlsplit(settings.cluster.peer(me).http_url).port or "")
+        own[installed.VARIABLES] = "".join(f"{name}={value}\n" for name, value in variables.items()).encode()
+        settings = _judge(host, steps, variables, me)
+    _check_same_cluster(host, settings.cluster, variables, is_new_secret=is_new_secret)
+    return Plan(settings, steps + host.plan(own), program)
+
+
+def _judge(host: Host, steps: list[Step], variables: Mapping[str, str], peer: str | None) -> Settings:
+    """Load the files as they will be, with the peer's variables instead of those of this shell."""
+    with TemporaryDirectory(prefix="watchtower-install-") as private:
+        folder = Path(private, "files")
+        host.preview(steps, folder)
+        path = folder / installed.CONFIG.name
+        file = HostFile(path=path, peer=peer, environ=variables, is_peer=False, will_probe=False)
+        try:
+            return file.judge(None, is_in_force=not any(step.changes for step in steps))
+        except ConfigError as error:
+            report = str(error).replace(str(folder), str(installed.FOLDER))
+            hint = f" The peer takes variables from {installed.VARIABLES}." * ("variable" in report)
+            raise ConfigError(f"{report}\nNothing was changed.{hint}") from None
+
+
+def _own_name(cluster: ClusterSettings) -> str:
+    with ThreadPoolExecutor(len(cluster.peers)) as pool:
+        found = pool.map(_is_this_machine, (peer.raft_host for peer in cluster.peers))
+        names = [peer.name for peer, is_here in zip(cluster.peers, found, strict=True) if is_here]
+    if len(names) == 1:
+        return names[0]
+    why = "the addresses of several peers" if names else "the address of no peer, as happens behind NAT"
+    choices = "".join(f"\n  --peer {peer.name}   for {peer.raft_host}" for peer in cluster.peers)
+    raise ConfigError(f"this host has {why}. Say which one it is:{choices}")
+
+
+def _is_this_machine(host: str) -> bool:
+    try:
+        return any(map(sockets.is_own_address, sockets.addresses_of(host)))
+    except OSError:
+        return False
+
+
+def _check_same_cluster(
+    host: Host, new: ClusterSettings, variables: Mapping[str, str], *, is_new_secret: bool
+) -> None:
+    """A second `init` makes a bundle of the same name that would cut this peer off from the others."""
+    old = new
+    with suppress(ConfigError):  # a missing or broken file is what a bundle repairs
+        old = load_access(host.at(installed.CONFIG), variables).cluster
+    if old.name != new.name:
+        raise ConfigError(
+            f"this host belongs to the cluster {old.name}, and the bundle to {new.name}. To begin anew, stop "
+            f"the peer and move {installed.FOLDER} and {installed.DATA} away."
+        )
+    common = {one.reveal() for one in old.secrets} & {one.reveal() for one in new.secrets}
+    if old.secrets and not common and not is_new_secret:
+        raise ConfigError(
+            "the bundle has another cluster secret than this host, and peers with different secrets refuse "
+            "each other. If all hosts get this bundle, add --new-secret."
+        )
+
+
+def _program(host: Host) -> Path:
+    """The command of this installation of watchtower, or of the one below another root."""
+    if not host.is_this_system and os.path.lexists(host.at(installed.PROGRAM)):
+        return installed.PROGRAM
+    started = Path(sys.argv[0]).resolve()
+    program = started if started.name == "watchtower" else Path(sys.executable).with_name("watchtower")
+    return "/" / program.relative_to(host.root) if program.is_relative_to(host.root) else program
