@@ -79,11 +79,12 @@ def test_show_edit_apply_roll_back_and_release(peers: Cluster) -> None:
     assert re.search(r"in force on a, b, c after [\d.]+ s \(revision 1, by .*jane", applied)
     assert "Nothing to change" in typed(peers, "apply new.yaml")
     assert "runs revision 1" in typed(peers, "check")
+    assert "interval 10s -> 30s" in typed(peers, "rollback --dry-run")
 
     new.write_text(peers.file("a").read_text().replace(ADMIN_TOKEN, ADMIN_TOKEN[::-1]))
     assert "tokens.ops.token changed" in typed(peers, "apply new.yaml --yes")
     wait_for(lambda: "Revision 2:" in typed(peers, "config show", code=None), 30, "the new token")
-    assert "(revision 3," in typed(peers, "config rollback 1 --yes")
+    assert "(revision 3," in typed(peers, "config rollback --yes")
     wait_for(lambda: "Revision 3:" in typed(peers, "config show", code=None), 30, "the old token")
     # An error in a part of the local file that the revision replaces does not lock the admin out.
     peers.file("a").write_text(peers.file("b").read_text().replace("30s", "'${GONE}'"))
@@ -97,3 +98,4 @@ def test_show_edit_apply_roll_back_and_release(peers: Cluster) -> None:
     peers.file("a").write_text(peers.file("b").read_text())
     assert "local files in force on a, b, c" in typed(peers, "config release --yes")
     wait_for(lambda: metrics(peers) == ["0", "0"], 60, "the metrics of the local file")
+    assert "interval 30s -> 10s" in typed(peers, "config rollback 1 --dry-run")

@@ -65,8 +65,10 @@ def test_kill_alerter_fails_when_the_alert_is_late(tmp_path: Path) -> None:
         alerter = cluster.alerter()
         sink.late_s = 5.1
         sink.set_mode("late")
-        done = run(cluster, "kill-alerter")
+        done = run(cluster, "freeze-alerter")
         assert done.returncode == 1
+        subject = "[TEST] test outage (only a test by the experiment kill-alerter)"
+        assert any(one.json["title"].startswith(subject) for one in sink.received)
         assert f"{alerter} frozen" in done.stdout
         assert re.search(rf"test outage delivered by [^{alerter}] +once", done.stdout)
         assert LATE in done.stdout

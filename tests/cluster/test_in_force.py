@@ -120,7 +120,7 @@ def test_a_change_is_shown_whole_and_who_comes_on_call_is_told(laptop: Laptop) -
 
     laptop.apply(text.replace("[bob]", "[cy]").replace("  bob:", f"  cy: {laptop.channel}/cy\n  bob:"))
     wait_for(lambda: _is_told(laptop, "cy", "cy is now on call in web"), 60, "the notice to a new channel")
-    laptop.typed("config release --yes")
+    laptop.typed("config use-files --yes")
     laptop.peers.kill("a")
     laptop.peers.file("b").write_text(laptop.text.replace("old:", "edited:"))
     first = laptop.typed("config diff 1")

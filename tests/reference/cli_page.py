@@ -30,6 +30,8 @@ def commands(parent: click.Context | None = None) -> Iterator[click.Context]:
     parent = parent or click.Context(main, info_name="watchtower", **main.context_settings)
     for name in parent.command.list_commands(parent):
         context = click.Context(parent.command.get_command(parent, name), parent, name)
+        if context.command.hidden:
+            continue
         is_group = isinstance(context.command, click.Group)
         if not is_group or context.command.invoke_without_command:
             yield context

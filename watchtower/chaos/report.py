@@ -43,7 +43,7 @@ def conclusion(run: Run) -> str:
         restored = f"NOT RESTORED: {restored}"
     elif run.restored is Restored.PENDING:
         restored = "The fault may still be in place"
-    sentences = (run.outcome.upper(), run.summary, restored[:1].upper() + restored[1:])
+    sentences = (run.outcome.word.upper(), run.summary, restored[:1].upper() + restored[1:])
     return " ".join(f"{clean(one, TEXT_MAX).rstrip('.')}." for one in sentences if one)
 
 

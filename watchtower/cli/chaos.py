@@ -21,8 +21,8 @@ from watchtower.chaos.runner import LedgerError, Runner, RunRefusedError, check_
 from watchtower.cli.audit import remember_run
 from watchtower.cli.chaos_ledger import CHAOS, HttpLedger, run_path
 from watchtower.cli.client import Client, NoAnswerError, client_options, peer_url, user_name
+from watchtower.cli.groups import LazyGroup
 from watchtower.cli.in_force import InForce
-from watchtower.cli.main import LazyGroup
 from watchtower.cli.options import FILE, confirm, yes_option
 from watchtower.cli.output import fail, print_json, print_table, time_text
 from watchtower.clock import SystemClock
@@ -67,9 +67,10 @@ def run_experiment(
 ) -> None:
     """Run experiment NAME, and restore what it broke.
 
-    Built in: kill-alerter, kill-peer, cut-network, break-channel. Others stand under `chaos:` in the file.
+    Built in: freeze-alerter, freeze-peer, cut-network, break-channel. The first two are recorded as
+    kill-alerter and kill-peer, which work too. Others stand under `chaos:` in the file.
 
-    Exits with 0 held or inconclusive, 1 failed, 2 called wrongly, 3 refused or aborted, 4 not restored.
+    Exits with 0 passed or inconclusive, 1 failed, 2 called wrongly, 3 refused or aborted, 4 not restored.
     """
     forced = clean(force or "", REASON_MAX)
     if force is not None and (not forced or forced.startswith("-")):
@@ -124,6 +125,7 @@ def _settings(client: Client) -> Settings | None:
 def _experiment(client: Client, name: str, target: str) -> tuple[Experiment, Settings | None]:
     settings = _settings(client)
     known = {one: Experiment(name=one, action=BuiltIn(name=one)) for one in BUILT_IN}
+    known |= {one.replace("kill-", "freeze-"): known[one] for one in BUILT_IN}
     known |= settings.chaos if settings else {}
     if name not in known:
         hint = "" if settings else ". Others are read from a file: add --config"
@@ -295,7 +297,7 @@ def list_experiments(*, client: Client, as_json: bool) -> None:
                 one.id,
                 one.experiment,
                 time_text(rfc3339(one.started_wall)),
-                one.outcome,
+                one.outcome.word,
                 one.restored,
                 one.by,
                 one.summary,

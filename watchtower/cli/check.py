@@ -18,7 +18,8 @@ import click
 
 from watchtower.cli import lint
 from watchtower.cli.heartbeat import schedule_text
-from watchtower.cli.options import config_option, json_option, peer_option
+from watchtower.cli.in_force import is_typed
+from watchtower.cli.options import FILE, config_option, json_option, peer_option
 from watchtower.cli.output import Cell, Row, print_json, print_table
 from watchtower.cli.stored_revision import note_only_file, stored_number
 from watchtower.clock import SystemClock
@@ -46,6 +47,7 @@ _RESULTS: Final = {True: Cell("ok", "good"), False: Cell("failed", "bad"), None:
 
 
 @click.command
+@click.argument("file", type=FILE, required=False)
 @config_option
 @peer_option
 @click.option("--connect", is_flag=True, help="Also test peers, host names and channels from this machine.")
@@ -53,11 +55,14 @@ _RESULTS: Final = {True: Cell("ok", "good"), False: Cell("failed", "bad"), None:
     "--send", is_flag=True, help="Also send a test message to every channel but those of status pages."
 )
 @json_option
-def check(*, config_path: Path, peer: str | None, connect: bool, send: bool, as_json: bool) -> None:
+def check(
+    *, file: Path | None, config_path: Path, peer: str | None, connect: bool, send: bool, as_json: bool
+) -> None:
     """Validate the configuration file. Shows how soon a failure of each service is detected.
 
     Reads only the file. Lists every error with its line. Exits with 0 if the file is valid, else with 1.
     """
+    config_path = _named_file(file, config_path)
     try:
         settings = HostFile(path=config_path, peer=peer, environ=os.environ, is_peer=False).judge(None)
         if stored_number(config_path, settings):
@@ -99,6 +104,12 @@ def check(*, config_path: Path, peer: str | None, connect: bool, send: bool, as_
             rows: list[Row] = [(one.what, _RESULTS[one.ok], one.text) for one in outcomes]
             print_table("Tests from this machine", ("test", "result", "detail"), rows)
     raise click.exceptions.Exit(0 if is_ok else 1)
+
+
+def _named_file(file: Path | None, config_path: Path) -> Path:
+    if file and is_typed("config_path"):
+        raise click.UsageError("give either FILE or --config")
+    return file or config_path
 
 
 def _print_masked(path: Path, count: int, *, as_json: bool) -> None:

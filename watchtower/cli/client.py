@@ -17,7 +17,6 @@ import sys
 import urllib.error
 import urllib.request
 from collections.abc import Sequence
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlencode, urlsplit
@@ -38,12 +37,10 @@ from watchtower.cli.options import (
     config_option,
     json_option,
     or_installed,
-    parse_time,
 )
 from watchtower.cli.output import fail
 from watchtower.core.formatting import clean
 from watchtower.core.settings import Settings
-from watchtower.errors import ConfigError
 from watchtower.outbound import sockets
 
 LOCAL_PEER: Final = "http://127.0.0.1:8080"
@@ -54,6 +51,8 @@ BACKUP_TIMEOUT_S: Final = 120.0
 RESPONSE_BYTES_MAX: Final = 16 * 2**20
 BACKUP_BYTES_MAX: Final = 512 * 2**20
 POLL_S: Final = 0.2
+_BY_HEADER: Final = "send 'Authorization: Bearer <token>'"
+"""What a peer advises a caller without a token."""
 
 _url_option = click.option(
     "--url",
@@ -114,7 +113,7 @@ def _with_client(callback: Callback) -> Callback:
         client = Client(urls, None if is_default else config_path, token or "")
         # A script or a Nagios check means the peer on this machine, even while a demo runs beside it.
         command = click.get_current_context().find_root().invoked_subcommand
-        client.may_use_demo = sys.stdout.isatty() or command in ("chaos", "statuspage", "uptime")
+        client.may_use_demo = sys.stdout.isatty() or command in ("audit", "chaos", "statuspage", "uptime")
         return callback(client=client, **rest)
 
     return with_client
@@ -152,9 +151,10 @@ class Client:
 
     @property
     def names_peers(self) -> bool:
-        """False if nothing speaks of a cluster: no address, no token, and no second peer in the file."""
-        access = self.settings
-        return bool(self.urls or (access and (self._token or access.http.tokens or access.cluster.peers[1:])))
+        """False if nothing speaks of a cluster: no address, demo or token, and no second peer in the file."""
+        if (access := self.settings) is None:
+            return bool(self.urls or self._demo)
+        return bool(self._token or access.http.tokens or access.cluster.peers[1:])
 
     @property
     def file(self) -> Path | None:
@@ -219,15 +219,6 @@ class Client:
             if resource and isinstance(error, RefusedError) and error.status == 404:
                 raise click.UsageError(f"{resource} not found") from None
             fail(failure_text(error))
-
-    def timestamp(self, text: str, option: str, *, is_past: bool = False) -> str:
-        """The value of a time option in RFC 3339. The default zone is `alerting.timezone`."""
-        timezone = self.settings.alerting.timezone if self.settings else "UTC"
-        try:
-            at_wall, _ = parse_time(text, timezone, option, is_past=is_past)
-            return datetime.fromtimestamp(at_wall, UTC).isoformat()
-        except (ConfigError, ValueError) as error:
-            raise click.UsageError(str(error)) from None
 
     def write(self, path: str, body: object = None, *, method: str = "POST") -> Any:
         """Send a change to a peer that has a quorum. Exits with 1 on failure."""
@@ -377,6 +368,11 @@ def user_name() -> str:
         return ""
 
 
+author_option = click.option(
+    "--author", "--by", default=user_name, help="Your name, for the record.  [default: your user name]"
+)
+
+
 def failure_text(error: NoAnswerError) -> str:
     """The reason of a peer that refused, or the message that none answered."""
     return str(error) if isinstance(error, RefusedError) else f"no peer answers: {error}"
@@ -396,7 +392,8 @@ def _refusal(error: urllib.error.HTTPError) -> RefusedError:
         doc = dict(json.loads(error.read(65_536)))
     except (OSError, ValueError, TypeError):
         doc = {}
-    return RefusedError(error.code, clean(str(doc.get("detail", ""))) or f"HTTP {error.code}", doc)
+    detail = str(doc.get("detail", "")).replace(_BY_HEADER, "give it in --token or WATCHTOWER_TOKEN")
+    return RefusedError(error.code, clean(detail) or f"HTTP {error.code}", doc)
 
 
 def _json(body: bytes) -> Any:

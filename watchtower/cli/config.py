@@ -22,6 +22,7 @@ from watchtower.cli.client import (
     NoAnswerError,
     Peers,
     RefusedError,
+    author_option,
     client_options,
     failure_text,
     user_name,
@@ -52,7 +53,7 @@ _NUMBER: Final = click.IntRange(min=1)
 _change_options = combine(
     click.option("--dry-run", is_flag=True, help="Show the changes and ask the peers, but apply nothing."),
     yes_option,
-    click.option("--author", help="Name for the history.  [default: your user name]"),
+    author_option,
     client_options,
 )
 
@@ -163,20 +164,39 @@ def show(*, client: Client, number: int | None, as_json: bool) -> None:
 
 
 @config.command
-@click.argument("number", type=_NUMBER)
+@click.argument("number", type=_NUMBER, required=False)
 @_change_options
-def rollback(*, client: Client, number: int, **options: Any) -> None:
-    """Apply the text of revision NUMBER again."""
+def rollback(*, client: Client, number: int | None, **options: Any) -> None:
+    """Undo the latest change, or apply the text of revision NUMBER again."""
     with _admin(client) as peers:
-        _change(peers, {"rollback": number}, **options)
+        _change(peers, {"rollback": number} if number else _undoing(client), **options)
 
 
-@config.command
+def _undoing(client: Client) -> dict[str, Any]:
+    """The change that leads back to what was in force before the latest one."""
+    revisions = client.writer.get(REVISIONS)["revisions"]
+    applied = [one for one in revisions if one["stage"] == "applied"]
+    if not applied:
+        fail("there is nothing to undo: no revision has been applied")
+    if len(applied) == 1 and revisions[-1]["number"] > 1:
+        fail("the history no longer has what was in force before: see `watchtower config history`")
+    is_from_files = len(applied) == 1 or applied[1]["is_release"]
+    return {"release": True} if is_from_files else {"rollback": applied[1]["number"]}
+
+
+@config.command("use-files")
 @_change_options
-def release(*, client: Client, **options: Any) -> None:
-    """Let every peer run its local file again."""
+def use_files(*, client: Client, **options: Any) -> None:
+    """Drop what was applied: every peer runs its local file again."""
     with _admin(client) as peers:
         _change(peers, {"release": True}, **options)
+
+
+config.add_command(
+    click.Command(
+        "release", callback=use_files.callback, params=use_files.params, help=use_files.help, hidden=True
+    )
+)
 
 
 @contextmanager
@@ -200,7 +220,7 @@ def _change(
     source: str = REVISION,
     dry_run: bool,
     yes: bool,
-    author: str | None,
+    author: str,
     as_json: bool,
 ) -> None:
     try:

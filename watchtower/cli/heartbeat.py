@@ -13,6 +13,7 @@ from typing import Final
 import click
 
 from watchtower.cli.client import Client, file_or_client_options
+from watchtower.cli.groups import Group
 from watchtower.cli.in_force import InForce
 from watchtower.cli.output import note, print_json
 from watchtower.cli.stored_revision import note_only_file, running_access, running_settings, stored_number
@@ -25,7 +26,7 @@ from watchtower.errors import ConfigError
 _NO_KEY: Final = "PING_KEY"
 
 
-@click.group
+@click.group(cls=Group, default="list")
 def heartbeat() -> None:
     """Show the ping addresses of heartbeat services."""
 

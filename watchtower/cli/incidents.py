@@ -5,17 +5,20 @@ List incidents, show one with its probe results, timeline and notifications, ack
 
 from __future__ import annotations
 
+import re
 from typing import Any, Final
 
 import click
 
-from watchtower.cli.client import Client, client_options, user_name
+from watchtower.cli.client import Client, author_option, client_options
+from watchtower.cli.groups import Listing
 from watchtower.cli.in_force import InForce
 from watchtower.cli.options import limit_option, timestamp
 from watchtower.cli.output import (
     Cell,
     Row,
     empty_text,
+    fail,
     period_text,
     print_details,
     print_json,
@@ -23,7 +26,7 @@ from watchtower.cli.output import (
     service_text,
     time_text,
 )
-from watchtower.core.formatting import clean, vote_text, with_more
+from watchtower.core.formatting import clean, stage_word, vote_text, with_more
 from watchtower.core.keys import InvalidValue
 from watchtower.core.values import parse_duration
 
@@ -39,8 +42,14 @@ _MUTED: Final = {
 """Text for each value of `withheld.why` in the API."""
 
 
-@click.command
-@click.argument("number", type=click.IntRange(1), required=False)
+def _number_or_name(context: click.Context, argument: click.Parameter, text: str | None) -> int | str | None:
+    if text is None or re.search(r"[^#\d\s+-]", text):
+        return text
+    return click.IntRange(1)(text.removeprefix("#"), argument, context)
+
+
+@click.command(cls=Listing)
+@click.argument("which", metavar="[NUMBER|SERVICE]", required=False, callback=_number_or_name)
 @click.option("--open", "only_open", is_flag=True, help="Only open incidents.")
 @click.option("--service", default="", help="Only incidents of this service (name or title).")
 @click.option(
@@ -57,7 +66,7 @@ _MUTED: Final = {
 @client_options
 def incidents(
     *,
-    number: int | None,
+    which: int | str | None,
     only_open: bool,
     severities: tuple[str, ...],
     client: Client,
@@ -65,13 +74,14 @@ def incidents(
     **query: Any,
 ) -> None:
     """List incidents, open ones first. With NUMBER, show the details of one."""
-    if number is not None:
-        incident = client.read(f"/api/v1/incidents/{number}", f"incident {number}")
+    if isinstance(which, int):
+        incident = client.read(f"/api/v1/incidents/{which}", f"incident {which}")
         if as_json:
             print_json(incident)
         else:
             _print_incident(incident)
         return
+    query["service"] = which or query["service"]
     query |= {key: _past(query[key], f"--{key}", client) for key in ("since", "until") if query[key]}
     doc = client.read(
         "/api/v1/incidents", state="open" if only_open else "", severity=",".join(severities), **query
@@ -88,40 +98,56 @@ def incidents(
 
 
 @click.command
-@click.argument("number", type=click.IntRange(1))
+@click.argument("which", metavar="NUMBER|SERVICE", callback=_number_or_name)
 @click.option("--note", default="", help="Comment, e.g. 'restarting the database'.")
-@click.option("--by", default=user_name, help="Who acknowledges.  [default: your user name]")
-@click.option("--withdraw", is_flag=True, help="Remove the acknowledgement.")
+@author_option
+@click.option("--undo", "--withdraw", "withdraw", is_flag=True, help="Remove the acknowledgement.")
 @client_options
-def ack(*, number: int, note: str, by: str, withdraw: bool, client: Client, as_json: bool) -> None:
-    """Acknowledge incident NUMBER. This stops its reminders and escalation.
+def ack(*, which: int | str, note: str, author: str, withdraw: bool, client: Client, as_json: bool) -> None:
+    """Acknowledge an incident, by its number or its service. This stops its reminders and escalation.
 
     The acknowledgement is dropped when the incident gets worse. Needs a token of scope write.
     """
+    number = _number(which, client, state="open")
     method = "DELETE" if withdraw else "POST"
-    doc = client.write(f"/api/v1/incidents/{number}/ack", {"by": by, "note": note}, method=method)
+    doc = client.write(f"/api/v1/incidents/{number}/ack", {"by": author, "note": note}, method=method)
     if as_json:
         print_json(doc)
         return
     state = f"acknowledged by {doc['ack']['by']}" if doc["ack"] else "acknowledgement removed"
     click.echo(f"#{doc['number']} {clean(str(doc['title']))} ({doc['level']}): {clean(state)}.")
+    if doc["ack"] and (cause := (doc["withheld"] or {}).get("root")):
+        click.echo(clean(f"The alerts are about its cause. To acknowledge that: watchtower ack {cause}"))
 
 
 @click.command
-@click.argument("number", type=click.IntRange(1))
+@click.argument("which", metavar="NUMBER|SERVICE", callback=_number_or_name)
 @click.argument("text")
-@click.option("--by", default=user_name, help="Who writes the note.  [default: your user name]")
+@author_option
 @client_options
-def note(*, number: int, text: str, by: str, client: Client, as_json: bool) -> None:
-    """Add TEXT to the timeline of incident NUMBER.
+def note(*, which: int | str, text: str, author: str, client: Client, as_json: bool) -> None:
+    """Add TEXT to the timeline of an incident.
 
-    The incident may be resolved. Nobody is notified. Needs a token of scope write.
+    SERVICE means its latest incident, which may be resolved. Nobody is notified. Needs a token of scope
+    write.
     """
-    doc = client.write(f"/api/v1/incidents/{number}/notes", {"by": by, "text": text})
+    number = _number(which, client)
+    doc = client.write(f"/api/v1/incidents/{number}/notes", {"by": author, "text": text})
     if as_json:
         print_json(doc)
     else:
         click.echo(f"Note added to #{number} by {clean(str(doc['by']))}.")
+
+
+def _number(which: int | str, client: Client, state: str = "") -> int:
+    """The number itself, or that of the latest incident of a service. Exits with 1 if it has none."""
+    if isinstance(which, int):
+        return which
+    client.reader = client.writer  # a peer without a quorum may know only an earlier incident
+    doc = client.read("/api/v1/incidents", service=which, state=state, limit=1)
+    if not doc["incidents"]:
+        fail(clean(doc.get("hint") or f"{which} has no {state} incident"))
+    return int(doc["incidents"][0]["number"])
 
 
 def _past(text: str, option: str, client: Client) -> str:
@@ -211,4 +237,5 @@ def _notification(item: dict[str, Any]) -> str:
     who = f" by {last['peer']}" if last else ""
     detail = item["receipt"] or item["dropped"] or item["waits"] or (last["detail"] if last else "")
     when = time_text(item["settled_at"] or item["created_at"])
-    return f"{when} {item['kind']} to {item['channel']}: {item['stage']}{who}{', ' if detail else ''}{detail}"
+    stage = stage_word(item["stage"])
+    return f"{when} {item['kind']} to {item['channel']}: {stage}{who}{', ' if detail else ''}{detail}"

@@ -23,6 +23,7 @@ from watchtower.cli.client import (
     failure_text,
     user_name,
 )
+from watchtower.cli.groups import Listing
 from watchtower.cli.options import Duration, limit_option
 from watchtower.cli.output import (
     Cell,
@@ -35,22 +36,19 @@ from watchtower.cli.output import (
     service_text,
     time_text,
 )
-from watchtower.core.formatting import clean
-from watchtower.core.model import DEFERRED, REFUSED
+from watchtower.core.formatting import clean, stage_called, stage_word
+from watchtower.core.model import DEFERRED, REFUSED, Stage
 
 TEST_TIMEOUT_S: Final = 150.0
 """Longer than the two minutes after which a test that its peer has not begun to send is cancelled."""
 EXIT_TEST_FAILED: Final = 2
-_STAGES: Final = (
-    "pending, claimed (sending), uncertain, delivered, dead (failed), "
-    "cancelled, superseded, digested (grouped)"
-)
+_STAGES: Final = ", ".join(map(stage_word, Stage))
 _WITHOUT_SENDER: Final = ("cancelled", "digested")
 _OUTCOMES: Final = {"delivered": "accepted", "dead": "refused", "cancelled": "not sent"}
 _FINISHED: Final = (*_OUTCOMES, "superseded", "digested")
 
 
-@click.command
+@click.command(cls=Listing)
 @click.argument("id_", metavar="[ID]", required=False)
 @click.option("--incident", type=click.IntRange(1), help="Only notifications of this incident.")
 @click.option("--channel", default="", help="Only notifications to this channel.")
@@ -75,6 +73,7 @@ def notifications(
         else:
             _print_notification(item)
         return
+    stage = stage_called(stage)  # peers of earlier releases know only one name
     doc = client.read("/api/v1/notifications", limit=limit, incident=incident, channel=channel, stage=stage)
     if as_json:
         print_json(doc)
@@ -94,7 +93,7 @@ def _row(item: dict[str, Any]) -> Row:
         Cell(str(item["id"]), "dim"),
         f"{number}{item['kind']} {service_text(item['service'], item['title'])}",
         str(item["channel"]),
-        Cell(stage if stage in _WITHOUT_SENDER else f"{stage} by {who}{again}", stage),
+        Cell(stage_word(stage) + ("" if stage in _WITHOUT_SENDER else f" by {who}{again}"), stage),
         time_text(item["settled_at"] or item["created_at"]),
         Cell(_response(item), "dim"),
     ]
@@ -131,14 +130,14 @@ def _print_notification(item: dict[str, Any]) -> None:
 
 
 def _stage(item: dict[str, Any]) -> str:
-    """`delivered by b`, `pending, to be sent by b`."""
+    """`delivered by b`, `waiting, to be sent by b`."""
     if item["stage"] in ("pending", "claimed", "uncertain"):
-        return f"{item['stage']}, to be sent by {item['sender']}"
+        return f"{stage_word(item['stage'])}, to be sent by {item['sender']}"
     who = f" by {item['attempts'][-1]['peer']}" if item["attempts"] else ""
-    return f"{item['stage']}{'' if item['stage'] in _WITHOUT_SENDER else who}"
+    return f"{stage_word(item['stage'])}{'' if item['stage'] in _WITHOUT_SENDER else who}"
 
 
-@click.command
+@click.command(cls=Listing)
 @client_options
 def channels(*, client: Client, as_json: bool) -> None:
     """Show notification channels: health, queue, last delivery."""

@@ -8,7 +8,8 @@ from urllib.parse import quote
 
 import click
 
-from watchtower.cli.client import Client, client_options, user_name
+from watchtower.cli.client import Client, author_option, client_options
+from watchtower.cli.groups import Group
 from watchtower.cli.options import parse_time
 from watchtower.cli.output import print_json, print_table
 from watchtower.core.formatting import clean, local_time
@@ -16,18 +17,9 @@ from watchtower.core.formatting import clean, local_time
 _PATH: Final = "/api/v1/oncall"
 
 
-class _ShowByDefault(click.Group):
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        is_bare = not args or (args[0].startswith("-") and args[0] not in ctx.help_option_names)
-        return super().parse_args(ctx, ["show", *args] if is_bare and not ctx.resilient_parsing else args)
-
-
-@click.group(cls=_ShowByDefault)
+@click.group(cls=Group, default="show")
 def oncall() -> None:
-    """Show who is on call, or swap.
-
-    Without a command it is `show`.
-    """
+    """Show who is on call, or swap."""
 
 
 @oncall.command("show")
@@ -65,7 +57,7 @@ def show(*, at: str | None, client: Client, as_json: bool) -> None:
 @click.option("--for", "length", default="", help="Duration, e.g. 4h or 7d.  [default: 1d]")
 @click.option("--until", metavar="TIME", help="End time instead.")
 @click.option("--reason", default="", help="Shown with the swap.")
-@click.option("--author", default=user_name, help="Shown with the swap.  [default: your user name]")
+@author_option
 @client_options
 def swap(*, rotation: str, length: str, client: Client, as_json: bool, **body: Any) -> None:
     """Put the channel PERSON on call in ROTATION, by default for a day.

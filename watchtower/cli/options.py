@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from datetime import timezone as fixed_offset
 from functools import partial, wraps
@@ -101,6 +101,14 @@ def read_settings(path: Path, peer: str | None = None, *, revision: str | None =
     from watchtower.config.loader import load  # noqa: PLC0415 - takes 0.3 s, and --url needs no file
 
     return load(path, peer=peer, environ=os.environ, is_peer=False, revision=revision, is_in_force=True)
+
+
+def matchers_of(words: Sequence[str]) -> list[str]:
+    """Matchers as the API takes them. Words without `=` are services, of which any one may match."""
+    names = ",".join(word for word in words if "=" not in word)
+    if not all(word.strip() for word in words):  # an unset shell variable must not widen the match
+        raise click.UsageError("an empty argument is neither a service nor a matcher")
+    return [f"service={names}"] * bool(names) + [word for word in words if "=" in word]
 
 
 def confirm(question: str, explanation: str, *, yes: bool) -> None:

@@ -196,7 +196,7 @@ def _restore_revision(revision: Revision, text: bytes | None, start: Start) -> s
     """Store what the peer starts with, and return a note."""
     store, number = TextStore(start.settings), revision.number
     store.set_current(start.current)
-    until = "The peer runs its local file until you use `watchtower apply` or `watchtower config release`."
+    until = "The peer runs its local file until you use `watchtower apply` or `watchtower config use-files`."
     if text is None:
         return f"The backup lacks the text of revision {number}. {until}"
     is_original = store.keep(text) == revision.text_hash

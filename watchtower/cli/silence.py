@@ -1,6 +1,6 @@
 """`watchtower silence` and `watchtower maintenance`: mute alerts for a limited time.
 
-Matchers are sent as typed; the peers parse and evaluate them.
+The peers parse and evaluate the matchers.
 """
 
 from __future__ import annotations
@@ -12,32 +12,35 @@ from urllib.parse import quote
 
 import click
 
-from watchtower.cli.client import Client, client_options, user_name
+from watchtower.cli.client import Client, author_option, client_options
+from watchtower.cli.groups import Group
 from watchtower.cli.in_force import InForce
-from watchtower.cli.options import combine, timestamp
+from watchtower.cli.options import combine, matchers_of, timestamp
 from watchtower.cli.output import Cell, Row, period_text, print_json, print_table, time_text
 from watchtower.core.formatting import clean, listed, local_time, plural
 
 NAMES_SHOWN_MAX: Final = 12
+DURATION: Final = "1h"
+"""As in amtool: short enough that a forgotten silence does little harm."""
 _STATES: Final = {"active": Cell("active", "warn"), "waits": Cell("pending"), "over": Cell("ended", "dim")}
 """Text for each value of `state` in the API."""
 
 _add_options = combine(
     click.argument("matchers", nargs=-1, required=True),
-    click.option("--for", "duration", default="", help="Duration, e.g. 2h or 1h30m."),
+    click.option("--for", "duration", default="", help=f"Duration, e.g. 2h or 1h30m.  [default: {DURATION}]"),
     click.option(
         "--until", default="", help="End time instead, e.g. '18:00' or '2026-11-01 18:00 Europe/Berlin'."
     ),
     click.option("--starts", default="", help="Start time, written like --until.  [default: now]"),
     click.option("--reason", default="", help="Shown with every muted incident."),
-    click.option("--author", default=user_name, help="Who creates it.  [default: your user name]"),
+    author_option,
     client_options,
 )
 
 
-@click.group
+@click.group(cls=Group, default="list")
 def silence() -> None:
-    """Mute alerts that match labels, for a limited time."""
+    """Mute alerts by service or label, for a limited time."""
 
 
 @silence.command("add")
@@ -45,8 +48,8 @@ def silence() -> None:
 def add_silence(**options: Any) -> None:
     """Mute alerts that match all MATCHERS. Shows what they match now.
 
-    A matcher compares a label, or service, severity, level or group: team=shop, service=shop-*,
-    severity!=info. Needs a token of scope write.
+    A matcher is the name of a service, or compares a label, service, severity, level or group: shop,
+    team=web, service=shop-*, severity!=info. Needs a token of scope write.
     """
     _add("silences", "Silence", **options)
 
@@ -56,7 +59,7 @@ def add_silence(**options: Any) -> None:
 @client_options
 def preview(*, matchers: tuple[str, ...], client: Client, as_json: bool) -> None:
     """Show what MATCHERS match now, without muting anything."""
-    doc = client.write("/api/v1/silences/preview", {"matchers": matchers})
+    doc = client.write("/api/v1/silences/preview", {"matchers": matchers_of(matchers)})
     if as_json:
         print_json(doc)
     else:
@@ -83,7 +86,7 @@ def end_silence(**options: Any) -> None:
     _end("silences", **options)
 
 
-@click.group
+@click.group(cls=Group, default="list")
 def maintenance() -> None:
     """Mute alerts during planned work. The configuration can schedule it too."""
 
@@ -131,13 +134,14 @@ def _add(
     **body: Any,
 ) -> None:
     """Create a silence or maintenance. `body` holds the options that the API takes as they are."""
-    if bool(duration) == bool(until):
+    if duration and until:
         raise click.UsageError("give either --for DURATION, e.g. --for 2h, or --until TIME")
     for option, text in (("--until", until), ("--starts", starts)):
         if text:
             timestamp(text, option, "UTC")  # a typing error is reported also when no peer answers
+    body["matchers"] = matchers_of(body["matchers"])
     timezone = InForce(client, client.writer).timezone()
-    body |= {"until": timestamp(until, "--until", timezone)} if until else {"for": duration}
+    body |= {"until": timestamp(until, "--until", timezone)} if until else {"for": duration or DURATION}
     if starts:
         body["starts"] = timestamp(starts, "--starts", timezone)
     if not body["reason"]:

@@ -19,11 +19,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import urlencode
 
 import click
 from msgspec import Struct
 
 from watchtower.cli.client import Client, NoAnswerError, Peers, client_options, failure_text
+from watchtower.cli.options import matchers_of
 from watchtower.cli.output import (
     STYLES,
     Cell,
@@ -40,7 +42,7 @@ from watchtower.cli.output import (
     worst,
 )
 from watchtower.core.alerts import ALERT_PREFIX
-from watchtower.core.formatting import clean, plural
+from watchtower.core.formatting import clean, listed, plural
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.errors import WatchtowerError
 
@@ -85,31 +87,37 @@ class Reading(Struct, frozen=True):
 
 
 @click.command(cls=NagiosCommand)
+@click.argument("services", nargs=-1)
 @click.option(
     "--watch", "-w", is_flag=True, help="Update every second until Ctrl-C; in a pipe, print each change."
 )
 @client_options
-def status(*, client: Client, watch: bool, as_json: bool) -> None:
+def status(*, services: tuple[str, ...], client: Client, watch: bool, as_json: bool) -> None:
     """Show the status of services and peers, failing ones first.
+
+    With SERVICES, only those count. Give names or matchers: shop, 'shop-*', group=web.
 
     The first line and the exit code follow the Nagios convention: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.
     """
     client.may_use_demo |= watch
     try:
-        peers = client.reader
+        peers, matchers = client.reader, matchers_of(services)
     except (WatchtowerError, click.UsageError) as error:
         reading = Reading(Health.UNKNOWN, str(error))
     else:
         if watch:
-            _watch(peers, as_json=as_json)
+            _watch(_readings(peers, matchers), as_json=as_json)
             return
-        reading = _read(peers, only_failing=not as_json and not sys.stdout.isatty())
+        reading = _read(peers, matchers, only_failing=not as_json and not sys.stdout.isatty())
     _print(reading, as_json=as_json)
     raise click.exceptions.Exit(reading.health.value)
 
 
-def _read(peers: Peers, *, only_failing: bool = False) -> Reading:
+def _read(peers: Peers, matchers: Sequence[str] = (), *, only_failing: bool = False) -> Reading:
     try:
+        if matchers:
+            doc = peers.get(f"/api/v1/status?{urlencode({'match': matchers}, doseq=True)}")
+            return Reading(*_summarize_selection(doc), doc)
         doc = peers.get("/api/v1/status" + "?match=level!=up" * only_failing)
         if only_failing and "paused" not in doc:  # 0.1.0 takes `level` for a label that no service has
             return _read(peers)
@@ -184,6 +192,30 @@ def summarize(doc: dict[str, Any], details: dict[str, dict[str, Any]] | None = N
     if doc["cluster_verdict"] in ("down", "degraded"):
         parts.append(str(doc["cluster_reason"]))
     return health, ", ".join(parts) + _revision_text(doc)
+
+
+def _summarize_selection(doc: dict[str, Any]) -> tuple[Health, str]:
+    """As `summarize`, for some services. A missing peer does not count, and a mistyped name is never OK."""
+    services, hint = doc["services"], doc.get("hint", "")
+    health = worst([Health.OK, *(_HEALTH_OF.get(one["verdict"], Health.UNKNOWN) for one in services)])
+    if (hint or not services or not doc["quorum"]) and health is not Health.CRITICAL:
+        health = Health.UNKNOWN
+    text = _services_text(services, len(services)) if services else ""
+    if len(services) == 1:
+        text = _one_service_text(services[0], doc["incidents"])
+    paused = doc.get("paused") and f"paused: {listed(doc['paused'], _NAMED_MAX)}"
+    text = "; ".join(filter(None, (text, paused, hint))) or "no service matches"
+    return health, text if doc["quorum"] else f"no quorum; last known: {text}"
+
+
+def _one_service_text(service: dict[str, Any], incidents: list[dict[str, Any]]) -> str:
+    """`shop down, incident 4, caused by redis`."""
+    parts = [f"{service['name']} {service['verdict']}"]
+    for one in (one for one in incidents if one["service"] == service["name"]):
+        parts.append(f"incident {one['number']}")
+        parts += [one["withheld"]["text"]] if one["withheld"] else []
+        parts += [f"acknowledged by {one['ack']['by']}"] if one["ack"] else []
+    return ", ".join(parts)
 
 
 def _alert_levels(doc: dict[str, Any]) -> list[str]:
@@ -304,19 +336,19 @@ def _row(service: dict[str, Any]) -> Row:
 # --watch
 
 
-def _watch(peers: Peers, *, as_json: bool) -> None:
+def _watch(readings: Iterator[Reading], *, as_json: bool) -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the screen is restored
     is_screen = sys.stdout.isatty() and not as_json and os.environ.get("TERM") not in ("dumb", "unknown")
     with suppress(KeyboardInterrupt):
         if is_screen:
-            _redraw(_readings(peers))
+            _redraw(readings)
         else:
-            _print_changes(_readings(peers), as_json=as_json)
+            _print_changes(readings, as_json=as_json)
 
 
-def _readings(peers: Peers) -> Iterator[Reading]:
+def _readings(peers: Peers, matchers: Sequence[str]) -> Iterator[Reading]:
     while True:
-        yield _read(peers)
+        yield _read(peers, matchers)
         time.sleep(WATCH_EVERY_S)
 
 

@@ -10,7 +10,14 @@ from urllib.parse import quote
 import click
 import msgspec
 
-from watchtower.cli.client import Client, NoAnswerError, RefusedError, client_options, user_name
+from watchtower.cli.client import (
+    Client,
+    NoAnswerError,
+    RefusedError,
+    author_option,
+    client_options,
+)
+from watchtower.cli.groups import Group
 from watchtower.cli.output import fail, print_json, print_table, time_text
 from watchtower.core.formatting import clean, duration, plural
 from watchtower.core.post_text import clean_line
@@ -19,7 +26,7 @@ from watchtower.web.statuspage import render
 from watchtower.web.statuspage.document import PublicPage, PublicStatus
 
 
-@click.group
+@click.group(cls=Group, default="list")
 def statuspage() -> None:
     """Post on a public status page, or export it."""
 
@@ -35,7 +42,7 @@ def statuspage() -> None:
 @click.option("--title", default="", help="Heading of the incident.  [default: its first line]")
 @click.option("--incident", default="", metavar="ID|new", help="Incident to update.  [default: the open one]")
 @click.option("--notify/--no-notify", default=True, help="Send it to the page's channels.  [default: yes]")
-@click.option("--author", default=user_name, help="Recorded, never published.  [default: your user name]")
+@author_option
 @client_options
 def post(*, page: str, client: Client, as_json: bool, **body: Any) -> None:
     """Publish TEXT on PAGE, and send it to the page's channels.

@@ -44,6 +44,13 @@ _TOKEN: Final = re.compile(
 )
 """What makes a segment of a path look like a token."""
 _KEY_SHOWN_MAX: Final = 64
+_STAGE_WORDS: Final = {
+    "pending": "waiting",
+    "claimed": "sending",
+    "uncertain": "unconfirmed",
+    "dead": "failed",
+    "digested": "grouped",
+}
 _LISTED_MAX: Final = 20
 _UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
@@ -119,6 +126,17 @@ def vote_text(opinion: str, text: str, *, is_suspect: bool) -> str:
         return f"{opinion}, but the latest probe failed: {text}"
     line = f"{opinion}: {text}" if text else opinion
     return f"{line} (probing again)" if is_suspect else line
+
+
+def stage_word(stage: str) -> str:
+    """What pages and commands call a stage of a notification."""
+    return _STAGE_WORDS.get(stage, stage)
+
+
+def stage_called(word: str) -> str:
+    """The stage in the API, for either of its names."""
+    word = word.lower()
+    return next((stage for stage, shown in _STAGE_WORDS.items() if shown == word), word)
 
 
 def shown_key(key: str) -> str:

@@ -526,7 +526,7 @@ class RunningRevision(Struct, frozen=True, kw_only=True):
         if self.overridden:
             return (
                 f"revision {self.number} overrides edits of the local file: {listed(self.overridden, 5)}. "
-                "Use `watchtower apply`, or `watchtower config release` to go back to files"
+                "Use `watchtower apply`, or `watchtower config use-files` to go back to files"
             )
         return ""
 

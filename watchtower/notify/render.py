@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from watchtower.core import failover
 from watchtower.core.alerting import announce, delivery, dependencies, mentions
 from watchtower.core.chaos import alerts
+from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.formatting import listed, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.pages import Pages
@@ -367,6 +368,8 @@ def _alert(it: _Context, state: str, start: str, phrase: str, remark: str = "") 
     found = dependencies.impact(it.state, it.settings, subject)
     around, groups = wording.impact(found, it.item.incident, it.state, it.settings)
     cause = wording.headline_cause(notice.evidence, it.cause)
+    if subject.startswith(TEST_OUTAGE):  # `state` stays, so that pagers and webhooks treat it as an outage
+        start = start.replace("DOWN]", "TEST]", 1)
     start += f" ({cause})" if cause else ""
     parts = [start, wording.score(notice.evidence)]
     if risk := wording.risk_phrase(subject, notice, it.state, it.settings):

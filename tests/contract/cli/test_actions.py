@@ -9,9 +9,10 @@ from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
 
+import pytest
 from msgspec.structs import replace
 from support.cli.commands import Done, in_process, refusing_address, watchtower
-from support.web.world import NOW, READ, WRITE, World, serving, world
+from support.web.world import NOW, READ, WRITE, World, held_verdict, serving, world
 
 from watchtower.core.commands import (
     Acknowledge,
@@ -28,6 +29,7 @@ from watchtower.core.model import (
     Attempt,
     ChannelRow,
     Drill,
+    Level,
     Matcher,
     Muted,
     MuteReason,
@@ -127,7 +129,7 @@ def test_a_silence_is_set_shown_and_ended() -> None:
     ):
         done = run(made, *verb)
         assert (done.returncode, says in done.stderr) == (1, True), done
-    assert run(made, "silence", "add", "team=shop").returncode == 2
+    assert run(made, "silence", "add", "team=shop", "--for=1h", "--until=23:00").returncode == 2
     assert run(made, "maintenance", "list").stdout.strip() == "No maintenance."
     assert run(made, "maintenance", "add", "group=data", "--for", "1h").returncode == 0
     assert len(made.submitted) == 3
@@ -264,3 +266,80 @@ def test_the_token_of_the_file_is_taken(tmp_path: Path) -> None:
     done = asyncio.run(call())
     assert done.returncode == 0, done.stderr
     assert len(made.submitted) == 1
+
+
+@pytest.mark.parametrize(
+    ("guess", "spelled_out"),
+    [
+        ("incidents list", "incidents"),
+        ("incident show #17", "incidents 17"),
+        ("incidents shop", "incidents --service shop"),
+        ("notifications list --stage Waiting", "notifications --stage pending"),
+        ("channels list", "channels"),
+        ("silence", "silence list"),
+        ("maintenance ls", "maintenance list"),
+        ("oncall list", "oncall show"),
+        ("silence delete s1", "silence end s1"),
+        ("silence preview shop orders-db", "silence preview service=shop,orders-db"),
+        ("ack shop --author Jane", "ack 17 --by Jane"),
+        ("ack orders-db --undo", "ack 18 --withdraw"),
+    ],
+)
+def test_a_guess_does_what_was_meant(guess: str, spelled_out: str) -> None:
+    """Both succeed, with the same output."""
+    one, other = (run(busy_cluster(), *line.split()) for line in (guess, spelled_out))
+    assert (one.returncode, other.returncode, one.stdout) == (0, 0, other.stdout), one.stderr
+
+
+def test_a_silence_needs_only_a_service() -> None:
+    """It lasts an hour."""
+    made = world(applies=True)
+    assert run(made, "silence", "add", "shop").returncode == 0
+    (silence,) = made.snap.state.silences.values()
+    assert silence.matchers == (Matcher(label="service", patterns=("shop",)),)
+    assert silence.ends_wall - silence.starts_wall == 3600
+
+
+@pytest.mark.parametrize(
+    ("words", "says"),
+    [
+        (("ack", "shopp"), "did you mean `shop`"),
+        (("ack", "orders-db"), "has no open incident"),
+        (("ack", ""), "Invalid value"),
+        (("silence", "add", "shopp"), "did you mean `shop`"),
+        (("silence", "add", "", "severity=critical"), "an empty argument"),
+    ],
+)
+def test_a_wrong_name_changes_nothing(words: tuple[str, ...], says: str) -> None:
+    """Above all, it does not hit another incident."""
+    made = world(applies=True)
+    made.open("shop", 17)
+    before, done = made.snap.state, run(made, *words)
+    assert (done.returncode != 0, made.snap.state) == (True, before)
+    assert says in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "says"),
+    [
+        ("shop", 2, "shop down, incident 17"),
+        ("orders-db", 0, "orders-db up"),
+        ("orders-* shop", 2, "1 of 2 services not up"),
+        ("shopp", 3, "did you mean `shop`"),
+        ("orders-db shopp", 3, "shopp"),
+        ("nosuch=x", 3, "nosuch"),
+    ],
+)
+def test_the_status_of_some_services(words: str, code: int, says: str) -> None:
+    """The exit code is about those alone."""
+    made = world()
+    made.open("shop", 17)
+    made.held_verdicts["shop"] = held_verdict(Level.DOWN)
+    done = run(made, "status", *words.split())
+    assert done.returncode == code
+    assert says in done.stdout.splitlines()[0]
+
+
+def test_a_missing_token_is_asked_for_in_the_words_of_the_command() -> None:
+    """Not as a header of HTTP."""
+    assert "--token or WATCHTOWER_TOKEN" in run(world(), "silence", "add", "shop", token="").stderr

@@ -254,3 +254,10 @@ def test_settings_without_effect_are_warnings(folder: Path) -> None:
         "maintenance[0] (service=web) has ended: remove it.",
         "routes[1] (service=nope-*) matches no service of this file.",
     ]
+
+
+def test_the_file_can_be_an_argument(tmp_path: Path) -> None:
+    """It wins over the variable, and cannot be named twice."""
+    (tmp_path / "new.yaml").write_text("services: {db: 'tcp://127.0.0.1:1'}")
+    assert "new.yaml: valid" in in_process("check", "new.yaml", cwd=tmp_path, WATCHTOWER_CONFIG="x").stdout
+    assert in_process("check", "new.yaml", "--config", "x", cwd=tmp_path).returncode == 2

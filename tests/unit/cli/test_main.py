@@ -46,7 +46,7 @@ def test_every_command_has_its_section_and_no_other() -> None:
 def test_every_option_is_documented(call: str, command: click.Command) -> None:
     """A section names exactly the options of its command, apart from the shared ones."""
     shared = set(re.findall(r"`(--[a-z-]+)", PAGES["cli"].read_text(encoding="utf-8").partition("## `")[0]))
-    named = set(re.findall(r"(?:`|/ )(--[a-z-]+)", sections()[call]))
+    named = set(re.findall(r"(?:`|[/,] )(--[a-z-]+)", sections()[call]))
     assert options_of(command) - shared == (named & options_of(command)) - shared
     assert named <= options_of(command)
 
@@ -90,3 +90,13 @@ def test_client_commands_import_no_slow_library(command):
     )
     output = subprocess.check_output([sys.executable, "-c", code, *command.split(), "--help"], text=True)
     assert not {"aiohttp", "apprise", "asyncio", "pycurl", "rich"} & set(output.split())
+
+
+def test_completion_works_as_the_manual_says():
+    """In a real Bash."""
+    line = re.search(r"`(eval .*bash_source.*?)`", PAGES["cli"].read_text(encoding="utf-8"))[1]
+    tab = (
+        "COMP_WORDS=(watchtower silence pre) COMP_CWORD=2; _watchtower_completion watchtower; echo $COMPREPLY"
+    )
+    script = f"PATH={sys.prefix}/bin:$PATH; {line}; {tab}"
+    assert subprocess.check_output(["bash", "-c", script], text=True) == "preview\n"

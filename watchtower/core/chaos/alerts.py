@@ -89,7 +89,7 @@ def _of_experiment(
         is_current = experiment or name in BUILT_IN or now_wall - result.ended_wall < DAY_S
         return _failed(result) if is_current else None
     if incident:
-        return Verdict(level=Level.UP, reason="its latest run held")
+        return Verdict(level=Level.UP, reason="its latest run passed")
     return _overdue(experiment, result, state, now_wall) if experiment else None
 
 

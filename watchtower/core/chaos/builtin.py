@@ -104,7 +104,7 @@ def outage_verdicts(state: State, settings: Settings, now_wall: float) -> Iterat
         return
     fault, current = wanted_fault(state, settings), ""
     if fault is not None and _is_outage_on(fault, state, now_wall):
-        current, reason = fault.outage, f"only a test by the experiment {fault.name}, no service is affected"
+        current, reason = fault.outage, f"only a test by the experiment {fault.name}; no service is affected"
         yield current, Verdict(level=Level.DOWN, reason=reason, since_wall=fault.outage_wall)
     for subject, row in state.services.items():
         if row.open and subject.startswith(TEST_OUTAGE) and subject != current:

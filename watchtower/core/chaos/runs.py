@@ -40,6 +40,11 @@ class RunOutcome(StrEnum):
     ABORTED = "aborted"
     INTERRUPTED = "interrupted"
 
+    @property
+    def word(self) -> str:
+        """For people. JSON and metrics keep the released `held`."""
+        return "passed" if self is RunOutcome.HELD else self.value
+
 
 class Restored(StrEnum):
     """Whether the fault is gone. `pending` from before it is injected.

@@ -24,7 +24,7 @@ from watchtower.core.alerts import ALERT_PREFIX, alert_title
 from watchtower.core.channels import read_by_people
 from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.commands import StartDrill, TryChannels
-from watchtower.core.formatting import plural, shown_key, suggestion, to_datetime
+from watchtower.core.formatting import plural, shown_key, stage_called, stage_word, suggestion, to_datetime
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.outbox import TESTS_MAX
 from watchtower.core.model import (
@@ -358,8 +358,9 @@ def notification_page(
     limit: int = 50,
 ) -> tuple[list[Notification], str | None]:
     """One page of notifications, newest first, and the cursor of the next. Raises BadQuery."""
+    stage = stage_called(stage)
     if stage and stage not in Stage.__members__.values():
-        raise BadQuery(f"unknown stage: {suggestion(stage, [str(one) for one in Stage])}")
+        raise BadQuery(f"unknown stage: {suggestion(stage, map(stage_word, Stage))}")
     before = parse_number(cursor, "cursor") if cursor else None
     matching = sorted(
         (
