@@ -56,6 +56,7 @@ def test_an_outage_is_posted_for_customers_while_a_peer_dies(
     run: Callable[..., Done], tmp_path: Path
 ) -> None:
     """The commands of the README, without an address or a token."""
+    assert "redis" in run("audit").stdout
     said = re.match(r"Using the running demo at (\S+)", run("uptime").stderr)
     assert said
     url, post = said[1], "Checkout is slow, we are on it"

@@ -69,7 +69,9 @@ def _operate(hosts):
     )
     hosts.output("b", "/opt/watchtower/bin/python -Ic 'from watchtower import NEWER'")
     assert "has joined" in hosts.output("b", "sudo watchtower install")
-    assert hosts.output("b", PROCESS) != process
+    assert (upgraded := hosts.output("b", PROCESS)) != process
+    hosts.output("b", "echo | sudo tee -a /etc/watchtower/secrets/chat; sudo watchtower install")
+    assert hosts.output("b", PROCESS) != upgraded
 
     hosts.output("a", "sed -i '/listen:/s/8080/80/' watchtower.yaml; watchtower bundle")
     refused = hosts.run("a", INSTALL)

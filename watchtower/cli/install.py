@@ -150,7 +150,8 @@ def _is_taken(address: str, port: int) -> bool:
 
 
 def _needs_start(plan: Plan) -> bool:
-    read_at_start = (_PACKAGE, installed.CONFIG, installed.VARIABLES, *(step.path for step in plan.steps))
+    files = (one for one in installed.FOLDER.rglob("[!.]*") if one.is_file())
+    read_at_start = (_PACKAGE, installed.UNIT, *Path(f"{installed.UNIT}.d").glob("*.conf"), *files)
     return any(step.changes for step in plan.steps) or not systemd.has_started_after(read_at_start)
 
 

@@ -157,7 +157,9 @@ class Host:
 
     def _share_with(self, group: int) -> None:
         """Let the peer read installed files, also those that were there before its user."""
-        files = [*map(Path, self._checksums), installed.FOLDER / SECRETS]
+        # systemd reads the variables as root, so their file may have been closed on purpose.
+        unedited = filter(self._is_as_installed, {*map(Path, self._checksums)} - {installed.VARIABLES})
+        files = [*unedited, installed.FOLDER / SECRETS]
         paths = {one for file in files for one in (file, *file.parents)}
         for found in (self.at(path) for path in paths if path.is_relative_to(installed.FOLDER)):
             if found.is_symlink() or not found.exists():

@@ -110,12 +110,13 @@ def test_edited_files_stay_and_the_others_are_renewed(edited):
     """The second repetition does not take the edit for its own work."""
     install()
     edited.write_text(text := edited.read_text() + "\n")
+    edited.chmod(0o600)
     Path("watchtower.admin-token").write_text("another-token-0123456789")
     Path("secrets/chat").write_text("json://127.0.0.1:2")
     change("  more: tcp://127.0.0.1:2\n")
     for _ in range(2):
         assert (f"{edited}, which was edited" in install()) is (edited.suffix != ".env")
-        assert edited.read_text() == text
+        assert (edited.read_text(), stat.S_IMODE(edited.stat().st_mode)) == (text, 0o600)
     assert (ETC / "watchtower.admin-token").read_text() == "another-token-0123456789"
 
 

@@ -7,7 +7,7 @@ from watchtower.cli import client
 from watchtower.cli.main import main
 
 
-@pytest.mark.parametrize(("command", "searches"), [("status", 0), ("incidents", 0), ("uptime", 1), ("audit", 1)])
+@pytest.mark.parametrize(("command", "searches"), [("status", 0), ("incidents", 0), ("uptime", 1)])
 def test_scripts_keep_asking_the_local_peer(command, searches, monkeypatch, tmp_path) -> None:
     """A demo on the host of a real peer must not answer in its place."""
     searched, asked = [], []
