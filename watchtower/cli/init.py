@@ -379,6 +379,8 @@ def _next_steps(written: Written, option: str) -> list[str]:
             f"\n       HTTP_PORT={urlsplit(peer.http_url).port} watchtower run{option} --peer {peer.name}"
             for peer in peers
         )
+    elif hosts in (["127.0.0.1"], ["::1"], ["localhost"]):
+        start = f"Start the peer: watchtower run{option}"
     else:
         start = (
             f"Copy {written.bundle} to {joined(hosts)}, and run there:\n"
