@@ -32,11 +32,26 @@ fi
 
 wheels=$(mktemp -d)
 stopped=
-trap 'rm -rf "$wheels"; [ -z "$stopped" ] || systemctl start watchtower' EXIT
+previous=
+
+finish() {
+  if [ -n "$previous" ]; then
+    rm -rf "${home:?}/bin" "${home:?}/lib" && mv "$previous"/* "$home"
+  fi
+  rm -rf "$wheels" "$home/previous"
+  [ -z "$stopped" ] || systemctl start watchtower
+}
+
+trap finish EXIT
 trap 'exit 1' HUP INT TERM
 echo "Installing watchtower in $home ..."
 # What needs the network is done while a peer still runs.
 pip wheel --constraint "$source/requirements.txt" --wheel-dir "$wheels" "${source}[all]"
+# If the rest fails, these come back. pip replaces files, so links to the old ones keep their content.
+rm -rf "$home/previous" && mkdir "$home/previous"
+cp -al "$home/bin" "$home/lib" "$home/previous"
+previous=$home/previous
+trap '' HUP
 # A running peer would load modules of both versions.
 if systemctl is-active --quiet watchtower 2>/dev/null; then
   stopped=yes
@@ -45,10 +60,12 @@ fi
 pip install --no-index "$wheels"/*.whl
 # Two commits may have the same version, and then pip has kept the old one.
 pip install --no-index --no-deps --force-reinstall "$wheels"/watchtower_ha-*.whl
+"$home/bin/watchtower" --version
+previous=
+systemctl try-restart watchtower-agent 2>/dev/null || true
 
 # On Red Hat's systems, sudo does not look in /usr/local/bin.
 case :$PATH: in
 *:/usr/local/bin:*) ln -sf "$home/bin/watchtower" /usr/local/bin/ ;;
 *) ln -sf "$home/bin/watchtower" /usr/bin/ ;;
 esac
-"$home/bin/watchtower" --version

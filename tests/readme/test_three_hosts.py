@@ -33,7 +33,7 @@ def test_the_recipe_is_short():
 
 @pytest.mark.full
 def test_from_nothing_to_an_alert(tmp_path, measured):
-    """Then an upgrade, a bundle with which no peer starts, and a reboot, none of which alerts."""
+    """Then upgrades and bundles, good and bad, and a reboot, none of which alerts."""
     subprocess.run(["git", "clone", "--quiet", ROOT, tmp_path / "watchtower"], check=True)
     port, alerts = free_port(), tmp_path / "alerts"
     with contextlib.ExitStack() as stack:
@@ -72,6 +72,25 @@ def _operate(hosts):
     assert (upgraded := hosts.output("b", PROCESS)) != process
     hosts.output("b", "echo | sudo tee -a /etc/watchtower/secrets/chat; sudo watchtower install")
     assert hosts.output("b", PROCESS) != upgraded
+
+    broken = (
+        "echo 'raise SystemExit(9)' >> watchtower/watchtower/__init__.py; sudo watchtower/deploy/install.sh"
+    )
+    assert hosts.run("b", broken).returncode == 9
+    assert "has joined" in hosts.output("b", "sudo watchtower install")
+
+    # Round two of a rotation, without round one.
+    rotate = (
+        """sed -i.old -E '/^  secret:/s/: (.*)/: ["${file:watchtower.ping-key}x", "\\1"]/' watchtower.yaml"""
+    )
+    hosts.output("a", f"{rotate}; watchtower bundle")
+    assert "Do not go on" in hosts.output("a", f"! {INSTALL}")
+    hosts.output("a", f"mv watchtower.yaml.old watchtower.yaml; watchtower bundle; {INSTALL}")
+
+    # A file for other peers is not applied to the installed ones; a copy without its secrets is.
+    other = "sed s/:8080/:8081/ watchtower.yaml > other.yaml; cp watchtower.yaml /tmp/copy.yaml; cd /"
+    assert ":8081" in hosts.output("a", f"{other}; ! sudo watchtower apply --dry-run ~/other.yaml")
+    assert "can run it" in hosts.output("a", "cd /; sudo watchtower apply --dry-run /tmp/copy.yaml")
 
     hosts.output("a", "sed -i '/listen:/s/8080/80/' watchtower.yaml; watchtower bundle")
     refused = hosts.run("a", INSTALL)

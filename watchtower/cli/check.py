@@ -47,7 +47,7 @@ _RESULTS: Final = {True: Cell("ok", "good"), False: Cell("failed", "bad"), None:
 
 
 @click.command
-@click.argument("file", type=FILE, required=False)
+@click.argument("file", type=FILE, required=False, is_eager=True)
 @config_option
 @peer_option
 @click.option("--connect", is_flag=True, help="Also test peers, host names and channels from this machine.")

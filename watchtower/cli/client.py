@@ -17,6 +17,7 @@ import sys
 import urllib.error
 import urllib.request
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlencode, urlsplit
@@ -107,10 +108,12 @@ def file_or_client_options(callback: Callback) -> Callback:
 def _with_client(callback: Callback) -> Callback:
     @functools.wraps(callback)
     def with_client(*, urls: Sequence[str], config_path: Path | None, token: str | None, **rest: Any) -> Any:
-        is_default = config_path != installed.CONFIG and (
+        is_default = (
             click.get_current_context().get_parameter_source("config_path") is ParameterSource.DEFAULT
         )
-        client = Client(urls, None if is_default else config_path, token or "")
+        uses_installed = is_default and config_path == installed.CONFIG
+        client = Client(urls, None if is_default and not uses_installed else config_path, token or "")
+        client.uses_installed = uses_installed
         # A script or a Nagios check means the peer on this machine, even while a demo runs beside it.
         command = click.get_current_context().find_root().invoked_subcommand
         client.may_use_demo = sys.stdout.isatty() or command in ("audit", "chaos", "statuspage", "uptime")
@@ -127,7 +130,7 @@ class Client:
 
     def __init__(self, urls: Sequence[str], config_path: Path | None, token: str) -> None:
         self.urls = urls
-        self.may_use_demo = False
+        self.may_use_demo = self.uses_installed = False
         self._config_path = config_path
         self._token = token
 
@@ -161,10 +164,19 @@ class Client:
         """The file that is named, or the default one if it exists."""
         return self._config_path or (Path(DEFAULT_CONFIG) if os.access(DEFAULT_CONFIG, os.F_OK) else None)
 
-    def fall_back_to(self, path: Path) -> None:
-        """Use the peers in the file at `path` if there is no other file."""
-        if self.file is None:
+    def fall_back_to(self, path: Path, *, names_cluster: bool) -> None:
+        """Use the peers in the file at `path` if there is no other file, or only the installed one.
+
+        The installed one stays for a copy that lacks its secrets, if the cluster's name can be compared.
+        """
+        from watchtower.cli.stored_revision import running_access  # noqa: PLC0415 - as above
+
+        if self.file is None or (self.uses_installed and not names_cluster):
             self._config_path = path
+        elif self.uses_installed:
+            with suppress(ConfigError):
+                running_access(path)
+                self._config_path = path
 
     @functools.cached_property
     def _demo(self) -> Access | None:

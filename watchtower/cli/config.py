@@ -70,19 +70,15 @@ def apply(*, client: Client, file: Path, **options: Any) -> None:
     tree = parsed(text, parse_short_sections)
     if not tree.entries:
         fail(f"{file} is empty")
+    node = find(tree, ("cluster", "name"))
+    written = node.text if isinstance(node, Scalar) and node is not find(tree, ("cluster",)) else None
+    name = written if NAME.fullmatch(written or "") else None
     if file.is_file() and not PLACEHOLDER.search(text):
-        client.fall_back_to(file)
-    name = find(tree, ("cluster", "name"))
+        client.fall_back_to(file, names_cluster=bool(name))
     with _admin(client) as peers:
         # The peers would ignore the name, like every local key, and run staging's file in production.
-        if (
-            isinstance(name, Scalar)
-            and name is not find(tree, ("cluster",))
-            and NAME.fullmatch(name.text or "")
-        ):
-            cluster = peers.get("/api/v1/cluster")["cluster"]
-            if cluster != name.text:
-                fail(_line(f"{file} is for cluster {name.text}, but these peers are cluster {cluster}"))
+        if name and (cluster := peers.get("/api/v1/cluster")["cluster"]) != name:
+            fail(_line(f"{file} is for cluster {name}, but these peers are cluster {cluster}"))
         is_joined = file.is_file() and normalized(file.read_text("utf-8")) != text
         _change(peers, {"text": text}, source=f"{file}{' with its includes' * is_joined}", **options)
 

@@ -42,8 +42,12 @@ class Listing(click.Command):
     """A command that lists things, and may be called like a group: `incidents list`, `incidents show 5`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Drop the verb."""
-        return super().parse_args(ctx, args[1:] if args and args[0] in _SYNONYMS[0] else args)
+        """Drop the verb, also after options."""
+        with_value = {name for one in self.params if not getattr(one, "is_flag", True) for name in one.opts}
+        words = (at for at, word in enumerate(args) if word[:1] != "-" and ["", *args][at] not in with_value)
+        first = next(words, None)
+        kept = [word for at, word in enumerate(args) if at != first or word not in _SYNONYMS[0]]
+        return super().parse_args(ctx, kept)
 
 
 class LazyGroup(Group):

@@ -98,6 +98,7 @@ def install(
         is_managed = host.is_this_system and systemd.is_running()
         _check_startable(plan, is_managed=is_managed)
         starts = is_managed and _needs_start(plan)
+        must_return = starts and not (dry_run or new_secret) and _is_ready(plan.settings)
         if dry_run:
             lines = _planned(host, plan, starts=starts)
         else:
@@ -111,6 +112,8 @@ def install(
         print_json({"peer": plan.settings.me, "changed": changed, "files": files, "detail": lines[-1]})
     else:
         click.echo("\n".join(lines))
+    if must_return and not _is_ready(plan.settings):
+        fail("It was ready before. Do not go on to the next host until it is again.")
 
 
 def _os_error_text(error: OSError) -> str:
@@ -215,13 +218,9 @@ def _install_and_run(host: Host, plan: Plan, *, starts: bool) -> str:
 
 def _wait(settings: Settings) -> str:
     """Wait until the peer is ready, or has had time to find the others. Raises ConfigError."""
-    http = settings.http
-    host = _LOOPBACK.get(http.listen_host, http.listen_host)
-    address = f"[{host}]:{http.listen_port}" if ":" in host else f"{host}:{http.listen_port}"
-    peer = Peers([f"http://{address}{http.base_path}"], base_path=http.base_path)
     began_boot = silent_boot = time.monotonic()
     while systemd.is_active() and silent_boot - began_boot < ANSWER_WITHIN_S:
-        doc = _readiness(peer)
+        doc = _readiness(settings)
         if doc.get("serviceId") != settings.me:
             silent_boot = time.monotonic()
         elif text := _state_text(doc, settings, time.monotonic() - silent_boot):
@@ -230,7 +229,15 @@ def _wait(settings: Settings) -> str:
     raise ConfigError(f"Peer {settings.me} does not start. Its log:\n{systemd.recent_log()}")
 
 
-def _readiness(peer: Peers) -> dict[str, Any]:
+def _is_ready(settings: Settings) -> bool:
+    return _readiness(settings).get("status") in ("pass", "warn")
+
+
+def _readiness(settings: Settings) -> dict[str, Any]:
+    http = settings.http
+    host = _LOOPBACK.get(http.listen_host, http.listen_host)
+    address = f"[{host}]:{http.listen_port}" if ":" in host else f"{host}:{http.listen_port}"
+    peer = Peers([f"http://{address}{http.base_path}"], base_path=http.base_path)
     try:
         doc = peer.get("/readyz")
     except NoAnswerError as error:

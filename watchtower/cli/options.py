@@ -47,11 +47,12 @@ _TIME_HINT: Final = "write it like '2026-03-29 02:30', '2026-03-29 02:30 Europe/
 def or_installed(context: click.Context, option: click.Parameter, path: Path | None) -> Path | None:
     """The file of the peer that `install` has put on this host, if nothing names a file or an address.
 
-    The process then also gets the peer's variables, so the option is eager: `--peer` reads one of them.
+    With that file the process gets the peer's variables, so the option is eager: `--peer` reads one of them.
     """
     is_named = context.get_parameter_source(option.name) is not ParameterSource.DEFAULT
-    has_address = isinstance(urls := context.params.get("urls"), tuple) and urls
-    if is_named or has_address or os.environ.get(URL_VARIABLE) or os.access(DEFAULT_CONFIG, os.F_OK):
+    others = (context.params.get("urls"), context.params.get("file"), os.environ.get(URL_VARIABLE))
+    has_other = any(isinstance(one, (tuple, Path, str)) and one for one in others)
+    if path != installed.CONFIG and (is_named or has_other or os.access(DEFAULT_CONFIG, os.F_OK)):
         return path
     # `sudo watchtower run` would leave root's files in the data folder.
     if context.command.name == "run" or not os.access(installed.CHECKSUMS, os.R_OK):

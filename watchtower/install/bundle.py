@@ -11,6 +11,7 @@ import os
 import tarfile
 import zlib
 from collections.abc import Iterator, Mapping
+from glob import glob
 from pathlib import Path, PurePosixPath
 from typing import Final
 
@@ -44,7 +45,7 @@ def gather(config: Path, settings: Settings, environ: Mapping[str, str]) -> Cont
     # From a relative start, only those paths are absolute that are written so.
     config = Path(os.path.relpath(config))
     files, left_out, size = {installed.CONFIG.name: config.read_bytes()}, [], 0
-    for source in dict.fromkeys(_needs(config, settings, environ)):
+    for source in dict.fromkeys(needs(config, settings, environ)):
         if isinstance(source, str) or source.is_absolute():
             left_out.append(str(source))
             continue
@@ -58,7 +59,8 @@ def gather(config: Path, settings: Settings, environ: Mapping[str, str]) -> Cont
     return Contents(files, left_out)
 
 
-def _needs(config: Path, settings: Settings, environ: Mapping[str, str]) -> Iterator[Path | str]:
+def needs(config: Path, settings: Settings, environ: Mapping[str, str]) -> Iterator[Path | str]:
+    """The files and variables that a valid file, or a revision on its host, may read."""
     sources = Sources(config, environ)
     yield from (Path(included.name) for included in sources.files[1:])
     tree, expansion, _ = expand(sources, environ)
@@ -67,7 +69,9 @@ def _needs(config: Path, settings: Settings, environ: Mapping[str, str]) -> Iter
     yield from (config.parent / at_home(one.logo_path) for one in settings.status_pages.values() if one.logo)
     allowed = ALLOW.read(as_content(tree, expanded=True).get("allow") or {}, (), [])
     if allowed and Path(SECRETS) in map(Path, allowed["files"]):
-        yield from sorted(path for path in (config.parent / SECRETS).rglob("[!.]*") if path.is_file())
+        # Path.rglob would enter hidden folders, such as .git.
+        found = glob(f"{SECRETS}/**", root_dir=config.parent, recursive=True)  # noqa: PTH207 - as above
+        yield from (path for name in sorted(found) if (path := config.parent / name).is_file())
 
 
 def pack(files: Mapping[str, bytes]) -> bytes:

@@ -130,6 +130,15 @@ class Host:
         """Whether `apply` will create the user."""
         return self.can_have_user and self._id("passwd") < 0
 
+    def is_closed_to_peer(self, file: Path) -> bool:
+        """Whether `file`, as this process names it, was put among the peer's by hand, unreadable for it."""
+        if not file.is_relative_to(self.at(installed.FOLDER)) or self._id("passwd") < 0:
+            return False
+        status = file.stat()
+        is_owner, is_member = status.st_uid == self._id("passwd"), status.st_gid == self._id("group")
+        is_readable = status.st_mode & (0o400 if is_owner else 0o040 if is_member else 0o004)
+        return not is_readable and not self._is_as_installed("/" / file.relative_to(self.root))
+
     def apply(self, steps: list[Step]) -> None:
         """Create user and folders, do the steps, and enable the unit. It can be repeated after a failure."""
         if self.can_have_user:

@@ -7,22 +7,26 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from urllib.parse import urlsplit
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from watchtower import installed
 from watchtower.config.access import load_access
 from watchtower.config.loader import PEER_VARIABLE
+from watchtower.core.formatting import joined
 from watchtower.core.settings import ClusterSettings, Settings
 from watchtower.errors import ConfigError
 from watchtower.host_file import HostFile
 from watchtower.install import systemd
+from watchtower.install.bundle import needs
 from watchtower.install.host import Host, Step
 from watchtower.outbound import sockets
 
@@ -41,6 +45,8 @@ def make_plan(host: Host, files: Mapping[str, bytes], peer: str | None, *, is_ne
         raise ConfigError("no peer is installed here yet: name the bundle that `watchtower init` wrote")
     has_variables = host.at(installed.VARIABLES).exists()
     variables = installed.read_variables(host.at(installed.VARIABLES)) if has_variables else {}
+    if host.is_this_system and systemd.is_running():
+        variables |= systemd.unit_variables()
     known = variables.get(PEER_VARIABLE)
     if peer and known and peer != known:
         raise ConfigError(f"this host is peer {known}, not {peer}: see {installed.VARIABLES}")
@@ -52,28 +58,59 @@ def make_plan(host: Host, files: Mapping[str, bytes], peer: str | None, *, is_ne
     program = _program(host)
     own = {installed.UNIT: systemd.unit(program)}
     if not has_variables:
-        variables = {PEER_VARIABLE: me}
+        added = {PEER_VARIABLE: me}
         if b"${HTTP_PORT" in files.get(installed.CONFIG.name, b""):  # by `init`, where peers share a host
-            variables["HTTP_PORT"] = str(urlsplit(settings.cluster.peer(me).http_url).port or "")
-        own[installed.VARIABLES] = "".join(f"{name}={value}\n" for name, value in variables.items()).encode()
+            added["HTTP_PORT"] = str(urlsplit(settings.cluster.peer(me).http_url).port or "")
+        own[installed.VARIABLES] = "".join(f"{name}={value}\n" for name, value in added.items()).encode()
+        variables |= added
         settings = _judge(host, steps, variables, me)
     _check_same_cluster(host, settings.cluster, variables, is_new_secret=is_new_secret)
+    _check_secret_arrives(host, steps, settings.cluster, variables)
     return Plan(settings, steps + host.plan(own), program)
+
+
+@contextmanager
+def _previewed(host: Host, steps: list[Step]) -> Iterator[Path]:
+    """The configuration file in a temporary folder, among the files that the host has after `steps`."""
+    with TemporaryDirectory(prefix="watchtower-install-") as private:
+        host.preview(steps, folder := Path(private, "files"))
+        yield folder / installed.CONFIG.name
 
 
 def _judge(host: Host, steps: list[Step], variables: Mapping[str, str], peer: str | None) -> Settings:
     """Load the files as they will be, with the peer's variables instead of those of this shell."""
-    with TemporaryDirectory(prefix="watchtower-install-") as private:
-        folder = Path(private, "files")
-        host.preview(steps, folder)
-        path = folder / installed.CONFIG.name
-        file = HostFile(path=path, peer=peer, environ=variables, is_peer=False, will_probe=False)
+    is_in_force = not any(step.changes for step in steps)
+    file = partial(HostFile, peer=peer, environ=variables, is_peer=False, will_probe=False)
+    with _previewed(host, steps) as path:
         try:
-            return file.judge(None, is_in_force=not any(step.changes for step in steps))
+            settings = file(path=path).judge(None, is_in_force=is_in_force)
         except ConfigError as error:
-            report = str(error).replace(str(folder), str(installed.FOLDER))
+            if is_in_force and host.is_this_system:
+                with suppress(ConfigError):  # the stored revision may override the error
+                    return file(path=installed.CONFIG).start().settings
+            report = str(error).replace(str(path.parent), str(installed.FOLDER))
             hint = f" The peer takes variables from {installed.VARIABLES}." * ("variable" in report)
             raise ConfigError(f"{report}\nNothing was changed.{hint}") from None
+        read = [one.resolve() for one in (path, *needs(path, settings, variables)) if isinstance(one, Path)]
+    if closed := next(filter(host.is_closed_to_peer, read), None):
+        raise ConfigError(f"the peer cannot read {closed}: give it the group {installed.USER} and mode 0640")
+    return settings
+
+
+def _check_secret_arrives(
+    host: Host, steps: list[Step], cluster: ClusterSettings, variables: Mapping[str, str]
+) -> None:
+    """A rotation that an edited file holds up must not seem to have succeeded."""
+    if not (kept := [str(step.path) for step in steps if step.action == "keep"]):
+        return
+    meant, whole = cluster, [replace(step, action="replace") for step in steps if step.action != "remove"]
+    with _previewed(host, whole) as path, suppress(ConfigError):
+        meant = load_access(path, variables).cluster
+    if [one.reveal() for one in meant.secrets] != [one.reveal() for one in cluster.secrets]:
+        raise ConfigError(
+            f"the bundle's cluster secret would not be used, because of edits in {joined(kept)}. "
+            "Make the same change there, or move that away. Nothing was changed."
+        )
 
 
 def _own_name(cluster: ClusterSettings) -> str:

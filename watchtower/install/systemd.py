@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import shutil
 import subprocess
 import time
@@ -55,6 +56,16 @@ def has_started_after(paths: Iterable[Path]) -> bool:
     started_wall = time.time() - time.monotonic() + int(shown) / 1e6
     # Installers and `cp -p` keep an old mtime.
     return all(path.stat().st_ctime < started_wall for path in paths if path.exists())
+
+
+def unit_variables() -> dict[str, str]:
+    """What the unit and its drop-ins set. Raises OSError."""
+    words = shlex.split(_run("systemctl", "show", "--value", "--property=Environment", NAME))
+    found = {name: value for name, _, value in (word.partition("=") for word in words)}
+    for line in _run("systemctl", "show", "--value", "--property=EnvironmentFiles", NAME).splitlines():
+        if (path := Path(line.rpartition(" (")[0])).is_file():
+            found |= installed.read_variables(path)
+    return found
 
 
 def restart() -> None:

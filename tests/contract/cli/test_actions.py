@@ -272,6 +272,7 @@ def test_the_token_of_the_file_is_taken(tmp_path: Path) -> None:
     ("guess", "spelled_out"),
     [
         ("incidents list", "incidents"),
+        ("incidents --open --limit 1 list", "incidents --open --limit 1"),
         ("incident show #17", "incidents 17"),
         ("incidents shop", "incidents --service shop"),
         ("notifications list --stage Waiting", "notifications --stage pending"),

@@ -110,13 +110,13 @@ def test_edited_files_stay_and_the_others_are_renewed(edited):
     """The second repetition does not take the edit for its own work."""
     install()
     edited.write_text(text := edited.read_text() + "\n")
-    edited.chmod(0o600)
+    edited.chmod(mode := 0o600 if edited.suffix == ".env" else 0o440)
     Path("watchtower.admin-token").write_text("another-token-0123456789")
     Path("secrets/chat").write_text("json://127.0.0.1:2")
     change("  more: tcp://127.0.0.1:2\n")
     for _ in range(2):
         assert (f"{edited}, which was edited" in install()) is (edited.suffix != ".env")
-        assert (edited.read_text(), stat.S_IMODE(edited.stat().st_mode)) == (text, 0o600)
+        assert (edited.read_text(), stat.S_IMODE(edited.stat().st_mode)) == (text, mode)
     assert (ETC / "watchtower.admin-token").read_text() == "another-token-0123456789"
 
 
@@ -211,6 +211,27 @@ def test_the_bundle_of_a_second_init_is_refused():
     init()
     assert "--new-secret" in refusal()
     assert "watchtower.secret" in install("prod.bundle", "--new-secret")
+
+
+def test_an_edited_secret_does_not_silently_stay():
+    """It may be the one that has leaked."""
+    install()
+    (ETC / "watchtower.secret").write_text("0f9b7c52d1a84e63b5f0c6e2a7d91834")
+    assert "secret would not be used" in refusal("prod.bundle", "--new-secret")
+
+
+def test_a_secret_that_only_root_can_read_is_found_before_a_restart():
+    """As after `sudo cp`."""
+    install()
+    (ETC / "secrets/mail").touch(0o600)
+    assert "the peer cannot read" in refusal("--json")
+
+
+def test_hidden_files_and_folders_are_not_packed():
+    """Such as those of git."""
+    Path("secrets/.git").mkdir()
+    Path("secrets/.git/config").touch()
+    assert ".git" not in change()
 
 
 def test_a_tree_without_users_is_finished_later():
