@@ -61,6 +61,8 @@ def test_from_nothing_to_an_alert(tmp_path, measured):
 
 
 def _operate(hosts):
+    for doctor in ("sudo watchtower doctor", "watchtower doctor"):
+        assert "3 of 3 peers" in hosts.output("b", doctor)
     process = hosts.output("b", PROCESS)
     assert "has joined" in hosts.output("b", INSTALL)
     assert hosts.output("b", PROCESS) == process

@@ -42,6 +42,7 @@ from watchtower.cli.options import (
 from watchtower.cli.output import fail
 from watchtower.core.formatting import clean
 from watchtower.core.settings import Settings
+from watchtower.errors import ConfigError
 from watchtower.outbound import sockets
 
 LOCAL_PEER: Final = "http://127.0.0.1:8080"

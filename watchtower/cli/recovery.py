@@ -17,6 +17,7 @@ from typing import Final
 import click
 from msgspec.structs import replace
 
+from watchtower import installed
 from watchtower.cli.options import FILE, combine, config_option, confirm, json_option, peer_option, yes_option
 from watchtower.cli.output import fail, print_json
 from watchtower.cluster import offline, snapshot
@@ -69,7 +70,7 @@ def bootstrap(*, yes: bool, config_path: Path, peer: str | None, as_json: bool) 
     if as_json:
         print_json({"peer": settings.me, "folder": folder})
         return
-    click.echo(f"{settings.me} may vote now ({folder}). Next: watchtower run --peer {settings.me}")
+    click.echo(f"{settings.me} may vote now ({folder}). Next: {_start_command(settings)}")
 
 
 @click.command
@@ -233,7 +234,7 @@ def _print_result(settings: Settings, result: offline.Recovery, *, as_json: bool
     if result.kept_as:
         click.echo(f"The old files: {', '.join(result.kept_as)} in {result.folder}")
     click.echo("Next:")
-    click.echo(f"  1. Start it: watchtower run --peer {settings.me}")
+    click.echo(f"  1. Start it: {_start_command(settings)}")
     if len(settings.cluster.peers) > 1:
         click.echo("  2. Start the other peers with EMPTY data folders.")
         click.echo("  3. Add them: watchtower cluster resize")
@@ -241,3 +242,8 @@ def _print_result(settings: Settings, result: offline.Recovery, *, as_json: bool
 
 def _new_id() -> str:
     return disk_name(time.time(), secrets.token_hex(8))
+
+
+def _start_command(settings: Settings) -> str:
+    is_installed = Path(settings.storage_path).is_relative_to(installed.DATA) and installed.UNIT.exists()
+    return "sudo systemctl start watchtower" if is_installed else f"watchtower run --peer {settings.me}"
