@@ -24,7 +24,7 @@ LINES = {
     "clock-a-year": "FAIL  the clock of b is 365 d ahead of a and c. ",
     "full-disk": "FAIL  the disk of b is full*. Free space for /mnt/b/data",
     "slow-disk": "WARN  the disk of a is slow: a sync takes * s. ",
-    "hanging-disk": "????  the disk of a is slow: a sync takes * s. ",
+    "hanging-disk": "FAIL  the disk of a hangs: ",
     "slow-links": "",
     "slow-resolver": "WARN  the resolver of c is slow: a lookup takes * s. ",
     "dead-nameserver": "????  the resolver of c is very slow or fails. ",

@@ -63,7 +63,12 @@ def _slow_disk(hosts: Hosts) -> None:
 
 def _hang_disk(hosts: Hosts) -> None:
     hosts.mounts["a"].set("hang")
-    wait_for(lambda: (doc := hosts.get("a", "/quorum")) and "status_code" in doc, 20, "a peer that stalls")
+
+    def waited_s() -> float:
+        answer = hosts.get("a", "/quorum") or {}
+        return json.loads(answer.get("body", "{}")).get("sync_s", 0.0)
+
+    wait_for(lambda: waited_s() > 10, 30, "a long wait for the disk")
 
 
 def _only_a_in_reach(hosts: Hosts) -> None:

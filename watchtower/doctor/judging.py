@@ -21,6 +21,7 @@ from watchtower.doctor.evidence import HERE, LOG, Evidence, Finding, Status, gro
 CLOCK_WARN_S: Final = 1.0
 FULL_BYTES: Final = 2**20
 NEARLY_FULL_BYTES: Final = 100 * 2**20
+HANGING_S: Final = 10.0
 STARTING_S: Final = 30.0
 TEXT_MAX: Final = 600
 _STOPPING: Final = ("peers", "secret", "port", "packets", "namesake", "disk", "resolver")
@@ -47,12 +48,11 @@ def judge(seen: Evidence) -> list[Finding]:
         *network_rules.ports(seen, _named(resolvers, "resolver")),
         *network_rules.packets(seen),
         *network_rules.namesakes(seen),
-        *_disks(seen),
         *resolvers,
         *_clocks(offsets),
         *_versions(seen),
     ]
-    for rule in (_channels, _names, _configurations, _majority, _health, _unexamined):
+    for rule in (_disks, _channels, _names, _configurations, _majority, _health, _unexamined):
         found += [*rule(seen, found)]
     if seen.reports and not seen.has_quorum and (cause := next(_stopping(found), None)):
         is_sure = len(seen.reports) * 2 >= len(seen.peers)
@@ -93,7 +93,8 @@ def _summary(seen: Evidence, found: Sequence[Finding], offsets: Mapping[str, _Of
 # Causes on one host
 
 
-def _disks(seen: Evidence) -> Iterator[Finding]:
+def _disks(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
+    is_stalled = not seen.has_quorum and not any(_stopping(found))
     for name, one in seen.reports.items():
         folder, free = (
             one.folder or "its data folder",
@@ -107,8 +108,10 @@ def _disks(seen: Evidence) -> Iterator[Finding]:
                 f"cannot be written ({one.disk_error})",
                 f"Check the mount and the owner of {folder}.",
             )
+        elif one.sync_s >= HANGING_S:
+            text, step = f"hangs: a write waits for {one.sync_s:.0f} s", f"Check the mount of {folder}."
         elif one.sync_s >= SLOW_SYNC_S:
-            status = Status.WARN if seen.has_quorum or seen.is_younger(name, STARTING_S) else Status.FAIL
+            status = Status.FAIL if is_stalled and not seen.is_younger(name, STARTING_S) else Status.WARN
             text = f"is slow: a sync takes {one.sync_s:.1f} s"
             step = f"Move {folder} to a faster disk, or stop what keeps this one busy."
         elif free < NEARLY_FULL_BYTES:
@@ -288,9 +291,10 @@ def _configurations(seen: Evidence, found: Sequence[Finding]) -> Iterator[Findin
 
 def _majority(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
     """The peers that do not take part for a reason that no other line gives."""
-    causes = {name for one in _stopping(found) for name in one.peers} | _named(found, "disk")
+    causes = {name for one in _stopping(found) for name in one.peers}
     if causes and not seen.has_quorum:
         return
+    causes |= {name for name, one in seen.reports.items() if one.sync_s >= SLOW_SYNC_S}
     reasons = {
         name: why
         for name, one in seen.reports.items()

@@ -181,6 +181,14 @@ def test_the_first_line_claims_only_what_is_known(changes: dict[str, Changes | s
     assert lines(changes)[0] == wanted
 
 
+def test_a_disk_is_blamed_for_the_majority_only_if_it_can_be_the_cause() -> None:
+    """A closed port explains it better than a slow disk, and one that is nearly full explains nothing."""
+    closed = lines({"abc": ALONE, "b": ALONE | {"sync_s": 0.4, "tests": (port("a", Why.TIMEOUT),)}})
+    assert closed[2].startswith("warn the disk of b is slow")
+    nearly_full = lines({"abc": ALONE, "b": ALONE | {"free_bytes": 50 << 20}})
+    assert nearly_full[1].startswith("fail a, b and c are not ready")
+
+
 def test_a_full_disk_here_is_named_before_a_peer_has_its_folder() -> None:
     """It is of no interest while all peers run."""
     full = {HERE: "/var/lib/watchtower"}
