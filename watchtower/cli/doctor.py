@@ -11,6 +11,7 @@ from typing import Final
 import click
 import msgspec
 
+from watchtower import installed
 from watchtower.cli.client import Client, Peers, client_options
 from watchtower.cli.output import print_json
 from watchtower.cli.stored_revision import running_access
@@ -24,8 +25,6 @@ from watchtower.errors import ConfigError
 
 WITHIN_S: Final = 13.5
 _LOOK_S: Final = KEPT_S + VISITS_S + 0.5
-_INSTALLED_DATA: Final = Path("/var/lib/watchtower")
-"""The working directory of the systemd unit."""
 _PASSING: Final = ("peers", "port", "majority")
 """The checks that a start or an election fails for a moment."""
 _LABELS: Final = {Status.OK: ("ok  ", "green"), Status.WARN: ("WARN", "yellow"), Status.FAIL: ("FAIL", "red")}
@@ -86,8 +85,8 @@ async def _full_folders(settings: Settings | None) -> dict[str, str]:
     """A peer cannot make its first start on a full disk, so only a command on its host can name that."""
     if settings is None:
         return {}
-    bases = (Path(), _INSTALLED_DATA)
-    folders = [(HERE, str(_INSTALLED_DATA)), (HERE, settings.storage_path)]
+    bases = (Path(), installed.DATA)
+    folders = [(HERE, str(installed.DATA)), (HERE, settings.storage_path)]
     folders += [
         (name, str(base / settings.storage_path / name))
         for base in bases
