@@ -267,9 +267,10 @@ def listed(names: Sequence[str], limit: int, total: int | None = None) -> str:
     return ", ".join(shown) + (f" and {more} more" if more > 0 else "")
 
 
-def joined(names: Sequence[str]) -> str:
-    """`a`, `a and b`, `a, b and c`."""
-    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
+def joined(names: Iterable[str]) -> str:
+    """`a, b and c`, each name once."""
+    *first, last = [*dict.fromkeys(names)] or [""]
+    return f"{', '.join(first)} and {last}" if first else last
 
 
 def with_more(lines: Sequence[str], total: int) -> tuple[str, ...]:

@@ -9,6 +9,7 @@ from typing import Final, TypeVar
 from msgspec import Struct
 
 from watchtower.core.examination import Kind, PeerReport, Tried, Visit, Why
+from watchtower.core.formatting import joined
 
 HERE: Final = "this machine"
 LOG: Final = "`journalctl -u watchtower`"
@@ -80,12 +81,6 @@ def grouped(pairs: Iterable[tuple[_Key, str]]) -> dict[_Key, tuple[str, ...]]:
     for key, name in pairs:
         groups.setdefault(key, {})[name] = None
     return {key: tuple(names) for key, names in groups.items()}
-
-
-def joined(names: Iterable[str]) -> str:
-    """`a, b and c`."""
-    *first, last = [*dict.fromkeys(names)] or [""]
-    return f"{', '.join(first)} and {last}" if first else last
 
 
 def they(names: Sequence[str], singular: str, plural: str) -> str:

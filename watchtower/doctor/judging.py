@@ -12,11 +12,11 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from watchtower.core.examination import HIDDEN_NAME, Kind, PeerReport, Why
-from watchtower.core.formatting import clean, listed, plural, rounded_duration, span
+from watchtower.core.formatting import clean, joined, listed, plural, rounded_duration, span
 from watchtower.core.status import SLOW_SYNC_S
 from watchtower.core.verdicts.quorum import CLOCK_OFFSET_MAX_S
 from watchtower.doctor import network_rules
-from watchtower.doctor.evidence import HERE, LOG, Evidence, Finding, Status, grouped, joined, they
+from watchtower.doctor.evidence import HERE, LOG, Evidence, Finding, Status, grouped, they
 
 CLOCK_WARN_S: Final = 1.0
 FULL_BYTES: Final = 2**20
@@ -84,10 +84,19 @@ def _summary(seen: Evidence, found: Sequence[Finding], offsets: Mapping[str, _Of
     if len(seen.reports) == count and not _named(found, "version"):
         parts.append("one version" if count > 1 else f"version {seen.reports[seen.running[0]].version}")
     if len(offsets) == count > 1 and not _named(found, "clock"):
-        ahead = [one.ahead_s for one in offsets.values()]
-        within_s = max(max(ahead) - min(ahead), max(offsets.values()).error_s, 0.001)
-        parts.append(f"clocks within {span(round(within_s, 3))}")
+        parts.append(f"clocks within {span(round(_spread_s(seen, offsets), 3))}")
     yield Finding(Status.OK, "summary", tuple(seen.running), ", ".join(parts))
+
+
+def _spread_s(seen: Evidence, offsets: Mapping[str, _Offset]) -> float:
+    """How far the clocks are apart. A peer often reads them more exactly than this machine can."""
+    readers = {HERE: [*offsets.values()]}
+    for by, one in seen.visits:
+        if by != HERE and one.offset_s is not None:
+            readers.setdefault(by, [_Offset(0.0, 0.0)]).append(_Offset(one.error_s, one.offset_s))
+    best = min((read for read in readers.values() if len(read) == len(offsets)), key=max)
+    ahead = [one.ahead_s for one in best]
+    return max(max(ahead) - min(ahead), max(best).error_s, 0.001)
 
 
 # Causes on one host

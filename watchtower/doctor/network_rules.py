@@ -9,7 +9,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.examination import Kind, Tried, Why
-from watchtower.doctor.evidence import HERE, LOG, Evidence, Finding, Status, grouped, joined, they
+from watchtower.core.formatting import joined
+from watchtower.doctor.evidence import HERE, LOG, Evidence, Finding, Status, grouped, they
 
 LISTENING_AFTER_S: Final = 3.0
 """A peer that has just started may have been tried a moment before."""
