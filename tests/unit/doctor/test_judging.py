@@ -194,3 +194,9 @@ def test_a_full_disk_here_is_named_before_a_peer_has_its_folder() -> None:
     full = {HERE: "/var/lib/watchtower"}
     assert lines({"abc": Why.REFUSED}, full)[0].startswith("fail the disk of this machine is full")
     assert lines({}, full) == lines({})
+
+
+def test_a_rough_reading_from_here_does_not_widen_the_spread_of_the_clocks() -> None:
+    """With only a token, this machine has just the Date header."""
+    visits = {HERE: [visit("a", {"error_s": 0.5})], "a": [visit("b", {"offset_s": 0.04}), visit("c", {})]}
+    assert judge(Evidence(visits))[0].text.endswith("clocks within 40 ms")
