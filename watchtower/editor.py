@@ -15,11 +15,12 @@ from watchtower.config.changes import Change, changes, ignored
 from watchtower.config.document import path_text
 from watchtower.config.masking import PRINTED_MAX, InvalidConfig, parsed
 from watchtower.config.placeholders import mask, unmask, without_cluster_secret
-from watchtower.config.service_edits import service_keys, with_service
+from watchtower.config.service_edits import dependents, service_keys, with_service
+from watchtower.config.service_forms import kind_forms
 from watchtower.config.sources import normalized
 from watchtower.core import rerouting
 from watchtower.core.commands import ProposeRevision
-from watchtower.core.editing import ChangeBody, Difference, Plan, ServiceKeys, TextProblem
+from watchtower.core.editing import ChangeBody, Difference, KindForm, Plan, ServiceKeys, TextProblem
 from watchtower.core.formatting import clean, with_more
 from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Result, State
@@ -141,6 +142,14 @@ class ConfigEditor:
     async def service(self, name: str) -> ServiceKeys | None:
         """The keys of a service in the current text; None if there is none."""
         return await to_thread(service_keys, await self._text(), name, self._parse)
+
+    async def forms(self) -> tuple[KindForm, ...]:
+        """The keys of every kind of service."""
+        return await to_thread(kind_forms, await self._text(), self._parse)
+
+    async def dependents(self, name: str) -> list[str]:
+        """The services and components, paused or not, whose entries say that they need this one."""
+        return await to_thread(dependents, await self._text(), name, self._parse)
 
     async def with_service(self, name: str, keys: ServiceKeys | None) -> str:
         """The current text with these keys set, or for None without the service. It is not masked."""

@@ -17,7 +17,6 @@ from urllib.parse import urlsplit
 import click
 
 from watchtower.cli import lint
-from watchtower.cli.heartbeat import schedule_text
 from watchtower.cli.in_force import is_typed
 from watchtower.cli.options import FILE, config_option, json_option, peer_option
 from watchtower.cli.output import Cell, Row, print_json, print_table
@@ -30,6 +29,7 @@ from watchtower.core.alerting import mentions, routing
 from watchtower.core.commands import Answer, Command
 from watchtower.core.examination import Tried
 from watchtower.core.formatting import duration_text, plural
+from watchtower.core.pings import schedule_text
 from watchtower.core.settings import Channel, Service, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.doctor.trials import Trials

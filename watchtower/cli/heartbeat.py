@@ -1,12 +1,10 @@
 """`watchtower heartbeat`: the addresses that jobs must ping.
 
-The ping key comes from the configuration file, because no peer reveals it.
+The ping key comes from the configuration file, because the API does not reveal it.
 """
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -18,9 +16,8 @@ from watchtower.cli.in_force import InForce
 from watchtower.cli.output import note, print_json
 from watchtower.cli.stored_revision import note_only_file, running_access, running_settings, stored_number
 from watchtower.core.formatting import duration_text, one_line
-from watchtower.core.outline import HeartbeatOutline, Outline, outline_of, ping_addresses
-from watchtower.core.settings import Settings
-from watchtower.core.targets import HeartbeatTarget
+from watchtower.core.outline import HeartbeatOutline, Outline, outline_of
+from watchtower.core.pings import curl_line, schedule_text, urls_at
 from watchtower.errors import ConfigError
 
 _NO_KEY: Final = "PING_KEY"
@@ -39,7 +36,7 @@ def list_heartbeats(*, client: Client, as_json: bool) -> None:
     The commands contain the ping key, so treat them as secrets. They try the peers in order.
     """
     outline, key = _outline_and_key(client)
-    urls = {one.service: _urls(outline.ping_addresses, key, one.service) for one in outline.heartbeats}
+    urls = {one.service: urls_at(outline.ping_addresses, key, one.service) for one in outline.heartbeats}
     if as_json:
         print_json([_entry(one, urls[one.service]) for one in outline.heartbeats])
         return
@@ -71,7 +68,7 @@ def _outline_and_key(client: Client) -> tuple[Outline, str]:
         else:
             note_only_file(path, settings, cluster.why_not)
     if key is None and outline.heartbeats:
-        note(f"the `http.ping_key` in force is in no file here, and no peer reveals it: fill in {_NO_KEY}")
+        note(f"the `http.ping_key` in force is in no file here, and the API hides it: fill in {_NO_KEY}")
     return outline, key.reveal() if key else _NO_KEY
 
 
@@ -84,25 +81,3 @@ def _entry(one: HeartbeatOutline, urls: list[str]) -> dict[str, object]:
         "grace_s": one.grace_s,
         "urls": urls,
     }
-
-
-def schedule_text(target: HeartbeatTarget | HeartbeatOutline) -> str:
-    """When pings are due: `every 1m`, `15 3 * * * Europe/Berlin`."""
-    return f"{target.cron} {target.timezone}" if target.cron else f"every {duration_text(target.period_s)}"
-
-
-def ping_urls(settings: Settings, service: str) -> list[str]:
-    """Where a ping of `service` may go: every peer, or the public address alone. Empty without a ping key."""
-    if settings.http.ping_key is None:
-        return []
-    return _urls(ping_addresses(settings), settings.http.ping_key.reveal(), service)
-
-
-def _urls(addresses: Iterable[str], key: str, service: str) -> list[str]:
-    return [one_line(f"{address}/ping/{key}/{service}") for address in addresses]
-
-
-def curl_line(urls: list[str]) -> str:
-    """A shell line that calls the first of `urls` that answers."""
-    calls = [f"curl -fsS -m 10 --retry 2 -o /dev/null {shlex.quote(url)}" for url in urls]
-    return " || ".join(calls)

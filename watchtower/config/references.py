@@ -90,6 +90,15 @@ def _check_parts(content: Mapping[str, Any], faults: Faults) -> None:
                 faults.at((section, name, "needed_by"), InvalidValue(what, "name the services that need it"))
 
 
+def needing(content: Mapping[str, Any], needed: str) -> list[str]:
+    """The parts that name `needed` in their `needs` or `failover_needs`."""
+    return [
+        name
+        for section, name, entry in _parts(content)
+        if any(key != "needed_by" and other == needed for key, _, other in _related(entry, (section, name)))
+    ]
+
+
 def _check_needs(content: Mapping[str, Any], faults: Faults) -> None:
     """Every dependency is another service or component, and there are no cycles."""
     known = {name: section for section, name, _ in _parts(content)}

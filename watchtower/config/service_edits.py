@@ -15,8 +15,9 @@ from typing import Any, Final
 from yaml import events
 
 from watchtower.config import syntax
-from watchtower.config.document import Parse, Scalar, Sequence, Table, as_content, parse
+from watchtower.config.document import Parse, Sequence, Table, Tree, as_content, parse
 from watchtower.config.placeholders import mask, masked_values
+from watchtower.config.references import needing
 from watchtower.config.rewriting import BLOCK_COMMENT, double_quoted
 from watchtower.config.syntax.events import NULLS, InvalidYaml
 from watchtower.core.editing import ServiceKeys
@@ -47,23 +48,31 @@ class _Node:
 
 
 def service_keys(text: str, name: str, parse: Parse = parse) -> ServiceKeys | None:
-    """The keys of a service that hold text or a list of texts, masked; None if there is no such service."""
+    """The keys of a service, masked; None if there is no such service."""
     tree = _tree(text, parse)
     section = tree.entries.get("services")
     if section is None or not isinstance(section.value, Table) or name not in section.value.entries:
         return None
-    entry = section.value.entries[name].value
-    masked = masked_values(tree, entry)
-    nodes = (
-        {key: one.value for key, one in entry.entries.items()} if isinstance(entry, Table) else {"url": entry}
-    )
-    keys: ServiceKeys = {}
-    for key, node in nodes.items():
-        items = node.items if isinstance(node, Sequence) else (node,)
-        texts = [masked.get(one, one.written or "") for one in items if isinstance(one, Scalar)]
-        if len(texts) == len(items):
-            keys[key] = texts if isinstance(node, Sequence) else texts[0]
-    return keys
+    return _long_form(masked_content(tree, section.value.entries[name].value))
+
+
+def masked_content(tree: Table, part: Tree) -> Any:
+    """A part of `tree` as it is written, with placeholders for its secrets."""
+    masked = masked_values(tree, part)
+
+    def content(node: Tree) -> Any:
+        if isinstance(node, Table):
+            return {key: content(one.value) for key, one in node.entries.items()}
+        if isinstance(node, Sequence):
+            return [content(one) for one in node.items]
+        return masked.get(node, node.written or "")
+
+    return content(part)
+
+
+def dependents(text: str, name: str, parse: Parse = parse) -> list[str]:
+    """The parts whose entries say that they need `name`."""
+    return needing(as_content(_tree(text, parse), empty=""), name)
 
 
 def with_service(
@@ -78,7 +87,7 @@ def with_service(
     services = dict(root.content.get("services") or {})
     old = services.pop(name, None)
     if keys is not None:
-        merged = {key: one for key, one in (_long_form(old or {}) | keys).items() if keys.get(key, True)}
+        merged = {key: one for key, one in (_long_form(old or {}) | keys).items() if keys.get(key) != ""}
         services[name] = merged["url"] if list(merged) == ["url"] and not isinstance(old, dict) else merged
     wanted = root.content | {"services": services}
     edits = _edits(text, root, wanted)

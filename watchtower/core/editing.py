@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Protocol
+from typing import Annotated, Any, Literal, Protocol
 
 from msgspec import Meta, Struct
 
@@ -72,8 +72,34 @@ class Plan(Struct, frozen=True, kw_only=True):
     is_needed: bool = True
 
 
-ServiceKeys = dict[str, str | list[str]]
-"""Keys of a service, as written. In an edit, an empty value removes its key."""
+ServiceKeys = dict[str, Any]
+"""Keys of a service, as written: texts, lists and mappings. In an edit, an empty text removes its key."""
+
+
+class FormKey(Struct, frozen=True, kw_only=True):
+    """A key of a service. That of a section is named like `auth.user`."""
+
+    name: str
+    shape: Literal["value", "list", "map"]
+    doc: str
+    default: str
+    choices: tuple[str, ...]
+
+
+class KindForm(Struct, frozen=True, kw_only=True):
+    """A way to write a kind of service. `selector` is the key of its target, of which there are `examples`.
+
+    Of the `allowed` keys, `keys` have a field, and `own` are the kind's. Conditions can test the `facts`.
+    """
+
+    kind: str
+    selector: str
+    examples: tuple[str, ...]
+    succeeds: str
+    facts: tuple[str, ...]
+    keys: dict[str, FormKey]
+    allowed: tuple[str, ...]
+    own: tuple[str, ...]
 
 
 class Editor(Protocol):
@@ -93,6 +119,12 @@ class Editor(Protocol):
 
     async def service(self, name: str) -> ServiceKeys | None:
         """The keys of a service in the current text; None if there is none."""
+
+    async def forms(self) -> tuple[KindForm, ...]:
+        """The keys of every kind of service."""
+
+    async def dependents(self, name: str) -> list[str]:
+        """The services and components, paused or not, whose entries say that they need this one."""
 
     async def with_service(self, name: str, keys: ServiceKeys | None) -> str:
         """The current text with these keys set, or for None without the service. It is not masked."""

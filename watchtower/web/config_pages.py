@@ -6,12 +6,12 @@ import hashlib
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
+from urllib.parse import urlencode
 
 from aiohttp import web
-from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.editing import ChangeBody, Plan, ServiceKeys
+from watchtower.core.editing import ChangeBody, KindForm, Plan, ServiceKeys
 from watchtower.core.response_status import unchecked_status_warning
 from watchtower.core.revisions import base_of
 from watchtower.core.status import Snapshot
@@ -19,29 +19,10 @@ from watchtower.web.api.config import ESCAPED_BYTES_MAX, ConfigApi
 from watchtower.web.auth import Scope
 from watchtower.web.pages import HTML, Templates, form_fields
 from watchtower.web.routes import BadBody, HttpError, NotFound, parse_number, route, whole_number
+from watchtower.web.service_form import ServiceForm, sent_texts, still_needed
 
-
-class _Field(Struct, frozen=True):
-    key: str
-    label: str
-    example: str
-    is_list: bool = False
-    hint: str = ""
-
-
-_EXPECT_HINT: Final = (
-    "With HTTP, WebSocket, gRPC and DNS these replace the default status check, so name a status too."
-)
-_FIELDS: Final = (
-    _Field("url", "URL", "https://shop.example.com/healthz"),
-    _Field("title", "Title", "optional"),
-    _Field("group", "Group", "optional"),
-    _Field("interval", "Interval", "optional, like 30s"),
-    _Field("timeout", "Timeout", "optional, like 10s"),
-    _Field("expect", "Down unless", "status == 200", is_list=True, hint=_EXPECT_HINT),
-    _Field("warn", "Degraded unless", "time < 500ms", is_list=True),
-    _Field("alert", "Channels to notify", "by default as the routes say", is_list=True),
-)
+_SERVICE_BYTES_MAX: Final = 1_048_576
+"""A request body of 64 KiB is sent twice, and escaped."""
 _SWITCHES: Final[dict[str, ServiceKeys]] = {"pause": {"enabled": "false"}, "resume": {"enabled": ""}}
 _APPLYING: Final = ("save", "pause", "resume", "remove")
 _STALE: Final = (
@@ -59,9 +40,10 @@ class ConfigPages:
 
     @route("GET", "/config", Scope.READ, HTML)
     async def history_page(self, request: web.Request) -> web.Response:
-        """The history of revisions."""
+        """The history of revisions, with a link to `?service=` once that exists."""
         history = await self._api.list_revisions(request)
-        return self._templates.page("config.html", request, history=history, plan=None)
+        saved = self._snapshot().settings.services.get(request.query.get("service", ""))
+        return self._templates.page("config.html", request, history=history, plan=None, saved=saved)
 
     @route("POST", "/config", Scope.ADMIN, HTML)
     async def go_back(self, request: web.Request) -> web.Response:
@@ -119,24 +101,29 @@ class ConfigPages:
 
     @route("GET", "/config/service", Scope.ADMIN, HTML)
     async def service_form(self, request: web.Request) -> web.Response:
-        """The form for a new service, or for the one in `?name=`."""
-        name = request.query.get("name", "")
+        """The form for a new service of `?kind=`, or for the one in `?name=`."""
         try:
-            keys = await self._keys(name) if name else {}
+            form = await self._form(request, {"kind": request.query.get("kind", "")})
+            if name := request.query.get("name", ""):
+                await self._require(name)
         except HttpError as error:
             return self._templates.not_found(request, f"The service cannot be shown: {error}.")
-        texts = {key: one if isinstance(one, str) else "\n".join(one) for key, one in keys.items()}
-        return self._service_page(request, texts | {f"was-{key}": one for key, one in texts.items()})()
+        return self._service_page(request, form, {})()
 
-    @route("POST", "/config/service", Scope.ADMIN, HTML)
+    @route("POST", "/config/service", Scope.ADMIN, HTML, bytes_max=_SERVICE_BYTES_MAX)
     async def save_service(self, request: web.Request) -> web.Response:
         """Try a service from every peer, or add, change, pause, resume or remove it."""
-        form, base = await form_fields(request), self._base()
-        page, act = self._service_page(request, form), form.get("act", "try")
+        sent, base = sent_texts((await request.post()).items()), self._base()
+        form = await self._form(request, sent)
+        page, act = self._service_page(request, form, sent), sent.get("act", "try")
+        if "pick" in sent:
+            return page()
         try:
-            name = await self._name(request, form)
-            keys = None if act in ("ask-remove", "remove") else _changed_keys(form) | _SWITCHES.get(act, {})
+            name = await self._name(request, sent)
+            keys = None if act in ("ask-remove", "remove") else form.changes() | _SWITCHES.get(act, {})
             with self._api.editor() as editor:
+                if keys is None and (dependents := await editor.dependents(name)):
+                    return page(plan=Plan(base=base, refusal=still_needed(dependents)))
                 text = await editor.with_service(name, keys)
                 change = ChangeBody(text=text, base=base)
                 plan = await self._api.plan(change)
@@ -145,29 +132,34 @@ class ConfigPages:
                         text = await editor.with_service(name, (keys or {}) | _SWITCHES["resume"])
                     return page(plan=plan, results=await editor.try_service(text, name))
             if act in _APPLYING and plan.is_needed and not plan.refusal:
-                return await self._apply(request, change)
+                # A script that posts the fields of an earlier release is redirected as it was then.
+                return await self._apply(request, change, name if act == "save" and "kind" in sent else "")
         except HttpError as error:
             return page(status=error.status, error=f"Not applied: {error}.")
-        return page(plan=plan, errors=_field_errors(plan, name))
+        return page(plan=plan, errors=_field_errors(plan, name, form.kind))
 
     def _base(self) -> int:
         return base_of(self._snapshot().state.revisions)
 
-    async def _apply(self, request: web.Request, change: ChangeBody) -> web.Response:
+    async def _apply(self, request: web.Request, change: ChangeBody, service: str = "") -> web.Response:
         await self._api.propose(request, change)
-        return self._templates.redirect("/config")
+        return self._templates.redirect("/config" + (service and f"?{urlencode({'service': service})}"))
 
-    async def _keys(self, name: str) -> ServiceKeys:
+    async def _form(self, request: web.Request, sent: Mapping[str, str]) -> ServiceForm:
+        name = request.query.get("name", "")
         with self._api.editor() as editor:
-            keys = await editor.service(name)
-        if keys is None:
-            raise NotFound("the configuration has no service of that name")
-        return keys
+            written = await editor.service(name) if name else None
+            return ServiceForm(await editor.forms(), self._snapshot().settings, name, written or {}, sent)
+
+    async def _require(self, name: str) -> None:
+        with self._api.editor() as editor:
+            if await editor.service(name) is None:
+                raise NotFound("the configuration has no service of that name")
 
     async def _name(self, request: web.Request, form: Mapping[str, str]) -> str:
         """The service that the form is about: one that still exists, or a new one whose name is free."""
         if name := request.query.get("name", ""):
-            await self._keys(name)
+            await self._require(name)
             return name
         name = form.get("name", "").strip()
         with self._api.editor() as editor:
@@ -175,10 +167,12 @@ class ConfigPages:
                 raise BadBody("there is a service of that name already")
         return name
 
-    def _service_page(self, request: web.Request, form: Mapping[str, str]) -> Callable[..., web.Response]:
+    def _service_page(
+        self, request: web.Request, form: ServiceForm, sent: Mapping[str, str]
+    ) -> Callable[..., web.Response]:
         name = request.query.get("name", "")
         # Once a field is changed, the warning is the plan's.
-        running = None if _changed_keys(form) else self._snapshot().settings.services.get(name)
+        running = None if form.is_edited else self._snapshot().settings.services.get(name)
         return partial(
             self._templates.page,
             "config_service.html",
@@ -186,29 +180,17 @@ class ConfigPages:
             name=name,
             status_warning=unchecked_status_warning(running) if running else "",
             form=form,
-            fields=_FIELDS,
+            sent=sent,
             plan=None,
             results={},
             errors={},
         )
 
 
-def _changed_keys(form: Mapping[str, str]) -> ServiceKeys:
-    """Only what the user has changed, so that the rest keeps its form and what others did to it meanwhile."""
-    keys: ServiceKeys = {}
-    for field in _FIELDS:
-        lines = _lines(form.get(field.key, ""))
-        if lines != _lines(form.get(f"was-{field.key}", "")):
-            keys[field.key] = lines if field.is_list else " ".join(lines)
-    return keys
-
-
-def _lines(text: str) -> list[str]:
-    return [line.strip() for line in text.splitlines() if line.strip()]
-
-
-def _field_errors(plan: Plan, name: str) -> dict[str, str]:
-    return {
-        one.path.removeprefix(f"services.{name}.").partition("[")[0]: one.what + (one.fix and f": {one.fix}")
-        for one in plan.problems
-    }
+def _field_errors(plan: Plan, name: str, kind: KindForm) -> dict[str, str]:
+    """An error in an item or in an entry of a mapping belongs to the field that has all of them."""
+    errors = {}
+    for one in plan.problems:
+        key = one.path.removeprefix(f"services.{name}.").partition("[")[0]
+        errors[key if key in kind.keys else key.partition(".")[0]] = one.what + (one.fix and f": {one.fix}")
+    return errors

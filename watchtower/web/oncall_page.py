@@ -3,16 +3,35 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from datetime import datetime, time, timedelta
+from typing import Final
 
 import msgspec
 from aiohttp import web
 
+from watchtower.core import oncall, schedules
 from watchtower.core.formatting import local_time
 from watchtower.core.status import Snapshot
 from watchtower.web.api.oncall import OnCallApi, SwapBody, on_call_doc
 from watchtower.web.auth import Scope, author
 from watchtower.web.pages import HTML, REDIRECT, Templates
 from watchtower.web.routes import HttpError, route
+
+CALENDAR_DAYS: Final = 14
+
+
+class _Turn(msgspec.Struct, frozen=True):
+    """A shift, and its place in percent of the calendar's width."""
+
+    person: str
+    until_wall: float
+    left: float
+    width: float
+
+
+class _Calendar(msgspec.Struct, frozen=True):
+    days: list[datetime]
+    turns: list[_Turn]
 
 
 class OnCallPage:
@@ -25,7 +44,7 @@ class OnCallPage:
 
     @route("GET", "/oncall", Scope.READ, HTML)
     async def show(self, request: web.Request, *, status: int = 200, error: str = "") -> web.Response:
-        """Who is on call now and next, and the form for a swap."""
+        """Who is on call now and in the next two weeks, and the form for a swap."""
         snap = self._snapshot()
         return self._templates.page(
             "oncall.html",
@@ -34,6 +53,7 @@ class OnCallPage:
             error=error,
             path=f"{self._templates.base}/oncall",
             rotations=on_call_doc(snap.settings, snap.state.swaps, snap.now.wall).rotations,
+            calendars={name: _calendar(snap, name) for name in snap.settings.rotations},
             channels=list(snap.settings.alert_channels),
             drafts={request.match_info.get("rotation"): await request.post()},
             local_time=local_time,
@@ -62,3 +82,20 @@ class OnCallPage:
         except HttpError as error:
             return await self.show(request, status=error.status, error=f"Not ended: {error}.")
         return self._templates.redirect("/oncall")
+
+
+def _calendar(snap: Snapshot, name: str) -> _Calendar:
+    """The shifts from now on, over the days of the rotation's zone. All days are equally wide."""
+    zone = schedules.zone(snap.settings.rotations[name].timezone)
+    today = datetime.combine(datetime.fromtimestamp(snap.now.wall, zone), time(), zone)
+
+    def place(at_wall: float) -> float:
+        return min(100.0, 100 * (datetime.fromtimestamp(at_wall, zone) - today) / timedelta(CALENDAR_DAYS))
+
+    turns, left = [], place(snap.now.wall)
+    for shift in oncall.shifts(name, snap.settings, snap.state.swaps, snap.now.wall):
+        right = max(left, place(shift.until_wall)) if shift.until_wall else 100.0
+        turns.append(_Turn(shift.person, shift.until_wall, round(left, 2), round(right - left, 2)))
+        if (left := right) >= 100:
+            break
+    return _Calendar([today + timedelta(day) for day in range(CALENDAR_DAYS)], turns)

@@ -21,7 +21,7 @@ from watchtower.core.verdicts.quorum import INELIGIBLE_TEXT
 from watchtower.web.api.cluster import PeerDoc
 from watchtower.web.api.incidents import IncidentDoc
 from watchtower.web.api.notifications import EvidenceDoc
-from watchtower.web.api.services import ServiceDoc, VoteDoc
+from watchtower.web.api.services import ResultDoc, ServiceDoc, VoteDoc
 from watchtower.web.api.status import StatusDoc
 from watchtower.web.service_list import FAILING, Filter, ServicePage, service_page
 
@@ -66,8 +66,8 @@ class Problem(Struct, frozen=True, kw_only=True):
 
     @property
     def is_disputed(self) -> bool:
-        """True if the peers see different things. Measured times always differ, and do not count."""
-        return len({(one.opinion, _TIME.sub("", one.text)) for one in self.service.votes if one.counted}) > 1
+        """True if the peers whose votes count see different things."""
+        return is_disputed(one for one in self.service.votes if one.counted)
 
 
 class PeerCard(Struct, frozen=True, kw_only=True):
@@ -142,11 +142,11 @@ class Overview(Struct, frozen=True, kw_only=True):
 
 def overview(status: StatusDoc, knowledge_age_s: float, graph: Graph, wanted: Filter) -> Overview:
     """Arrange a status that is `knowledge_age_s` seconds old."""
-    by_name = {doc.name: doc for doc in status.services}
+    names = {doc.name for doc in status.services}
     by_number = {incident.number: incident for incident in status.incidents}
     watched = [doc for doc in status.services if not doc.name.startswith(PEER_PREFIX)]
     problems = _problems(watched, by_number, graph)
-    others = [one for one in status.incidents if one.service not in by_name]
+    others = [one for one in status.incidents if one.service not in names]
     incidents = [one for one in others if not one.service.startswith(DRILL_PREFIX)]
     return Overview(
         headline=headline(status, knowledge_age_s),
@@ -155,14 +155,25 @@ def overview(status: StatusDoc, knowledge_age_s: float, graph: Graph, wanted: Fi
         incidents=incidents[:PROBLEMS_MAX],
         more=len(problems[PROBLEMS_MAX:]) + len(incidents[PROBLEMS_MAX:]),
         drills=[one for one in others if one.service.startswith(DRILL_PREFIX)],
-        peers=[
-            PeerCard(peer=peer, service=by_name.get(PEER_PREFIX + peer.name), has_quorum=status.quorum)
-            for peer in status.peers
-        ],
+        peers=peer_cards(status),
         services=service_page(watched, wanted, set(_names(problems[:PROBLEMS_MAX]))),
         muted=muted_summary(status),
         by_number=by_number,
     )
+
+
+def peer_cards(status: StatusDoc) -> list[PeerCard]:
+    """In the order of the configuration."""
+    by_name = {doc.name: doc for doc in status.services if doc.name.startswith(PEER_PREFIX)}
+    return [
+        PeerCard(peer=peer, service=by_name.get(PEER_PREFIX + peer.name), has_quorum=status.quorum)
+        for peer in status.peers
+    ]
+
+
+def is_disputed(seen: Iterable[VoteDoc | EvidenceDoc | ResultDoc]) -> bool:
+    """True if the peers see different things. Measured times always differ, and do not count."""
+    return len({(one.opinion, _TIME.sub("", one.text)) for one in seen}) > 1
 
 
 def cause(seen: Iterable[VoteDoc | EvidenceDoc]) -> str:
@@ -252,8 +263,10 @@ def muted_summary(status: StatusDoc) -> str:
     return f"{of} {'are' if muted > 1 else 'is'} muted: {why}."
 
 
-def _problems(services: list[ServiceDoc], incidents: dict[int, IncidentDoc], graph: Graph) -> list[Problem]:
-    """Worst first. Grouped by verdicts, which come before the incidents and do not depend on muting."""
+def root_causes(
+    services: list[ServiceDoc], incidents: dict[int, IncidentDoc], graph: Graph
+) -> dict[str, tuple[str, ...]]:
+    """Of each troubled service. By verdicts, which come before the incidents and do not depend on muting."""
     troubled = [doc for doc in services if doc.incident or _is_troubled(doc)]
     failing = {one.service: Level.DOWN if one.flapping else one.level for one in incidents.values()}
     failing = {
@@ -261,7 +274,13 @@ def _problems(services: list[ServiceDoc], incidents: dict[int, IncidentDoc], gra
         for doc in troubled
     }
     causes = Causes(graph, failing)
-    roots = {name: causes.roots(name, level) for name, level in failing.items()}
+    return {name: causes.roots(name, level) for name, level in failing.items()}
+
+
+def _problems(services: list[ServiceDoc], incidents: dict[int, IncidentDoc], graph: Graph) -> list[Problem]:
+    """Worst first."""
+    roots = root_causes(services, incidents, graph)
+    troubled = [doc for doc in services if doc.name in roots]
     problems = {doc.name: Problem(service=doc, affected=[]) for doc in troubled if not roots[doc.name]}
     for doc in troubled:
         if roots[doc.name]:

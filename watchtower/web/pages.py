@@ -20,14 +20,12 @@ from msgspec.structs import replace
 
 from watchtower.core import action_links, risk
 from watchtower.core.access_rules import NO_LEDGER
-from watchtower.core.alerting import routing
-from watchtower.core.archive import Selection
-from watchtower.core.chaos.runs import deciding_runs
+from watchtower.core.alerting import announce
+from watchtower.core.alerting.context import Context
 from watchtower.core.formatting import duration, lifetime, listed, span, to_datetime, utc, vote_text
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX
 from watchtower.core.model import DRILL_PREFIX, Incident, Matcher, SilenceKind
-from watchtower.core.response_status import unchecked_status_warning
 from watchtower.core.status import Snapshot
 from watchtower.web import trends
 from watchtower.web.api.incidents import (
@@ -36,8 +34,6 @@ from watchtower.web.api.incidents import (
     incident_detail,
     incident_docs,
     incident_list,
-    incident_page,
-    service_names,
 )
 from watchtower.web.api.notifications import (
     channel_docs,
@@ -45,7 +41,6 @@ from watchtower.web.api.notifications import (
     notification_docs,
     notification_page,
 )
-from watchtower.web.api.services import service_detail
 from watchtower.web.api.silences import (
     PreviewDoc,
     SilenceBody,
@@ -61,9 +56,8 @@ from watchtower.web.api.silences import (
 )
 from watchtower.web.api.status import StatusCache, freshness
 from watchtower.web.auth import FOREIGN_PAGE, Access, Denied, Scope, author
-from watchtower.web.overview import cause, headline, overview
+from watchtower.web.overview import cause, headline, is_disputed, overview
 from watchtower.web.routes import (
-    NAME,
     BadBody,
     BadQuery,
     HttpError,
@@ -84,7 +78,6 @@ HTML: Final = "text/html"
 REDIRECT: Final = "redirect"
 LATEST: Final = 5
 FRAGMENTS_MAX: Final = 16
-OUTAGES_MAX: Final = 300
 TOKEN_CHARS_MAX: Final = 1_024
 LINK_GRACE_S: Final = 86_400.0
 LINK_SILENCE_MAX_S: Final = 7 * 86_400.0
@@ -98,9 +91,11 @@ _STATIC: Final = {
     "trouble.svg": "image/svg+xml",
     "blind.svg": "image/svg+xml",
 }
+_ORIGIN: Final = re.compile(r"^https?://[^/]*")
 _OWN_PATH: Final = re.compile(
-    r"/(?:(?:config|incidents|map|notifications|oncall|silences|services|status-pages)"
+    r"/(?:(?:cluster|config|experiments|incidents|map|notifications|oncall|silences|services|status-pages)"
     r"[a-zA-Z0-9/._-]{0,200})?"
+    r"(?:\?[a-zA-Z0-9/._~%&=+:,;@!$'()*?-]{0,2000})?(?:#[a-zA-Z0-9._-]{1,200})?"
 )
 
 
@@ -119,7 +114,7 @@ class Pages:
         self._incidents = incidents
         self._silences = silences
         self._rendered: tuple[object, int] = (None, 0)
-        self._fragments: dict[Filter, str] = {}
+        self._fragments: dict[tuple[Filter, bool, bool], str] = {}
         self._static = {name: (_HERE / "static" / name).read_bytes() for name in _STATIC}
 
     @route("GET", "/", Scope.READ, HTML)
@@ -131,40 +126,6 @@ class Pages:
     async def fragment(self, request: web.Request) -> web.Response:
         """The part of the overview that changes."""
         return _html(self._overview_fragment(request))
-
-    @route("GET", "/services/" + NAME, Scope.READ, HTML)
-    async def service(self, request: web.Request) -> web.Response:
-        """One service: uptime, latency by peer in `?window=`, votes, incidents, and who is notified."""
-        snap = self._snapshot()
-        detail = service_detail(snap, request.match_info["name"])
-        if detail is None:
-            return self._templates.not_found(request, "Service not found in the configuration of this peer.")
-        name, configured = detail.name, snap.settings.services[detail.name]
-        page, older = incident_page(snap, Selection(services=service_names(snap, name)[0]), limit=20)
-        chosen = WINDOWS.get(request.query.get("window", ""))
-        bar_window = chosen or trends.fitting_window(snap.uptime, [name])
-        window = chosen or min(bar_window, WINDOWS["24h"], key=lambda one: one.length_s)
-        latencies = await snap.latency.by_peer(name, window.length_s)
-        outages = snap.uptime.outages(name, window.length_s, OUTAGES_MAX)
-        return self._templates.page(
-            "service.html",
-            request,
-            service=detail,
-            configured=configured,
-            status_warning=unchecked_status_warning(configured),
-            run=deciding_runs(snap.state.runs or (), snap.settings.chaos).get(name),
-            risk=risk.risk_of(snap.state, snap.settings) if risk.has_map(snap.settings) else None,
-            threats=tuple(one for one in risk.threats_of(snap.state, snap.settings) if name in one.down),
-            audience=routing.of_service(configured, snap.settings, snap.now.wall, snap.state.swaps),
-            incidents=incident_docs(snap, page),
-            has_older=bool(older),
-            uptime=snap.uptime,
-            bar=trends.uptime_bar(snap.uptime, name, bar_window),
-            bar_window=bar_window,
-            window=window,
-            latencies=latencies,
-            chart=trends.latency_chart(latencies, outages, page),
-        )
 
     @route("GET", "/incidents", Scope.READ, HTML)
     async def incidents(self, request: web.Request) -> web.Response:
@@ -185,6 +146,7 @@ class Pages:
         detail = None if number is None else incident_detail(snap, number)
         if detail is None:
             return self._templates.not_found(request, "Incident not found.")
+        context = Context(snap.state, snap.settings, snap.view, snap.now, {detail.service})
         return self._templates.page(
             "incident.html",
             request,
@@ -195,13 +157,16 @@ class Pages:
             in_outbox=snap.state.notifications,
             draft=draft,
             note_chars_max=NOTE_CHARS_MAX,
-            has_page=detail.service in snap.settings.services,
+            configured=snap.settings.services.get(detail.service),
+            escalation=announce.next_step(context, snap.state.incidents[detail.number])
+            if detail.open
+            else None,
             path=f"{self._templates.base}/incidents/{number}",
         )
 
     @route("POST", "/incidents/{number}/ack", Scope.WRITE, REDIRECT)
     async def acknowledge(self, request: web.Request) -> web.Response:
-        """Set or remove the acknowledgement."""
+        """Set or remove the acknowledgement, and return to the incident or to the page in `next`."""
         form, number = await form_fields(request), whole_number(request.match_info["number"])
         if number is None:
             return self._templates.not_found(request, "Incident not found.")
@@ -210,7 +175,7 @@ class Pages:
             await self._incidents.acknowledge(number, by, form.get("note", ""), withdraw=withdraw)
         except HttpError as error:
             return await self.incident(request, status=error.status, error=f"Not done: {error}.")
-        return self._templates.redirect(f"/incidents/{number}")
+        return self._templates.redirect(_own_path(form.get("next") or f"/incidents/{number}"))
 
     @route("POST", "/incidents/{number}/notes", Scope.WRITE, REDIRECT)
     async def add_note(self, request: web.Request) -> web.Response:
@@ -254,13 +219,17 @@ class Pages:
 
     @route("GET", "/silences", Scope.READ, HTML)
     async def silences(self, request: web.Request) -> web.Response:
-        """Silences, maintenance, and the form for a new one."""
-        return self._silences_page(request, {"matchers": request.query.get("matchers", "")[:500]})
+        """Silences, maintenance, and the form for a new one, filled in with `?matchers=` and `?kind=`."""
+        return self._silences_page(
+            request, {key: request.query.get(key, "")[:500] for key in ("matchers", "kind")}
+        )
 
     @route("POST", "/silences", Scope.WRITE, HTML)
     async def set_silence(self, request: web.Request) -> web.Response:
         """Show what a new silence would match, and create it after a confirmation."""
         form, snap = await form_fields(request), self._snapshot()
+        if "back" in form:
+            return self._silences_page(request, form)
         try:
             body = silence_from_form(form)
             silence = parse_silence(body, _silence_kind(form), author(request, body.author), snap)
@@ -295,14 +264,16 @@ class Pages:
         )
 
     def _overview_fragment(self, request: web.Request) -> str:
-        """Rendered once for each status, query and second, however many clients ask."""
+        """Rendered once for each status, query, scope and second, however many clients ask."""
         snap = self._templates.cache.refresh()
         doc, wanted = self._templates.cache.doc, Filter.of(request.query)
         second = int(snap.now.boot)
         if self._rendered[0] is not doc or self._rendered[1] != second:
             self._rendered, self._fragments = (doc, second), {}
-        if wanted in self._fragments:
-            return self._fragments[wanted]
+        may_write, is_admin = (self._templates.allows(request, one) for one in (Scope.WRITE, Scope.ADMIN))
+        key = (wanted, may_write, is_admin)
+        if key in self._fragments:
+            return self._fragments[key]
         fresh = freshness(snap)
         page, _ = notification_page(snap.state, limit=LATEST)
         view = overview(doc, fresh.knowledge_age_s, snap.settings.graph, wanted)
@@ -316,6 +287,9 @@ class Pages:
             view=view,
             threats=risk.threats_of(snap.state, snap.settings),
             other_peers=_other_peers(snap),
+            who=may_write,
+            is_admin=is_admin,
+            here=f"/?{wanted.query(wanted.page)}".removesuffix("?"),
             wanted=wanted,
             window=window,
             fitting=fitting,
@@ -324,7 +298,7 @@ class Pages:
             latest=notification_docs(snap, page),
         )
         if len(self._fragments) < FRAGMENTS_MAX:
-            self._fragments[wanted] = text
+            self._fragments[key] = text
         return text
 
     def _silences_page(
@@ -390,7 +364,11 @@ class Login:
         wants_page = "text/html" in request.headers.get("Accept", "")
         if denied.status != 401 or not wants_page or request.path.startswith(f"{self._templates.base}/api/"):
             return None
-        here = request.path[len(self._templates.base) :] if request.method == "GET" else ""
+        # A form of an expired session leads back to its page.
+        referrer = _ORIGIN.sub("", request.headers.get("Referer", ""))
+        here = (str(request.rel_url) if request.method == "GET" else referrer).removeprefix(
+            self._templates.base
+        )
         return self._templates.page(
             "login.html", request, status=401, refused=False, next_path=_own_path(here)
         )
@@ -464,7 +442,7 @@ class ActionLinks:
         form = await form_fields(request)
         by = author(request, form.get("by", ""), BY_LINK)
         if form.get("act") == "silence":
-            await self._silence(incident, by, silence_from_form({**form, "matchers": ""}))
+            await self._silence(incident, by, silence_from_form({**form, "matchers": "", "starts": ""}))
         else:
             await self._incidents.acknowledge(incident.number, by, form.get("note", ""), by_link=True)
         return self._templates.redirect(f"/a/{incident.number}/{request.match_info['code']}")
@@ -548,6 +526,7 @@ class Templates:
             vote_text=vote_text,
             service_path=self._service_path,
             cause=cause,
+            is_disputed=is_disputed,
             exposed=risk.exposed,
             listed=listed,
             lifetime=lifetime,
@@ -588,7 +567,12 @@ class Templates:
             "error": "",
             **values,
         }
-        return _html(self.render(template, **context), status)
+        here = _own_path(context["path"].removeprefix(self.base))
+        return _html(self.render(template, here=here, **context), status)
+
+    def allows(self, request: web.Request, scope: Scope) -> bool:
+        """True if the caller has `scope`."""
+        return self._access.allows(request, scope)
 
     def not_found(self, request: web.Request, text: str) -> web.Response:
         """A 404 page."""

@@ -46,6 +46,7 @@ from watchtower.web.api.silences import SilencesApi
 from watchtower.web.api.status import StatusApi, StatusCache
 from watchtower.web.api.uptime import HistoryExchange, UptimeApi
 from watchtower.web.auth import CALLER, PERSON, Access, Denied, Scope
+from watchtower.web.cluster_page import ClusterPage
 from watchtower.web.config_pages import ConfigPages
 from watchtower.web.events import EventStream, Ring, cluster_changes, state_changes, verdict_changes
 from watchtower.web.experiments_page import ExperimentsPage
@@ -69,6 +70,7 @@ from watchtower.web.routes import (
     receive_body,
     routes_of,
 )
+from watchtower.web.service_page import ServicePage
 from watchtower.web.statuspage.forms import PostForms
 from watchtower.web.statuspage.handlers import ServiceBadges, StatusPages, is_public
 
@@ -173,6 +175,8 @@ class WebServer:
             stream,
             self._metrics,
             Pages(snapshot, templates, incidents, silences),
+            ServicePage(snapshot, templates),
+            ClusterPage(templates),
             MapPage(snapshot, templates),
             ExperimentsPage(snapshot, templates),
             ConfigPages(snapshot, templates, config),

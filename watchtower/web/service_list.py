@@ -49,7 +49,9 @@ class Filter(Struct, frozen=True, kw_only=True):
 
     def query(self, page: int) -> str:
         """The query of another page."""
-        return urlencode({key: value for key, value in {**asdict(self), "page": page}.items() if value})
+        return urlencode(
+            {key: value for key, value in {**asdict(self), "page": page if page > 1 else 0}.items() if value}
+        )
 
     def matches(self, doc: ServiceDoc) -> bool:
         """True if the service meets every part."""

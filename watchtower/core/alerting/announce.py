@@ -30,6 +30,7 @@ from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import (
     CLOCKS_DIFFER_S,
     Incident,
+    Instant,
     Level,
     Muted,
     MuteReason,
@@ -361,6 +362,21 @@ def due_steps(incident: Incident, audience: Audience, elapsed_s: float) -> list[
     reached_s = elapsed_s if incident.ack is None else 0.0
     due = {call.channel: call for call in audience.calls if call.after_s <= reached_s}
     return [(call, times.index(call.after_s)) for call in due.values()]
+
+
+def next_step(context: Context, incident: Incident) -> tuple[float, list[Recipient]] | None:
+    """The wall time of the next escalation step if only time passes, and who is on duty for it then."""
+    first = first_alert(context, incident, notifications_of(context, incident))
+    if first is None or incident.muted or not is_supported(context, incident):
+        return None
+    now, elapsed_s = context.now, elapsed_since_s(context, first)
+    calls = () if _is_only_seen_up(context, incident) else routing.of(context, incident).calls
+    for after_s in sorted({call.after_s for call in calls if call.after_s > max(elapsed_s, 0)}):
+        then = Instant(wall=now.wall + after_s - elapsed_s, boot=now.boot + after_s - elapsed_s)
+        audience = routing.of(replace(context, now=then, memo={}), incident)
+        if due := [call for call, _ in due_steps(incident, audience, after_s) if call.after_s == after_s]:
+            return then.wall, due
+    return None
 
 
 def _steps(

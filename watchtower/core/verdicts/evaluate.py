@@ -8,6 +8,7 @@ the monitoring itself: diverged ledgers, mostly unhealthy peers, services that s
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain, combinations
 from typing import Final
@@ -68,6 +69,8 @@ STARTS_WITHIN_S: Final = 300.0
 """CRASH_LOOP_STARTS starts within this time are a crash loop, however short each absence is."""
 HOLD_LAST_S: Final = 120.0
 UNKNOWN_ALERT_AFTER_S: Final = 300.0
+_DEADLINE_WITHIN_S: Final = 10 * 366 * 86_400
+"""A job of the 29th of February can pause for eight years."""
 _SPECIAL_TARGETS: Final = frozenset((HeartbeatTarget, PeerTarget))
 _CANNOT_JUDGE: Final = "cannot judge "
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
@@ -373,6 +376,24 @@ def judge_heartbeat(
     if not last.at_wall:
         return Verdict(level=None, reason="no run has ended yet")
     return _awaited(last, target, due, now_wall)
+
+
+def ping_deadline_wall(name: str, target: HeartbeatTarget, state: State, view: View, now: Instant) -> float:
+    """The last second at which the job is not down if it pings no more; 0 if it is down, or never will be.
+
+    It is searched for in the verdicts of later times, so that it cannot differ from them.
+    """
+    last, running = state.heartbeats.get(name), unfinished_runs(state.heartbeats).get(name, ())
+    watch = _ping_watch(state, view, now)
+
+    def is_down(at_wall: int) -> bool:
+        later = replace(watch, last_wall=watch.last_wall + at_wall - now.wall)
+        verdict = judge_heartbeat(last, target, later, at_wall)
+        return judge_runs(verdict, running, last, target, at_wall).level is Level.DOWN
+
+    seconds = range(int(now.wall), int(now.wall) + _DEADLINE_WITHIN_S)
+    first = bisect_left(seconds, 1, key=is_down)
+    return seconds[first - 1] if 0 < first < len(seconds) else 0.0
 
 
 def unfinished_runs(heartbeats: Mapping[str, Heartbeat]) -> dict[str, list[Heartbeat]]:

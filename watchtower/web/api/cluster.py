@@ -191,7 +191,7 @@ class ClusterApi(Resource):
     @route("GET", "/api/v1/cluster", Scope.READ)
     async def cluster(self, _request: web.Request) -> ClusterDoc:
         """The members, and the Raft state of this peer."""
-        return _cluster_doc(self._snapshot())
+        return cluster_doc(self._snapshot())
 
     @route("GET", "/api/v1/cluster/uplinks", Scope.READ)
     async def uplinks(self, _request: web.Request) -> Uplinks:
@@ -365,7 +365,8 @@ def _peer_detail(snap: Snapshot, doc: PeerDoc) -> PeerDetail:
 # Membership
 
 
-def _cluster_doc(snap: Snapshot) -> ClusterDoc:
+def cluster_doc(snap: Snapshot) -> ClusterDoc:
+    """Membership, and the Raft state of this peer."""
     cluster, state = snap.cluster, snap.state
     names = dict.fromkeys((*snap.settings.cluster.peer_names, *state.members))
     return ClusterDoc(

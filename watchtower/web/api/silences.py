@@ -344,11 +344,12 @@ def silence_from_form(values: Mapping[str, object]) -> SilenceBody:
     text = {key: value.strip() for key, value in values.items() if isinstance(value, str)}
     if any(len(value) > REASON_MAX * 5 for value in text.values()):
         raise BadBody("one of the fields is too long")
-    until = text.get("until", "")
+    starts, until = text.get("starts", ""), text.get("until", "")
     return SilenceBody(
         matchers=text.get("matchers", "").split()[: MATCHERS_MAX + 1],
         for_="" if until else text.get("for", ""),
-        until=_form_time(until) if until else None,
+        until=_form_time(until, "until") if until else None,
+        starts=_form_time(starts, "starts") if starts else None,
         reason=text.get("reason", ""),
         author=text.get("author", "")[:AUTHOR_MAX],
     )
@@ -373,11 +374,11 @@ def _parse_matchers(texts: list[str], snap: Snapshot) -> tuple[Matcher, ...]:
     return tuple(found)
 
 
-def _form_time(text: str) -> datetime:
+def _form_time(text: str, key: str) -> datetime:
     try:
         at = datetime.fromisoformat(text)
     except ValueError:
-        raise BadBody("until: write it like 2026-11-01 18:00, in UTC") from None
+        raise BadBody(f"{key}: write it like 2026-11-01 18:00, in UTC") from None
     return at if at.tzinfo else at.replace(tzinfo=UTC)
 
 

@@ -1,4 +1,4 @@
-// Draws line numbers and the server's errors behind the text area. Without it, errors are only listed.
+// Draws line numbers, colours and the server's errors behind the text area. Without it, errors are only listed.
 "use strict";
 (() => {
   const area = document.getElementById("text");
@@ -8,6 +8,29 @@
   const checked = area.defaultValue.split("\n");
   let lines = area.value.split("\n");
   let isDirty = false;
+
+  // Each line by itself: a wrong guess inside a block of text costs a colour, never a character.
+  const COLOURED_CHARS_MAX = 500;
+  const TOKEN = new RegExp([
+    /(?<comment>(?:^|\s)#.*)/,
+    /(?<variable>\$\{[^}]*\}|__secret_\w+__)/,
+    /(?<string>\B"(?:[^"\\]|\\.)*"|\B'[^']*')/,
+    /(?<name>[\w.-]+(?=:(?:\s|$)))/,
+  ].map((part) => part.source).join("|"), "g");
+
+  function coloured(text) {
+    const line = document.createElement("span");
+    let at = 0;
+    for (const match of text.length > COLOURED_CHARS_MAX ? [] : text.matchAll(TOKEN)) {
+      const token = document.createElement("span");
+      token.className = `yaml-${Object.keys(match.groups).find((name) => match.groups[name])}`;
+      token.textContent = match[0];
+      line.append(text.slice(at, match.index), token);
+      at = match.index + match[0].length;
+    }
+    line.append(text.slice(at));
+    return line;
+  }
 
   // Only the visible lines, because a file may have a hundred thousand.
   function draw() {
@@ -19,7 +42,8 @@
       const row = document.createElement("div");
       row.dataset.number = index + 1;
       const error = text === checked[index] && links.find((link) => Number(link.dataset.line) === index + 1);
-      if (error) row.dataset.error = " ".repeat(text.length + 3) + error.dataset.what;
+      if (error) row.dataset.error = `   ${error.dataset.what}`;
+      row.append(coloured(text));
       return row;
     }));
   }
@@ -36,6 +60,8 @@
   area.addEventListener("input", () => { lines = area.value.split("\n"); isDirty = true; draw(); });
   area.form.addEventListener("submit", () => { isDirty = false; });
   addEventListener("beforeunload", (event) => { if (isDirty) event.preventDefault(); });
+  // Going back restores what was typed without an input event.
+  addEventListener("pageshow", () => setTimeout(() => { lines = area.value.split("\n"); draw(); }));
   new ResizeObserver(draw).observe(area);
   if (links.length) select(links[0].dataset);
 })();

@@ -46,6 +46,22 @@
     }
   }, true);
 
+  // The menu and the buttons that copy
+
+  const menu = byId("menu");
+  document.addEventListener("click", ({ target }) => { if (menu && !menu.contains(target)) menu.open = false; });
+  document.addEventListener("keydown", ({ key }) => {
+    if (key !== "Escape" || !menu?.open) return;
+    menu.open = false;
+    menu.firstElementChild.focus();
+  });
+  live.addEventListener("click", ({ target }) => {
+    if (!target.dataset.copy) return;
+    getSelection().selectAllChildren(byId(target.dataset.copy));
+    // Not navigator.clipboard, which a page without TLS does not have.
+    if (document.execCommand("copy")) target.textContent = "Copied";
+  });
+
   const state = byId("link-state");
   if (!live.dataset.source || !state) return;
 
@@ -163,7 +179,9 @@
     reopen(fresh);
     morphChildren(live, fresh);
     // Behind a proxy, another peer may have answered.
-    for (const id of ["where", "lost"]) if (page.getElementById(id)) morphChildren(byId(id), page.getElementById(id));
+    for (const id of ["where", "lost", "account", "menu-account"]) {
+      if (page.getElementById(id)) morphChildren(byId(id), page.getElementById(id));
+    }
     title = page.title;
     icon = page.getElementById("favicon").getAttribute("href");
     updatedAt = new Date();

@@ -1,0 +1,77 @@
+"""Describes the declared keys of each kind of service for the pages, which may not import the kinds."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any, Final
+
+from watchtower.config.document import Parse, parse
+from watchtower.config.masking import parsed
+from watchtower.config.parts import SERVICE_KEYS
+from watchtower.config.service_edits import masked_content
+from watchtower.config.services import Form, forms
+from watchtower.core.editing import FormKey, KindForm
+from watchtower.core.keys import Key, ListOf, MapOf, Section
+from watchtower.core.values import FLAG
+
+_LEFT_OUT: Final = frozenset({*SERVICE_KEYS, "enabled", "formerly", "confirm.peers"} - {"needs"})
+"""What only the audit reads, and what has a button of its own or no choice."""
+_CROSS_REFERENCE: Final = re.compile(r"(?:^|[,;.] )(?:else )?[Ss]ee \[[^]]*\]\([^)]*\)")
+_LINK: Final = re.compile(r"\[([^]]*)\]\([^)]*\)")
+_EMPHASIS: Final = re.compile(r"\*(\w+)\*")
+
+
+def kind_forms(text: str, parse: Parse = parse) -> tuple[KindForm, ...]:
+    """In the order of the registry, with the `defaults:` of a valid text. It imports every kind."""
+    tree = parsed(text, parse)
+    section = tree.entries.get("defaults")
+    defaults = (masked_content(tree, section.value) if section else None) or {}
+    return tuple(_described(form, defaults) for form in forms())
+
+
+def _described(form: Form, defaults: dict[str, Any]) -> KindForm:
+    kind, prefix = form.kind, f"{form.kind.name}: "
+    examples = [one for one in kind.syntax if one.startswith(prefix) is (form.selector != "url")]
+    return KindForm(
+        kind=kind.name,
+        selector=form.selector,
+        examples=tuple(one.removeprefix(prefix) for one in examples),
+        succeeds=kind.succeeds,
+        facts=tuple(one.name for one in kind.fields),
+        keys={
+            one.name: one for name, key in form.keys.items() for one in _keys(name, key, defaults.get(name))
+        },
+        allowed=tuple(form.keys),
+        own=tuple(Section(kind.target, *kind.keys).keys),
+    )
+
+
+def _keys(name: str, key: Key, default: Any) -> Iterator[FormKey]:
+    if isinstance(key.type, Section):
+        for inner, one in key.type.keys.items():
+            yield from _keys(f"{name}.{inner}", one, (default or {}).get(inner))
+    elif name not in _LEFT_OUT:
+        yield FormKey(
+            name=name,
+            shape="list"
+            if isinstance(key.type, ListOf)
+            else "map"
+            if isinstance(key.type, MapOf)
+            else "value",
+            doc=_plain(key.doc),
+            default=default if default and isinstance(default, str) else _plain(key.unset).replace("`", ""),
+            choices=_choices(key),
+        )
+
+
+def _choices(key: Key) -> tuple[str, ...]:
+    if key.type is FLAG:
+        return "true", "false"
+    words = key.type.json_schema().get("anyOf", [{}])[0].get("enum", ())
+    return tuple(str(word) for word in words if isinstance(word, str))
+
+
+def _plain(markdown: str) -> str:
+    """Only the backticks stay."""
+    return _EMPHASIS.sub(r"\1", _LINK.sub(r"\1", _CROSS_REFERENCE.sub("", markdown)))
