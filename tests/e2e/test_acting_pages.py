@@ -10,7 +10,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 from support.web.chromium import Tab, chromium, chromium_path
-from support.web.fleet import break_redis, fleet
+from support.web.fleet import break_redis, fail, fleet
 from support.web.world import NOW, WRITE, World, serving, world
 
 from watchtower.core import action_links
@@ -246,5 +246,62 @@ def test_pages_with_forms_need_no_sideways_scrolling_on_a_phone() -> None:
                 await tab.open(base + path)
                 width = await tab.evaluate("document.documentElement.scrollWidth")
                 assert width <= 360, (path, width)
+
+    asyncio.run(main())
+
+
+def test_a_visitor_acknowledges_on_the_card() -> None:
+    """On a phone, under a base path: through the login, back to the same filter, and across an update."""
+
+    async def main() -> None:
+        made = world(applies=True, base_path="/watch")
+        fail(made, "orders-db", "refused")
+        async with serving(made) as (server, _), chromium() as tab:
+            made.server, url = server, f"http://127.0.0.1:{server.port}/watch/?group=data&q=a%26b"
+            await tab.emulate(320)
+            await tab.open(url)
+            assert await tab.evaluate("document.querySelector('.top').offsetHeight") < 60
+            assert await tab.evaluate("document.documentElement.scrollWidth") <= 320
+            await tab.evaluate("document.getElementById('ack-1').click()")
+            await tab.wait("location.pathname === '/watch/login'")
+            await _submit(tab, "form", token=WRITE)
+            await tab.wait("document.getElementById('link-state').textContent === 'live'")
+            await tab.evaluate("document.querySelector('#ack-1 button').focus()")
+            fail(made, "shop", "timeout")
+            made.apply()
+            await tab.wait("document.getElementById('ack-2') !== null")
+            await tab.evaluate("document.activeElement.click()")
+            await tab.wait("document.getElementById('problem-orders-db').innerText.includes('by ops-lead')")
+            assert [one.number for one in made.snap.state.incidents.values() if one.ack] == [1]
+            assert await tab.evaluate("location.pathname + location.search") == "/watch/?q=a%26b&group=data"
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(("has_script", "zone", "hour"), [(True, "Europe/Berlin", 21), (False, "UTC", 22)])
+def test_maintenance_starts_in_the_zone_that_is_shown(has_script: bool, zone: str, hour: int) -> None:
+    """Also after the clocks have changed, and after a step back from the preview."""
+
+    async def main() -> None:
+        made = world(applies=True)
+        async with serving(made) as (server, _), chromium() as tab:
+            await tab.call("Emulation.setTimezoneOverride", timezoneId="Europe/Berlin")
+            await tab.call("Emulation.setScriptExecutionDisabled", value=not has_script)
+            await _log_in(tab, f"http://127.0.0.1:{server.port}", "/silences")
+            assert zone in await tab.evaluate("document.querySelector('[for=new-starts]').innerText")
+            await tab.evaluate("document.querySelector('[value=maintenance]').click()")
+            await _submit(
+                tab, "#new", matchers="service=shop", starts="2026-10-24T22:00", until="2026-10-25T22:00"
+            )
+            for button in ("[name=back]", "#new button", "[data-hold] button"):
+                await tab.wait(f"document.querySelector('{button}') !== null")
+                if has_script:  # an update must not empty the form
+                    await tab.wait("/live|paused/.test(document.getElementById('link-state').textContent)")
+                await tab.evaluate(f"document.querySelector('{button}').click()")
+            await tab.wait("document.querySelector('.quiet-row.waits') !== null")
+            (planned,) = made.snap.state.silences.values()
+            assert planned.kind == "maintenance"
+            assert utc(planned.starts_wall) == f"2026-10-24 {hour - has_script}:00:00 UTC"
+            assert utc(planned.ends_wall) == f"2026-10-25 {hour}:00:00 UTC"
 
     asyncio.run(main())

@@ -118,6 +118,28 @@ def test_a_service_is_added_paused_and_taken_back(cluster: Cluster, target: Targ
     asyncio.run(browse())
 
 
+def test_the_form_has_the_fields_of_the_chosen_kind(cluster: Cluster, target: Target) -> None:
+    """What was typed survives the choice. A service that is needed cannot be removed."""
+
+    async def browse() -> None:
+        async with chromium() as tab:
+            url = await _log_in(tab, cluster)
+            await tab.open(f"{url}/")
+            await _press(tab, "Add a service", "Interval")
+            await tab.evaluate("document.querySelector('[name=needs][value=shop]').click()")
+            await _press(tab, "Heartbeat", "Grace", name="port", labels="team=web")
+            assert "Interval" not in await tab.evaluate("document.body.innerText")
+            await tab.evaluate("document.querySelector('[name=alert][value=hook]').click()")
+            await _press(tab, "TCP port", "Interval")
+            await _apply(tab, "Save", 1, url=f"tcp://{target.url.split('/')[2]}")
+            await _press(tab, "go to port", "team=web")
+            assert cluster.get("b", "/api/v1/services/port")["told_by"] == "its own `alert:`"
+            await tab.open(f"{url}/config/service?name=shop")
+            await _press(tab, "Remove", "port needs it")
+
+    asyncio.run(browse())
+
+
 def test_the_form_says_when_the_status_is_unchecked(cluster: Cluster, target: Target) -> None:
     """Of what is typed and of what is in force, once, and not of other services."""
     count = "document.body.innerText.split('leave the status unchecked').length - 1"
@@ -159,6 +181,12 @@ def test_the_file_is_edited_with_errors_in_place(cluster: Cluster, target: Targe
             marked = "document.querySelector('#marks [data-error]').dataset.number"
             await tab.wait(f"{marked} === '{len(text.splitlines()) + 1}'")
             await _check_page(tab)
+            drawn = await tab.evaluate("[...marks.children].map(row => row.textContent).join('\\n')")
+            assert "interval: soon" in drawn
+            assert drawn in await tab.evaluate(TEXT)
+            assert (
+                await tab.evaluate("marks.querySelector('[data-error] .yaml-name').textContent") == "defaults"
+            )
             await _press(tab, "Review changes", "~ defaults", text=text + "defaults: {interval: 20s}\n")
 
             other = text.replace("services:\n", f"services:\n  blog: {target.url}\n") + f"#{'x' * 99}\n" * 500

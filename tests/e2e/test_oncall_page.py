@@ -40,7 +40,6 @@ def test_a_swap_with_the_form() -> None:
                 "!!document.querySelector('.ledger button') && document.readyState == 'complete'", 60
             )
             assert await violations(tab) == []
-            await tab.evaluate("document.querySelector('nav').innerHTML += '<a>Experiments</a>'")
             assert await tab.evaluate("document.querySelector('.top').offsetHeight") < 60, "all tabs in a row"
             (swap,) = made.snap.state.swaps
             assert (swap.starts_wall, swap.ends_wall) == (start_wall, start_wall + 25 * 3_600)

@@ -17,7 +17,7 @@ from watchtower.core.values import FLAG
 
 _LEFT_OUT: Final = frozenset({*SERVICE_KEYS, "enabled", "formerly", "confirm.peers"} - {"needs"})
 """What only the audit reads, and what has a button of its own or no choice."""
-_CROSS_REFERENCE: Final = re.compile(r"(?:^|[,;.] )(?:else )?[Ss]ee \[[^]]*\]\([^)]*\)")
+_CROSS_REFERENCE: Final = re.compile(r"(?:^|[,;.] )(?:else )?[Ss]ee \[[^]]*\]\([^)]*\)| \(\[how\]\([^)]*\)\)")
 _LINK: Final = re.compile(r"\[([^]]*)\]\([^)]*\)")
 _EMPHASIS: Final = re.compile(r"\*(\w+)\*")
 

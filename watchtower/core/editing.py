@@ -77,7 +77,7 @@ ServiceKeys = dict[str, Any]
 
 
 class FormKey(Struct, frozen=True, kw_only=True):
-    """A key of a service. That of a section is named like `auth.user`."""
+    """A key of a service. That of a section is named like `auth.basic.user`."""
 
     name: str
     shape: Literal["value", "list", "map"]

@@ -18,6 +18,8 @@ from msgspec import Struct
 _WIDTH: Final = 1_000
 _HEIGHT: Final = 100
 _CELL: Final = "h3v1h-3z"
+_NEXT_CELL: Final = "h1v1h3V0"
+"""From the top right corner of the one before. The line across the gap has no area, so it is not drawn."""
 _CELL_STEP: Final = 4
 _SPARK_TOP_MIN_MS: Final = 10.0
 """Below this, differences are noise, and a line that fills the height would make them look like trouble."""
@@ -41,7 +43,7 @@ def bar(cells: Sequence[Cell], label: str) -> Markup:
     paths, at = [], 0
     for cell, run in groupby(cells):
         count = len(list(run))
-        shape = f"M{at * _CELL_STEP} 0{_CELL}" + f"m{_CELL_STEP} 0{_CELL}" * (count - 1)
+        shape = f"M{at * _CELL_STEP} 0{_CELL}" + "m3 0" * (count > 1) + _NEXT_CELL * (count - 1)
         title = Markup("<title>{}</title>").format(cell.title) if cell.title else ""
         paths.append(Markup('<path class="{}" d="{}">{}</path>').format(cell.tone, shape, title))
         at += count

@@ -181,6 +181,7 @@ class ConfigPages:
             status_warning=unchecked_status_warning(running) if running else "",
             form=form,
             sent=sent,
+            has_ping_key=self._snapshot().settings.http.ping_key is not None,
             plan=None,
             results={},
             errors={},

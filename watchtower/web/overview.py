@@ -94,8 +94,10 @@ class PeerCard(Struct, frozen=True, kw_only=True):
 
     @property
     def level(self) -> str:
-        """The level to colour the card by: the verdict, but never up for a peer without a vote."""
+        """The level to colour the card by: the verdict, but never up without a vote or a quorum."""
         level = self.service.verdict if self.service else Level.UP
+        if level is Level.UP and not self.has_quorum:
+            return Level.UNKNOWN
         if level is Level.UP and not self.peer.eligible:
             return Level.UNKNOWN if self.peer.reason == "not joined" else Level.DEGRADED
         return level
@@ -229,7 +231,9 @@ def headline(status: StatusDoc, knowledge_age_s: float) -> Headline:
 def notices(status: StatusDoc) -> list[str]:
     """Problems of this peer and the cluster, one sentence each."""
     texts = []
-    if status.ready_reason:
+    if status.ready_reason and (
+        status.quorum or status.ready_reason != "no quorum"
+    ):  # the headline says that
         texts.append(f"This peer is not ready: {status.ready_reason}.")
     if status.doubt:
         texts.append(f"This peer is unhealthy, so some failed probes are not counted: {status.doubt}.")

@@ -21,6 +21,7 @@ BOXES_MAX: Final = 24
 """So many names are offered as check boxes. Any other can be typed."""
 SUGGESTIONS_MAX: Final = 1_000
 NOBODY: Final = "[]"
+_NAMED_MAX: Final = 8
 _PICKED: Final = ("alert", "needs")
 _DOCUMENTS: Final = ("body", "query")
 _FEW_KEYS: Final = 3
@@ -86,13 +87,22 @@ class ServiceForm:
         """True if any field differs from its original text."""
         return any(map(self._is_changed, self.kind.keys.values()))
 
+    def sort_of(self, receiver: str) -> str:
+        """What a choice under `alert` is: escalation, rotation, or the scheme of a channel."""
+        settings = self._settings
+        if receiver in settings.channels:
+            return settings.channels[receiver].schema
+        return "escalation" * (receiver in settings.escalations) or "rotation" * (
+            receiver in settings.rotations
+        )
+
     def sections(self) -> dict[str, list[Field]]:
         """The fields under probe, alerts, display and more."""
         kind, left = self.kind, dict(self.kind.keys)
         first = (kind.selector, *(kind.own if len(kind.own) <= _FEW_KEYS else ()))
         wanted = _SECTIONS | {
             "probe": (*first, *_SECTIONS["probe"]),
-            "more": ("method", "headers", "body", *left),
+            "more": ("method", "headers", "body", *kind.own, *left),
         }
         return {
             section: [self._field(left.pop(name)) for name in names if name in left]
@@ -106,11 +116,8 @@ class ServiceForm:
             value = self._typed(key) if self._sent.get(key.name, "").strip() else ""
             if kept := self._kept(key):
                 value = [*kept, *value]
-            outer, _, inner = key.name.partition(".")
-            if inner:
-                section = (keys.get(outer, self._written.get(outer)) or {}) | {inner: value}
-                value = {name: one for name, one in section.items() if name != inner or one} or ""
-            keys[outer] = value
+            outer, *inner = key.name.split(".")
+            keys[outer] = _with(keys.get(outer, self._written.get(outer)), inner, value)
         return keys
 
     def _is_changed(self, key: FormKey) -> bool:
@@ -133,9 +140,9 @@ class ServiceForm:
         return list(dict.fromkeys(lines)) if key.name in _PICKED else lines
 
     def _value(self, key: FormKey) -> Any:
-        outer, _, inner = key.name.partition(".")
-        value = self._written.get(outer, "")
-        value = value.get(inner, "") if inner and value else value
+        value: Any = self._written
+        for name in key.name.split("."):
+            value = value.get(name, "") if isinstance(value, dict) else ""
         return [value] if key.shape == "list" and value and not isinstance(value, list) else value
 
     def _kept(self, key: FormKey) -> list[Any]:
@@ -207,8 +214,17 @@ def still_needed(dependents: Sequence[str]) -> str:
     *others, last = dependents
     if not others:
         return f"{last} needs it. Change that first, or pause it instead."
-    names = f"{', '.join(others)} and {last}" if len(others) < BOXES_MAX else listed(dependents, BOXES_MAX)
+    names = f"{', '.join(others)} and {last}" if len(others) < _NAMED_MAX else listed(dependents, _NAMED_MAX)
     return f"{names} need it. Change them first, or pause it instead."
+
+
+def _with(section: Any, path: Sequence[str], value: Any) -> Any:
+    """`section` with `value` at `path`. A section that becomes empty is removed like an empty value."""
+    if not path:
+        return value
+    entries = dict(section) if isinstance(section, dict) else {}
+    entries[path[0]] = _with(entries.get(path[0]), path[1:], value)
+    return {name: one for name, one in entries.items() if one or name != path[0]} or ""
 
 
 def _lines(text: str) -> list[str]:

@@ -34,7 +34,6 @@ OUTAGES_MAX: Final = 300
 class _Job(Struct, frozen=True):
     """A heartbeat. `urls` and `command` hold the ping key, and are empty except for an admin."""
 
-    schedule: str
     deadline: datetime | None
     urls: list[str]
     command: str
@@ -69,7 +68,7 @@ class ServicePage:
             request,
             service=detail,
             configured=configured,
-            causes=root_causes(status.services, by_number, snap.settings.graph).get(name, ()),
+            roots=root_causes(status.services, by_number, snap.settings.graph),
             by_name={one.name: one for one in status.services},
             by_number=by_number,
             job=_job(snap, configured, is_admin=self._templates.allows(request, Scope.ADMIN)),
@@ -95,4 +94,4 @@ def _job(snap: Snapshot, service: Service, *, is_admin: bool) -> _Job | None:
         return None
     urls = pings.ping_urls(snap.settings, service.name) if is_admin else []
     deadline_wall = ping_deadline_wall(service.name, target, snap.state, snap.view, snap.now)
-    return _Job(pings.schedule_text(target), to_datetime(deadline_wall), urls, pings.curl_line(urls))
+    return _Job(to_datetime(deadline_wall), urls, pings.curl_line(urls))

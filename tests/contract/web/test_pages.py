@@ -83,9 +83,10 @@ def test_the_overview_shows_problems_evidence_and_notifications() -> None:
         "connection refused",
         "incident #17",
         "sent by",
-        "slack: ok",
     ):
         assert words in page.words, words
+    assert "slack: ok" not in page.words
+    assert "slack: ok" in _page(_troubled(), "/notifications").words
     assert ("meta", {"http-equiv": "refresh", "content": "15"}) in page.tags
 
 
@@ -191,7 +192,15 @@ def _poisoned() -> World:
 
 @pytest.mark.parametrize(
     "path",
-    ["/", f"/?q={HOSTILE}&label={HOSTILE}", "/?q=shop", "/services/shop", "/incidents", "/incidents/17"],
+    [
+        "/",
+        f"/?q={HOSTILE}&label={HOSTILE}",
+        "/?q=shop",
+        "/cluster",
+        "/services/shop",
+        "/incidents",
+        "/incidents/17",
+    ],
 )
 def test_hostile_text_is_text(path: str) -> None:
     """It is shown as it is, opens no tag, runs nothing, and no template looks inside it."""
