@@ -94,11 +94,9 @@ class PeerCard(Struct, frozen=True, kw_only=True):
 
     @property
     def level(self) -> str:
-        """The level to colour the card by: the verdict, but never up without a vote or a quorum."""
+        """The level to colour the card by: the verdict, but never up without a vote or a link."""
         level = self.service.verdict if self.service else Level.UP
-        if level is Level.UP and not self.has_quorum:
-            return Level.UNKNOWN
-        if level is Level.UP and not self.peer.eligible:
+        if level is Level.UP and (not self.peer.eligible or self.peer.link is False):
             return Level.UNKNOWN if self.peer.reason == "not joined" else Level.DEGRADED
         return level
 
