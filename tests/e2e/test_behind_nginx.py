@@ -6,7 +6,6 @@ The server is real, the cluster behind it made up; nginx and Chromium talk over 
 from __future__ import annotations
 
 import asyncio
-import re
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -16,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 from support.servers.daemons import nginx
 from support.web.chromium import Tab, chromium, chromium_path
-from support.web.proxies import blocks, localized
+from support.web.proxies import blocks, localized, with_locations
 from support.web.world import WRITE, World, serving, world
 
 from watchtower.config.loader import load
@@ -37,8 +36,7 @@ def documented(folder: Path, port: int) -> str:
     words = ["openssl", "passwd", "-apr1", "s3cret"]
     hashed = subprocess.run(words, capture_output=True, check=True, text=True)
     (folder / "watch.users").write_text(f"jane:{hashed.stdout}")
-    plain, login = blocks("nginx")
-    return localized(re.sub(r"  location / .*\n", login, plain), folder, [port] * 3)
+    return localized(with_locations(blocks("nginx")[1]), folder, [port] * 3)
 
 
 def settings(folder: Path, public_url: str) -> Settings:

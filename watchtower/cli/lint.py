@@ -10,6 +10,7 @@ import os
 import time
 from collections import Counter
 from collections.abc import Iterator
+from ipaddress import ip_network
 from pathlib import Path
 from typing import Final
 
@@ -29,7 +30,7 @@ from watchtower.core.model import Level, Matcher, Severity, State
 from watchtower.core.prometheus import USUAL_LABELS
 from watchtower.core.response_status import unchecked_status_warning
 from watchtower.core.secret import Secret
-from watchtower.core.settings import LAN, ClusterSettings, Settings
+from watchtower.core.settings import LAN, ClusterSettings, HttpSettings, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.notify import cautions
 from watchtower.outbound import public_roots
@@ -239,12 +240,27 @@ def _http_access(settings: Settings) -> Iterator[str]:
             f"the pages and the API on port {http.listen_port} can be read without a token: "
             "set `http.anonymous_read: false`, or `http.listen` to an address of your own network."
         )
-    if not http.anonymous_read and not http.tokens:
+    if not http.anonymous_read and not http.tokens and not http.groups:
         yield "the pages cannot be read: `http.anonymous_read` is false, and `http.tokens` names no token."
     if http.user_header and not http.trusted_proxies:
         yield "`http.user_header` does nothing without `http.trusted_proxies`."
-    if http.trusted_proxies and not http.user_header:
+    if http.trusted_proxies and not http.user_header and not http.groups:
         yield "`http.trusted_proxies` does nothing without `http.user_header`."
+    if http.groups:
+        yield from _proxy_groups(http)
+
+
+def _proxy_groups(http: HttpSettings) -> Iterator[str]:
+    if not http.trusted_proxies:
+        yield "`http.groups` does nothing without `http.trusted_proxies`."
+    if not http.user_header:
+        yield "without `http.user_header`, changes are recorded under the name of a group, not of a user."
+    for network in http.trusted_proxies:
+        if ip_network(network).num_addresses > 1:
+            yield (
+                f"every host in {network} can claim any of `http.groups`: "
+                "list only the addresses of the proxies in `http.trusted_proxies`."
+            )
 
 
 def _weak_tokens(settings: Settings) -> Iterator[str]:

@@ -73,6 +73,9 @@ def load_rules(path: Path, environ: Mapping[str, str], revision: str | None) -> 
         anonymous_read=is_clear and read("anonymous_read", http.get("anonymous_read", "true")).anonymous_read,
         ping_key=read("ping_key", http.get("ping_key", "")).ping_key,
         trusted_proxies=read("trusted_proxies", http.get("trusted_proxies", [])).trusted_proxies,
+        user_header=read("user_header", http.get("user_header", "")).user_header,
+        groups=read("groups", http.get("groups", {})).groups,
+        cors_origins=read("cors_origins", http.get("cors_origins", [])).cors_origins,
         route53=read("route53", http.get("route53", [])).route53,
         pages={
             name: (frozenset(_mapping(page.get("services"))), frozenset(_mapping(page.get("groups"))))

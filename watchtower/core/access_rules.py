@@ -14,6 +14,8 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core.formatting import listed
+from watchtower.core.proxy_groups import ProxyGroups
 from watchtower.core.secret import Secret
 from watchtower.core.settings import HttpSettings, Settings, Token
 
@@ -42,6 +44,9 @@ class AccessRules(Struct, frozen=True, kw_only=True):
     anonymous_read: bool = False
     ping_key: Secret | None = None
     trusted_proxies: tuple[str, ...] = ()
+    user_header: str = ""
+    groups: ProxyGroups | None = None
+    cors_origins: tuple[str, ...] = ()
     route53: tuple[str, ...] = ()
     pages: dict[str, tuple[frozenset[str], frozenset[str]]] = {}
 
@@ -67,6 +72,9 @@ def under_rules(settings: Settings, rules: AccessRules) -> Settings:
         anonymous_read=rules.anonymous_read,
         ping_key=rules.ping_key,
         trusted_proxies=rules.trusted_proxies,
+        user_header=rules.user_header,
+        groups=rules.groups,
+        cors_origins=rules.cors_origins,
         route53=rules.route53,
         hidden_pages=hidden,
     )
@@ -79,15 +87,22 @@ def grant_hashes(http: HttpSettings) -> tuple[str, ...]:
         *(_hash(one.scope, one.token) for one in http.tokens),
         *([_hash("ping", http.ping_key)] if http.ping_key else []),
         *([_hash("read", None)] if http.anonymous_read else []),
+        *_group_hashes(http).values(),
+        *(_hash(f"origin {one}", None) for one in http.cors_origins),
     )
 
 
 def recalled(http: HttpSettings, hashes: Collection[str]) -> AccessRules:
     """Those grants of `http` that are among the `grant_hashes` of other settings."""
+    scopes = tuple(one for one, digest in _group_hashes(http).items() if digest in hashes)
     return AccessRules(
         tokens=tuple(one for one in http.tokens if _hash(one.scope, one.token) in hashes),
         anonymous_read=_hash("read", None) in hashes,
         ping_key=http.ping_key if _hash("ping", http.ping_key) in hashes else None,
+        trusted_proxies=http.trusted_proxies if scopes else (),
+        user_header=http.user_header if scopes else "",
+        groups=replace(http.groups, scopes=scopes) if http.groups and scopes else None,
+        cors_origins=tuple(one for one in http.cors_origins if _hash(f"origin {one}", None) in hashes),
         route53=http.route53,  # a health path: a failover must not depend on the text
     )
 
@@ -100,6 +115,19 @@ def new_grants(old: HttpSettings, new: HttpSettings) -> Iterator[str]:
         yield "a ping key"
     if new.anonymous_read and not kept.anonymous_read:
         yield "reading without a token"
+    for group, scope in _group_hashes(new):
+        if not kept.groups or (group, scope) not in kept.groups.scopes:
+            yield f"group {group} ({scope}) from {listed(new.trusted_proxies, 5)}"
+    yield from (f"reading by pages of {one}" for one in new.cors_origins if one not in kept.cors_origins)
+
+
+def _group_hashes(http: HttpSettings) -> dict[tuple[str, str], str]:
+    """By group and scope. From another proxy or in another header, the same group is another grant."""
+    if http.groups is None or not http.trusted_proxies:
+        return {}
+    headers = (http.groups.header.lower(), http.groups.separator, http.user_header.lower())
+    source = (*headers, *sorted(http.trusted_proxies))
+    return {one: _hash("\n".join(("group", *one, *source)), None) for one in http.groups.scopes}
 
 
 def _hash(scope: str, secret: Secret | None) -> str:

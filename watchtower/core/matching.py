@@ -10,7 +10,7 @@ from __future__ import annotations
 import fnmatch
 import re
 import unicodedata
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import lru_cache
 from itertools import product
 from typing import Final
@@ -28,6 +28,7 @@ Facts = Mapping[str, str]
 """Label to value."""
 Known = Mapping[str, Iterable[str]]
 """Every label in use, with its values."""
+_Suggest = Callable[[str, Iterable[str]], str]
 BUILT_IN: Final = ("service", "severity", "level", "group")
 """Facts that every subject has; no label of a service may carry one of these names."""
 ANY: Final = "*"
@@ -105,7 +106,7 @@ def _values(label: str, found: Facts) -> tuple[str, ...]:
 
 
 def _is_like(value: str, pattern: str) -> bool:
-    return (_is_glob(pattern) or not pattern.isascii()) and _glob(pattern).match(value) is not None
+    return (is_glob(pattern) or not pattern.isascii()) and _glob(pattern).match(value) is not None
 
 
 @lru_cache(maxsize=4096)
@@ -114,7 +115,16 @@ def _glob(pattern: str) -> re.Pattern[str]:
     return re.compile(fnmatch.translate(unicodedata.normalize("NFC", pattern).replace("[", "[[]")))
 
 
-def _is_glob(pattern: str) -> bool:
+def values_like(pattern: str, values: Collection[str]) -> Iterator[str]:
+    """Those of `values` that match. Only a wildcard looks at all of them."""
+    if is_glob(pattern):
+        yield from filter(_glob(pattern).match, values)
+    elif pattern in values:
+        yield pattern
+
+
+def is_glob(pattern: str) -> bool:
+    """True if it has a wildcard."""
     return "*" in pattern or "?" in pattern
 
 
@@ -226,7 +236,7 @@ def read(
     label: str,
     values: Iterable[str],
     known: Known | None = None,
-    suggest: Callable[[str, Iterable[str]], str] = suggestion,
+    suggest: _Suggest = suggestion,
 ) -> tuple[Matcher, ...]:
     """The matchers of one key of a `match:`: one of the values, and none of those that begin with `!`.
 
@@ -265,15 +275,22 @@ def read_match(match: Mapping[str, Iterable[str]], known: Known | None = None) -
     return tuple(matcher for label, values in match.items() for matcher in read(label, values, known))
 
 
-def _check_known(
-    label: str, patterns: Iterable[str], known: Known, suggest: Callable[[str, Iterable[str]], str]
-) -> None:
+def _check_known(label: str, patterns: Iterable[str], known: Known, suggest: _Suggest) -> None:
     """Reject an unknown label, and an unknown value that is not a glob."""
     if label not in known:
-        raise NoMatcher(f"nothing has a label `{shown_key(label)}`", suggest(label, known))
+        raise unknown_label(label, known, suggest)
     values = known[label]
     for pattern in patterns:
-        if not _is_glob(pattern) and pattern not in values and ANY not in values:
-            raise NoMatcher(
-                f"nothing has the {shown_key(label)} `{shown_key(pattern)}`", suggest(pattern, sorted(values))
-            )
+        if not is_glob(pattern) and pattern not in values and ANY not in values:
+            raise unknown_value(label, pattern, values, suggest)
+
+
+def unknown_label(label: str, labels: Iterable[str], suggest: _Suggest = suggestion) -> NoMatcher:
+    """The error for a label that is not among `labels`."""
+    return NoMatcher(f"nothing has a label `{shown_key(label)}`", suggest(label, labels))
+
+
+def unknown_value(label: str, value: str, values: Iterable[str], suggest: _Suggest = suggestion) -> NoMatcher:
+    """The error for a value that is not among `values`."""
+    what = f"nothing has the {shown_key(label)} `{shown_key(value)}`"
+    return NoMatcher(what, suggest(value, sorted(values)))

@@ -23,6 +23,7 @@ from watchtower.core.keys import InvalidValue, Key, ListOf, MapOf, Section, Valu
 from watchtower.core.model import Matcher, Severity
 from watchtower.core.parts import AuditSettings, Need, Part
 from watchtower.core.prometheus import PrometheusSettings
+from watchtower.core.proxy_groups import GROUPS, SCOPE, ProxyGroups
 from watchtower.core.rotations import Rotation
 from watchtower.core.secret import Secret
 from watchtower.core.status_pages import StatusPage
@@ -48,6 +49,7 @@ from watchtower.core.values import (
     read_label_name,
     read_name,
     read_network,
+    read_origin,
     read_ping_key,
     read_root_server,
     read_token,
@@ -193,7 +195,7 @@ class Token(Struct, frozen=True, kw_only=True):
     """A named bearer token; scope is `read`, `write` or `admin`, each including those before it."""
 
     name: str
-    scope: Annotated[str, Key(one_of("read", "write", "admin"), "each scope includes the ones before it")]
+    scope: Annotated[str, Key(SCOPE, "each scope includes the ones before it")]
     token: Annotated[Secret, Key(Value(read_token, "text, 16 to 200 characters"), "never shown")]
 
 
@@ -228,7 +230,7 @@ class HttpSettings(Struct, frozen=True, kw_only=True):
         str,
         Key(
             Value(read_header_name, "header name"),
-            "header in which a [proxy](../operations/nginx.md) with a login sends the user name, as in "
+            "header in which a [proxy](../operations/login.md) with a login sends the user name, as in "
             "`X-Remote-User`. The name is shown with what the user does; it gives no access",
         ),
     ] = ""
@@ -236,7 +238,17 @@ class HttpSettings(Struct, frozen=True, kw_only=True):
         tuple[str, ...],
         Key(
             ListOf(Value(read_network, "IP address or network"), 50),
-            "addresses from which `http.user_header` is accepted; from all others it is ignored",
+            "addresses from which `http.user_header` and `http.groups.header` are accepted",
+        ),
+    ] = ()
+    groups: Annotated[
+        ProxyGroups | None, Key(GROUPS, "scopes for users of [the company's login](../operations/login.md)")
+    ] = None
+    cors_origins: Annotated[
+        tuple[str, ...],
+        Key(
+            ListOf(Value(read_origin, "origin"), 50),
+            "sites whose pages may [read the API](../guide/status-url.md#dashboards): GET, without cookies",
         ),
     ] = ()
     route53: Annotated[

@@ -497,6 +497,11 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
         return self.can_write and self.stall is None
 
     @property
+    def is_quorum_lost(self) -> bool:
+        """True when there is no quorum, and that is more than the moment of an election."""
+        return not self.is_linked or self.stall is not None
+
+    @property
     def stall_reason(self) -> str:
         """Why there is no quorum although there are a leader and links, or ""."""
         return self.stall.reason if self.stall and self.can_write else ""

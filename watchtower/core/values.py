@@ -281,6 +281,16 @@ def read_link(text: str) -> str:
     return text
 
 
+def read_origin(text: str) -> str:
+    """Scheme, host and port of a site, spelled as browsers send them."""
+    match = re.fullmatch(r"(https?)://([a-z0-9._-]+|\[[0-9a-f:]+\])(?::([0-9]{1,5}))?/?", text.lower())
+    if match is None or int(match[3] or 0) > 65_535:
+        fix = "write it like https://dash.example.com:3000, in ASCII, without a path or a wildcard"
+        raise InvalidValue("not an origin", fix)
+    is_usual = match[3] in (None, "443" if match[1] == "https" else "80")
+    return f"{match[1]}://{match[2]}" + ("" if is_usual else f":{int(match[3])}")
+
+
 def read_secret_url(text: str) -> Secret:
     """An http(s) URL that is a secret, as those of dead man's switches are."""
     parse_http_url(text)

@@ -2,7 +2,7 @@
 
 Secrets are compared in constant time. The cookie holds a token's name, an expiry, and a signature over both
 and the token's digest. So it reveals no token, needs no session store, expires when the token is removed, and
-is valid at every peer. A user name from a trusted proxy is only recorded; it grants no access.
+is valid at every peer. A trusted proxy names its user, whose groups may grant a scope.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from aiohttp import web
+from msgspec import Struct
 
 from watchtower.core.access_rules import HOST_TOKEN_PREFIX, NO_LEDGER, HostToken, Knowledge
 from watchtower.core.formatting import clean
@@ -28,13 +29,14 @@ from watchtower.core.settings import Settings, Token
 COOKIE: Final = "watchtower_session"
 SESSION_S: Final = 7 * 24 * 3600
 CALLER: Final = web.RequestKey("caller", str)
-"""The name of the request's token, "" for an anonymous request."""
+"""The name of the request's token or user, "" for an anonymous request."""
 PERSON: Final = web.RequestKey("person", str)
 """The user name that a trusted proxy sent, or ""."""
 RULES_WITHIN_S: Final = 3.0
 """How long a request waits for rules that are on their way. Commands give a read 4 s."""
 _RULES_STEP_S: Final = 0.02
 _COOKIE_MAX: Final = 512
+_READS: Final = ("GET", "HEAD")
 _PORTS: Final = {"http": 80, "https": 443}
 FOREIGN_PAGE: Final = (
     "this was sent from a page of another address than http.public_url and those of the peers: "
@@ -50,13 +52,24 @@ class Scope(IntEnum):
     ADMIN = 3
 
 
-class Denied(Exception):  # noqa: N818 - a response, not a defect
-    """The request is not authenticated (401), not authorized (403), or cannot be judged yet (503)."""
+class Caller(Struct, frozen=True):
+    """The name of a token or of a proxy's user, and what it may do."""
 
-    def __init__(self, status: int, detail: str) -> None:
+    name: str
+    scope: Scope
+
+
+class Denied(Exception):  # noqa: N818 - a response, not a defect
+    """The request is not authenticated (401), not authorized (403), or cannot be judged yet (503).
+
+    `is_undecided`: this peer does not know the rules, and may admit the same request later.
+    """
+
+    def __init__(self, status: int, detail: str, *, is_undecided: bool = False) -> None:
         super().__init__(detail)
         self.status = status
         self.detail = detail
+        self.is_undecided = is_undecided
 
 
 class Access:
@@ -85,6 +98,8 @@ class Access:
         self._https = http.public_url.startswith("https://")
         self._cookie_path = http.base_path.rstrip("/") or "/"
         self._user_header = http.user_header
+        self._groups = http.groups
+        self.cors_origins = http.cors_origins
         self._proxies = tuple(ipaddress.ip_network(text) for text in http.trusted_proxies)
         peers = (peer.http_url for peer in settings.cluster.peers)
         self._origins = {_origin(url) for url in (http.public_url, *peers)} - {None}
@@ -112,7 +127,9 @@ class Access:
             self._host_token = found if found and found.until_wall > self._now_wall() else None
             if self._host_token and _same(presented, self._host_token.token):
                 return
-        await self.settle(needs_ledger=bool(presented) or COOKIE in request.cookies)
+        await self.settle(
+            needs_ledger=bool(presented or self._sent_groups(request)) or COOKIE in request.cookies
+        )
 
     async def settle(self, *, needs_ledger: bool) -> None:
         """Wait a moment for rules that are on their way. Raises Denied while a revision is being read."""
@@ -122,7 +139,8 @@ class Access:
                 return
             await asyncio.sleep(_RULES_STEP_S)  # noqa: TID251 - rare, and over in a moment
         if self._knowledge() is Knowledge.CHANGING:
-            raise Denied(503, "this peer is still reading the revision in force: try again, or ask another")
+            detail = "this peer is still reading the revision in force: try again, or ask another"
+            raise Denied(503, detail, is_undecided=True)
 
     def allows(self, request: web.Request, scope: Scope) -> bool:
         """Whether `admit` would let the request in now."""
@@ -133,16 +151,22 @@ class Access:
         return True
 
     def admit(self, request: web.Request, scope: Scope) -> str:
-        """Require `scope` and return the token's name, "" for an anonymous caller. Raises Denied."""
-        token = self._presented_token(request)
-        granted = max(Scope[token.scope.upper()] if token else 0, self._anonymous_scope(request))
-        if granted >= scope:
-            return token.name if token else ""
+        """Require `scope` and return the caller's name, "" for an anonymous one. Raises Denied."""
+        caller = self._caller(request)
+        if max(caller.scope if caller else 0, self._anonymous_scope(request)) >= scope:
+            return caller.name if caller else ""
+        if _bearer(request) is None and self._sent_groups(request) and self.is_same_origin(request):
+            if not self.has_ledger:
+                raise Denied(503, NO_LEDGER, is_undecided=True)
+            lacking = (
+                f"this needs the scope {scope.name.lower()}, which none of your groups has (http.groups)"
+            )
+            raise Denied(403, lacking)
         if scope is Scope.READ:
             raise Denied(
                 401, "reading needs a token: send 'Authorization: Bearer <token>' or log in at /login"
             )
-        if token is not None:
+        if caller is not None:
             raise Denied(403, f"this needs a token of scope {scope.name.lower()}; yours is of a lower scope")
         raise Denied(
             401,
@@ -157,28 +181,49 @@ class Access:
         except Denied:
             return ""
 
+    def is_proxy(self, remote: str) -> bool:
+        """Whether the address of a connection is trusted. X-Forwarded-For never counts: clients send it."""
+        if not self._proxies or not remote:
+            return False
+        address = ipaddress.ip_address(remote)
+        # A socket for both families shows an IPv4 client as ::ffff:10.0.1.5.
+        forms = (address, getattr(address, "ipv4_mapped", None) or address)
+        return any(one in network for network in self._proxies for one in forms)
+
     def person(self, request: web.Request) -> str:
         """The user name that a trusted proxy sent, or ""."""
-        name = request.headers.get(self._user_header, "") if self._user_header else ""
-        if not name or not request.remote:
-            return ""
-        address = ipaddress.ip_address(request.remote)
-        return clean(name, AUTHOR_MAX) if any(address in network for network in self._proxies) else ""
+        return clean(self._from_proxy(request, self._user_header), AUTHOR_MAX)
+
+    def proxy_user(self, request: web.Request) -> Caller | None:
+        """The user of a trusted proxy, if a group gives them a scope."""
+        found = self._groups.named_in(self._sent_groups(request)) if self._groups and self.has_ledger else []
+        if not found:
+            return None
+        scope, group = max((Scope[scope.upper()], group) for group, scope in found)
+        return Caller(self.person(request) or clean(group, AUTHOR_MAX // 2), scope)
+
+    def listed_origin(self, request: web.Request) -> str:
+        """The origin of the request if `http.cors_origins` has it, or ""."""
+        sent = request.headers.get("Origin", "")
+        return sent if sent in self.cors_origins else ""
 
     def is_same_origin(self, request: web.Request) -> bool:
-        """False for a cross-site write: a second defence against CSRF, after SameSite=Strict.
+        """False for a write that another site makes a browser send, and for a read by its scripts.
 
-        A proxy may rewrite Host, so the configured URLs are accepted as origins too.
+        For the login of a proxy this is the only defence against CSRF, because its cookie need not be
+        SameSite. A proxy may rewrite Host, so the configured URLs are accepted as origins too.
         """
-        if request.method in {"GET", "HEAD"}:
+        headers = request.headers
+        if request.method in _READS and "Origin" not in headers:
             return True
-        sent = request.headers.get("Origin")
-        if sent is None:
+        sent = headers.get("Origin", headers.get("Referer"))
+        origin = _origin(sent) if sent else None
+        if origin in self._origins:
             return True
-        origin = _origin(sent)
-        return origin is not None and (
-            origin in self._origins or urlsplit(sent).netloc == request.headers.get("Host", "")
-        )
+        if headers.get("Sec-Fetch-Site") in ("cross-site", "same-site"):
+            return False
+        # A request with none of these headers is from a program.
+        return sent is None or (origin is not None and urlsplit(sent).netloc == headers.get("Host", ""))
 
     def is_ping_key(self, presented: str) -> bool:
         """True if a ping key is configured and `presented` matches it."""
@@ -211,17 +256,35 @@ class Access:
     def _anonymous_scope(self, request: web.Request) -> int:
         return Scope.READ if self._anonymous_read and _bearer(request) is None else 0
 
-    def _presented_token(self, request: web.Request) -> Token | None:
-        """The token of the header or the cookie. Raises Denied for an unknown bearer token."""
-        presented = _bearer(request)
-        if presented is None:
-            cookie = request.cookies.get(COOKIE)
-            return self._token_of_cookie(cookie, request) if cookie else None
-        token = self._token_of(presented)
-        if token is None:
+    def _from_proxy(self, request: web.Request, header: str) -> str:
+        """A header that comes twice counts as absent: the proxy has added its own to that of the client."""
+        values = request.headers.getall(header, []) if header else []
+        if len(values) != 1 or not self.is_proxy(request.remote or ""):
+            return ""
+        sent = values[0].encode(errors="surrogateescape")
+        try:
+            return sent.decode()
+        except UnicodeDecodeError:
+            return sent.decode("latin-1")
+
+    def _sent_groups(self, request: web.Request) -> str:
+        return self._from_proxy(request, self._groups.header) if self._groups else ""
+
+    def _caller(self, request: web.Request) -> Caller | None:
+        """The bearer token alone, or else the higher of proxy and cookie. Raises Denied."""
+        if (presented := _bearer(request)) is not None:
+            if token := self._token_of(presented):
+                return _holder_of(token)
             unknown = "unknown token; check http.tokens in the configuration"
-            raise Denied(401, unknown if self.has_ledger else NO_LEDGER)
-        return token
+            raise Denied(401, unknown if self.has_ledger else NO_LEDGER, is_undecided=not self.has_ledger)
+        token = self._token_of_cookie(request.cookies.get(COOKIE, ""))
+        callers = filter(None, (self.proxy_user(request), _holder_of(token) if token else None))
+        caller = max(callers, key=lambda one: one.scope, default=None)
+        if caller is None or self.is_same_origin(request):
+            return caller
+        if request.method in _READS:
+            return None
+        raise Denied(403, FOREIGN_PAGE)
 
     def _token_of(self, presented: str) -> Token | None:
         """Compares with every token, so that timing does not reveal which one matched."""
@@ -231,8 +294,8 @@ class Access:
                 found = token
         return found if presented else None
 
-    def _token_of_cookie(self, cookie: str, request: web.Request) -> Token | None:
-        """None for a forged or expired cookie. Raises Denied for a cross-site write."""
+    def _token_of_cookie(self, cookie: str) -> Token | None:
+        """None for a forged or expired cookie."""
         name, _, rest = cookie[:_COOKIE_MAX].rpartition(".")[0].rpartition(".")
         signature = cookie[:_COOKIE_MAX].rpartition(".")[2]
         if not rest.isascii() or not rest.isdigit() or len(rest) > 12:
@@ -243,11 +306,7 @@ class Access:
             good = any(_same(signature, _sign(key, token, expires)) for key in self._keys)
             if good and token.name == name:
                 found = token
-        if found is None or expires <= self._now_wall():
-            return None
-        if not self.is_same_origin(request):
-            raise Denied(403, FOREIGN_PAGE)
-        return found
+        return found if expires > self._now_wall() else None
 
 
 def author(request: web.Request, given: str = "", caller: str = "") -> str:
@@ -261,6 +320,10 @@ def author(request: web.Request, given: str = "", caller: str = "") -> str:
     if not name or name == caller:
         return clean(caller, AUTHOR_MAX)
     return clean(f"{clean(given, AUTHOR_MAX - len(caller) - 3)} ({caller})", AUTHOR_MAX)
+
+
+def _holder_of(token: Token) -> Caller:
+    return Caller(token.name, Scope[token.scope.upper()])
 
 
 def _same(presented: str, known: str) -> bool:

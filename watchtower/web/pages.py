@@ -55,8 +55,8 @@ from watchtower.web.api.silences import (
     window_docs,
 )
 from watchtower.web.api.status import StatusCache, freshness
-from watchtower.web.auth import FOREIGN_PAGE, Access, Denied, Scope, author
 from watchtower.web.overview import cause, headline, is_disputed, overview
+from watchtower.web.auth import FOREIGN_PAGE, PERSON, Access, Denied, Scope, author
 from watchtower.web.routes import (
     BadBody,
     BadQuery,
@@ -362,7 +362,9 @@ class Login:
     def denied(self, request: web.Request, denied: Denied) -> web.Response | None:
         """The login form for an unauthenticated browser; None where the error should be JSON."""
         wants_page = "text/html" in request.headers.get("Accept", "")
-        if denied.status != 401 or not wants_page or request.path.startswith(f"{self._templates.base}/api/"):
+        is_lacking = denied.status == 403 and bool(request.get(PERSON)) and denied.detail != FOREIGN_PAGE
+        needs_login = denied.status == 401 or is_lacking
+        if not needs_login or not wants_page or request.path.startswith(f"{self._templates.base}/api/"):
             return None
         # A form of an expired session leads back to its page.
         referrer = _ORIGIN.sub("", request.headers.get("Referer", ""))
@@ -370,7 +372,11 @@ class Login:
             self._templates.base
         )
         return self._templates.page(
-            "login.html", request, status=401, refused=False, next_path=_own_path(here)
+            "login.html",
+            request,
+            status=denied.status,
+            refused=is_lacking and f"Not allowed: {denied.detail}.",
+            next_path=_own_path(here),
         )
 
 
@@ -558,6 +564,8 @@ class Templates:
             "who": self._access.caller_with(request, Scope.WRITE),
             "is_admin": bool(self._access.caller_with(request, Scope.ADMIN)),
             "person": self._access.person(request),
+            "proxy_user": self._access.proxy_user(request),
+            "proxy_groups": snap.settings.http.groups,
             "has_rotations": bool(snap.settings.rotations),
             "has_status_pages": bool(snap.settings.status_pages),
             "has_experiments": bool(snap.settings.chaos or snap.state.runs),

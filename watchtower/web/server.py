@@ -28,12 +28,14 @@ from watchtower.errors import ClusterError
 from watchtower.outbound.names import NAMES
 from watchtower.outbound.sockets import is_own_address
 from watchtower.supervision import TaskSupervisor
+from watchtower.web import cors
 from watchtower.web.api.alertmanager import AlertmanagerApi
 from watchtower.web.api.builtin import BuiltinApi
 from watchtower.web.api.chaos import ChaosApi
 from watchtower.web.api.cluster import ClusterApi, ineligibility
 from watchtower.web.api.config import ConfigApi
 from watchtower.web.api.doctor import DoctorApi, DoctorExchange
+from watchtower.web.api.health import HEALTH_PATH, HealthApi, unknown_health
 from watchtower.web.api.in_force import InForceApi
 from watchtower.web.api.incidents import IncidentsApi
 from watchtower.web.api.notifications import NotificationsApi
@@ -86,6 +88,9 @@ IDLE_S: Final = 75.0
 """Longer than the 60 s for which proxies keep an idle connection: the proxy must close it first."""
 SEND_TIMEOUT_S: Final = 60.0
 """How long a client may accept no data."""
+HEADER_BYTES_MAX: Final = 8_190
+PROXY_HEADER_BYTES_MAX: Final = 32_768
+"""A user may be in hundreds of groups, which the proxy's cookie holds too."""
 _LOGGED_EVERY_S: Final = 60.0
 _LOGINS_EVERY_POLLS: Final = 30
 _ALL_IPV4: Final = "0.0.0.0"  # noqa: S104 - only where the file says [::]
@@ -125,7 +130,7 @@ class WebServer:
         self._snapshot = snapshot
         self._access = Access(settings, lambda: snapshot().now.wall, control.knowledge, control.host_token)
         self._counters = Counters()
-        self._listener = Listener(*self._address, self._counters)
+        self._listener = Listener(*self._address, self._counters, self._access.is_proxy)
         # A quarter of the connections is reserved for priority routes.
         self._requests_max = min(REQUESTS_MAX, self._listener.connections_max * 3 // 4)
         self._requests = 0
@@ -154,6 +159,7 @@ class WebServer:
             Route53Checks(snapshot),
             self._heartbeats,
             StatusApi(status),
+            HealthApi(snapshot, status),
             ServicesApi(snapshot, control, history),
             BuiltinApi(snapshot, control),
             RiskApi(snapshot, control),
@@ -250,10 +256,16 @@ class WebServer:
         self._end_denied_streams()
 
     def _end_denied_streams(self) -> None:
-        self._stream.end_denied(lambda request: self._access.allows(request, Scope.READ))
+        def is_allowed(request: web.Request) -> bool:
+            is_revoked = request.get(cors.SHARED_WITH) and not self._access.listed_origin(request)
+            return not is_revoked and self._access.allows(request, Scope.READ)
+
+        self._stream.end_denied(is_allowed)
 
     def _application(self) -> web.Application:
-        app = web.Application(middlewares=[self._handle_errors], client_max_size=BODY_BYTES_MAX)
+        app = web.Application(
+            middlewares=[self._handle_errors, self._answer_preflight], client_max_size=BODY_BYTES_MAX
+        )
         app.on_response_prepare.append(self._add_headers)
         paths = [(self._base_path + route.path, route) for route in self.routes()]
         if self._base_path:
@@ -264,6 +276,8 @@ class WebServer:
         return app
 
     async def _dispatch(self, route: Route, request: web.Request) -> web.StreamResponse:
+        if self._access.cors_origins and cors.is_shared(route):
+            request[cors.SHARED_WITH] = self._access.listed_origin(request)
         await self._admit(route, request)
         if route.is_priority:
             return await self._call(route, request)
@@ -306,10 +320,7 @@ class WebServer:
         try:
             return await handler(request)
         except Denied as denied:
-            headers = {"WWW-Authenticate": 'Bearer realm="watchtower"'} if denied.status == 401 else {}
-            code = {401: "token needed", 403: "not allowed", 503: "not ready"}[denied.status]
-            form = None if self._is_public(request) else self._login.denied(request, denied)
-            return form or error_response(denied.status, code, denied.detail, headers)
+            return self._refusal(request, denied)
         except HttpError as error:
             if error.status == 400 and request.path.startswith(self._base_path + ALERTMANAGER_PATH):
                 return json_response(error.detail, status=400)
@@ -325,12 +336,29 @@ class WebServer:
             log.exception("A request to %s could not be answered.", request.match_info.route.resource)
             return error_response(500, "internal error", "internal error; the log of this peer says why")
 
+    @web.middleware
+    async def _answer_preflight(
+        self, request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
+    ) -> web.StreamResponse:
+        if self._access.cors_origins and cors.is_preflight(request):
+            return cors.preflight(request, self._access.listed_origin(request))
+        return await handler(request)
+
+    def _refusal(self, request: web.Request, denied: Denied) -> web.Response:
+        if denied.is_undecided and request.path == self._base_path + HEALTH_PATH:
+            return unknown_health(request, denied.detail)
+        headers = {"WWW-Authenticate": 'Bearer realm="watchtower"'} if denied.status == 401 else {}
+        code = {401: "token needed", 403: "not allowed", 503: "not ready"}[denied.status]
+        form = None if self._is_public(request) else self._login.denied(request, denied)
+        return form or error_response(denied.status, code, denied.detail, headers)
+
     def _is_public(self, request: web.Request) -> bool:
         return is_public(request.path.removeprefix(self._base_path))
 
     async def _add_headers(self, request: web.Request, response: web.StreamResponse) -> None:
         own = {name: response.headers[name] for name in _ADJUSTABLE if name in response.headers}
         response.headers.update(SECURITY_HEADERS | own)
+        cors.add_headers(request, response)
         if self._is_public(request):
             return
         if response.status == 404:  # a command may have a file with another path than this process serves
@@ -378,7 +406,8 @@ class Listener:
     that has been idle longest is closed, so that clients that send nothing cannot lock others out.
     """
 
-    def __init__(self, host: str, port: int, counters: Counters) -> None:
+    def __init__(self, host: str, port: int, counters: Counters, is_proxy: Callable[[str], bool]) -> None:
+        self._is_proxy = is_proxy
         self._host = host
         self._port = port
         self._counters = counters
@@ -507,7 +536,8 @@ class Listener:
 
     async def _admit(self, client: socket.socket) -> None:
         try:
-            await self._loop.connect_accepted_socket(lambda: _Connection(self, self._server), client)
+            size = PROXY_HEADER_BYTES_MAX if self._is_proxy(client.getpeername()[0]) else HEADER_BYTES_MAX
+            await self._loop.connect_accepted_socket(lambda: _Connection(self, self._server, size), client)
         except OSError:  # the client has already disconnected
             self._arriving -= 1
             client.close()
@@ -525,9 +555,15 @@ class _Connection(web.RequestHandler):
 
     __slots__ = ("_listener",)
 
-    def __init__(self, listener: Listener, server: web.Server) -> None:
+    def __init__(self, listener: Listener, server: web.Server, header_bytes: int) -> None:
         loop = asyncio.get_running_loop()
-        super().__init__(server, loop=loop, access_log=None, keepalive_timeout=IDLE_S)  # type: ignore[arg-type] # None disables the log
+        super().__init__(
+            server,
+            loop=loop,
+            access_log=None,  # type: ignore[arg-type] # None disables the log
+            keepalive_timeout=IDLE_S,
+            max_field_size=header_bytes,
+        )
         self._listener = listener
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -548,7 +584,7 @@ class _Connection(web.RequestHandler):
         """Answer a malformed request without logging it."""
         if status != 400:
             return super().handle_error(request, status, exc, message)
-        detail = "this is no HTTP request, or one of its lines has more than 8190 bytes"
+        detail = f"this is no HTTP request, or one of its lines has more than {HEADER_BYTES_MAX} bytes"
         answer = error_response(400, "bad request", detail, SECURITY_HEADERS)
         answer.force_close()
         return answer

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from pathlib import Path
 from typing import Any
@@ -12,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 from support.cli.commands import asked, refusing_address
 from support.web.status_pages import add_trouble, post, published
-from support.web.world import NOW, READ, WRITE, World, bearer, serving
+from support.web.world import NOW, READ, WRITE, World, ask, bearer
 
 from watchtower.core.model import Level, Matcher, Silence, SilenceKind
 from watchtower.core.posts import POSTS_SINCE, TEXT_MAX, TITLE_MAX
@@ -25,21 +24,13 @@ BEGAN = int(NOW) - 2 * DAY_S
 HOSTILE = '<b id="x">&]]>'
 
 
-def _ask(made: World, path: str, method: str = "GET", **options: Any) -> tuple[int, Any, str]:
-    async def main() -> tuple[int, Any, str]:
-        async with serving(made) as (_, http), http.request(method, path, **options) as answer:
-            return answer.status, answer.headers, await answer.text()
-
-    return asyncio.run(main())
-
-
 def _doc(made: World, path: str = f"{PAGE}/status.json") -> Any:
-    return json.loads(_ask(made, path)[2])
+    return json.loads(ask(made, path)[2])
 
 
 def _post(made: World, text: str, token: str = WRITE, **body: object) -> int:
     path = "/api/v1/status-pages/customers/posts"
-    return _ask(made, path, "POST", json={"text": text, **body}, headers=bearer(token))[0]
+    return ask(made, path, "POST", json={"text": text, **body}, headers=bearer(token))[0]
 
 
 @pytest.mark.parametrize(
@@ -99,12 +90,12 @@ def test_a_gap_in_the_data_is_no_recovery() -> None:
     made.open("internal-0", 1)
     spans = sample_spans({"internal-0": [(Status.DOWN, NOW - 58, NOW)]}, NOW - DAY_S, NOW - 30)
     made.turn(uptime=Uptime(spans, NOW))
-    assert "ended" not in _ask(made, f"{PAGE}/feed.atom")[2]
+    assert "ended" not in ask(made, f"{PAGE}/feed.atom")[2]
     made.close(1)
-    assert "ended" not in _ask(made, f"{PAGE}/feed.atom")[2]
+    assert "ended" not in ask(made, f"{PAGE}/feed.atom")[2]
     spans = sample_spans({"internal-0": [(Status.DOWN, NOW - 58, NOW - 30)]}, NOW - DAY_S, NOW)
     made.turn(uptime=Uptime(spans, NOW))
-    assert "Checkout: outage, ended after 28 s" in _ask(made, f"{PAGE}/feed.atom")[2]
+    assert "Checkout: outage, ended after 28 s" in ask(made, f"{PAGE}/feed.atom")[2]
 
 
 def _with_history(*periods: tuple[Status, int, int]) -> World:
@@ -117,7 +108,7 @@ def _with_history(*periods: tuple[Status, int, int]) -> World:
 
 def _feed(made: World) -> list[tuple[str | None, ...]]:
     """Id, title and text of each entry."""
-    tree = ET.fromstring(_ask(made, f"{PAGE}/feed.atom")[2])  # noqa: S314 - our own output
+    tree = ET.fromstring(ask(made, f"{PAGE}/feed.atom")[2])  # noqa: S314 - our own output
     entries = tree.iterfind("{*}entry")
     return [tuple(one.findtext(f"{{*}}{tag}") for tag in ("id", "title", "content")) for one in entries]
 
@@ -132,7 +123,7 @@ def test_adjoining_periods_are_one_outage() -> None:
     assert [one[:2] for one in _feed(_with_history(*turns))] == [
         (first_id, "Checkout: outage, ended after 110 s")
     ]
-    assert _ask(_with_history(*turns), PAGE)[2].count(", lasted ") == 1
+    assert ask(_with_history(*turns), PAGE)[2].count(", lasted ") == 1
 
 
 @pytest.mark.parametrize(
@@ -173,7 +164,7 @@ def test_outages_are_listed_under_the_posted_incident(
     made = _with_history((Status.DOWN, start, end))
     written = tuple(post(status, status, incident="1", at_wall=BEGAN + at) for status, at in posts.items())
     made.turn(state=replace(made.snap.state, posts=written))
-    (outage,), page, feed = _doc(made)["outages"], _ask(made, PAGE)[2], _feed(made)
+    (outage,), page, feed = _doc(made)["outages"], ask(made, PAGE)[2], _feed(made)
     assert outage["incident"] == ("1" if is_folded else None)
     assert (page.count("Checkout: outage, lasted"), page.count("<article")) == (1, 2 - is_folded)
     assert len(feed) == len(posts) + (not is_folded)
@@ -184,13 +175,13 @@ def test_twenty_services_are_small_and_open_to_everybody() -> None:
     """Also below a base path. An unchanged page is not sent again."""
     made = published(20, {"anonymous_read": False, "base_path": "/wt"})
     add_trouble(made)
-    status, headers, text = _ask(made, f"/wt{PAGE}")
+    status, headers, text = ask(made, f"/wt{PAGE}")
     assert (status, headers["Content-Encoding"]) == (200, "gzip")
     assert int(headers["Content-Length"]) < 50_000
     assert made.snap.uptime.window("internal-2", 90 * DAY_S).percent in text
     assert "X-Watchtower-Peer" not in headers
-    assert _ask(made, f"/wt{PAGE}", headers={"If-None-Match": headers["ETag"]})[0] == 304
-    assert {_ask(made, path)[0] for path in ("/wt/status-pages", "/wt/api/v1/status-pages")} == {401}
+    assert ask(made, f"/wt{PAGE}", headers={"If-None-Match": headers["ETag"]})[0] == 304
+    assert {ask(made, path)[0] for path in ("/wt/status-pages", "/wt/api/v1/status-pages")} == {401}
 
 
 def test_posts_form_incidents() -> None:
@@ -217,20 +208,20 @@ def test_posts_form_incidents() -> None:
 def test_tests_and_drills_spare_customers() -> None:
     """`mail` is the channel of the page."""
     made = published()
-    _ask(made, "/api/v1/channels/test", "POST", headers=bearer(WRITE))
+    ask(made, "/api/v1/channels/test", "POST", headers=bearer(WRITE))
     assert {item.channel for item in made.snap.state.notifications.values()} == {"chat"}
-    assert _ask(made, "/api/v1/drills", "POST", json={"channel": "mail"}, headers=bearer(WRITE))[0] == 409
+    assert ask(made, "/api/v1/drills", "POST", json={"channel": "mail"}, headers=bearer(WRITE))[0] == 409
 
 
 def test_markup_stays_text() -> None:
     """In titles, posts and labels."""
     made = published(1, title=HOSTILE, services=(("internal-0", HOSTILE),))
     _post(made, f'{HOSTILE}\x00\uffff https://me:hunter2@a.test/"{HOSTILE}')
-    text = _ask(made, PAGE)[2]
+    text = ask(made, PAGE)[2]
     assert '<b id="x"' not in text
     assert "hunter2" not in text
     for path in (f"{PAGE}/feed.atom", f"{PAGE}/badge.svg", "/badge/internal-0/status.svg"):
-        tree = ET.fromstring(_ask(made, path, params={"label": HOSTILE})[2])  # noqa: S314 - our own output
+        tree = ET.fromstring(ask(made, path, params={"label": HOSTILE})[2])  # noqa: S314 - our own output
         assert HOSTILE in "".join(tree.itertext())
 
 
@@ -242,11 +233,11 @@ def test_badges() -> None:
     assert _doc(made, f"{PAGE}/badge/api/status.json") == expected
     assert _doc(made, "/badge/internal-2/status.json?label=API") == expected
     for path in (f"{PAGE}/badge/api/uptime.svg", "/badge/internal-2/uptime.svg?window=90d"):
-        _, headers, text = _ask(made, path)
+        _, headers, text = ask(made, path)
         assert made.snap.uptime.window("internal-2", 90 * DAY_S).percent in text
         assert headers["Cross-Origin-Resource-Policy"] == "cross-origin"
     assert _doc(made, "/badge/internal-2/latency.json")["message"] == "no data"
-    assert _ask(made, "/badge/internal-2/uptime.svg?window=91d")[0] == 400
+    assert ask(made, "/badge/internal-2/uptime.svg?window=91d")[0] == 400
 
 
 def test_an_export_replaces_only_its_own_files(tmp_path: Path) -> None:
@@ -280,7 +271,7 @@ def test_posts_are_listed_and_deleted() -> None:
     )
     assert "A cache has failed" in deleted.stdout
     assert "1 open incident" in listed.stdout
-    assert "A cache has failed" not in listed.stdout + _ask(made, PAGE)[2]
+    assert "A cache has failed" not in listed.stdout + ask(made, PAGE)[2]
 
 
 def test_no_post_enters_the_log_during_an_upgrade() -> None:
@@ -294,7 +285,7 @@ def test_no_post_enters_the_log_during_an_upgrade() -> None:
 def test_the_longest_post_fits_in_any_script(prefix: str, encoding: str) -> None:
     """This ideograph takes 12 bytes in both encodings."""
     made, body = published(), {"text": "\U00020bb7" * TEXT_MAX, "title": "\U00020bb7" * TITLE_MAX}
-    _ask(made, f"{prefix}/status-pages/customers/posts", "POST", headers=bearer(WRITE), **{encoding: body})
+    ask(made, f"{prefix}/status-pages/customers/posts", "POST", headers=bearer(WRITE), **{encoding: body})
     assert [post.text for post in made.snap.state.posts or ()] == [body["text"]]
 
 

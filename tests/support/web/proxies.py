@@ -18,9 +18,14 @@ DEBIAN_DEFAULTS = (
 )
 
 
-def blocks(language: str) -> list[str]:
+def blocks(language: str, manual: Path = MANUAL) -> list[str]:
     """What the manual shows in this language."""
-    return re.findall(rf"```{language}\n(.*?)```", MANUAL.read_text(), re.DOTALL)
+    return re.findall(rf"```{language}\n(.*?)```", manual.read_text(), re.DOTALL)
+
+
+def with_locations(lines: str) -> str:
+    """The configuration of nginx with `lines` in the place of its `location /`."""
+    return re.sub(r"  location / \{.*?\}\n", lambda _: lines, blocks("nginx")[0], flags=re.DOTALL)
 
 
 def localized(text: str, folder: Path, ports: Sequence[int]) -> str:
@@ -43,6 +48,13 @@ def documented_proxy(program: str, folder: Path, ports: Sequence[int]) -> Iterat
         with nginx(folder, text, 1) as ((port,), _):
             yield f"https://127.0.0.1:{port}"
         return
+    with haproxy(folder, text) as url:
+        yield url
+
+
+@contextmanager
+def haproxy(folder: Path, text: str) -> Iterator[str]:
+    """The URL of HAProxy with a `localized` configuration."""
     port, config = free_port(), folder / "haproxy.cfg"
     config.write_text(DEBIAN_DEFAULTS + text.replace("{0}", f"127.0.0.1:{port}"))
     # Without -n it reserves memory for as many connections as the limit of open files allows.

@@ -463,3 +463,13 @@ async def eventually(holds: Callable[[], bool], within_s: float = 30.0) -> None:
     async with asyncio.timeout(within_s):
         while not holds():  # noqa: ASYNC110 - a condition of any kind has no event
             await asyncio.sleep(0.01)  # noqa: TID251 - paces the look at a condition with a deadline
+
+
+def ask(made: World, path: str, method: str = "GET", **options: Any) -> tuple[int, Any, str]:
+    """Status, headers and body of one request to a new server."""
+
+    async def main() -> tuple[int, Any, str]:
+        async with serving(made) as (_, http), http.request(method, path, **options) as answer:
+            return answer.status, answer.headers, await answer.text()
+
+    return asyncio.run(main())

@@ -471,10 +471,8 @@ def judge_peer(peer: str, votes: Verdict, state: State, view: View, now: Instant
     verdict = _peer_verdict(peer, votes, state, view, now)
     if verdict.level in (None, Level.UP):
         return verdict
-    if not view.has_quorum:
-        return replace(verdict, level=None, reason="no quorum")
-    if quorum.is_resuming(view, now):
-        return replace(verdict, level=None, reason=quorum.RESUMING)
+    if not view.has_quorum or quorum.is_resuming(view, now):
+        return replace(verdict, level=None, reason=quorum.waiting_reason(view, now))
     return verdict
 
 
@@ -612,7 +610,7 @@ def _cluster_verdict(
     if split is not None:
         return split
     if quorum.is_resuming(view, now):
-        return Verdict(level=None, reason=quorum.RESUMING)
+        return Verdict(level=None, reason=quorum.waiting_reason(view, now))
     voters = settings.cluster.voter_names
     unhealthy = [name for name in voters if distrusts_probes(state.row(name).unhealthy_reason)]
     problem = state.row(unhealthy[0]).unhealthy_reason if unhealthy else ""

@@ -31,6 +31,7 @@ from watchtower.core.view import STILL_S, View
 _NONE: Final = dict.fromkeys(Opinion, 0)
 FRESH_S: Final = 15.0
 CLOCK_OFFSET_MAX_S: Final = 5.0
+NO_QUORUM: Final = "no quorum"
 RESUMING: Final = "quorum has just returned, waiting for reports"
 
 
@@ -184,6 +185,14 @@ def is_resuming(view: View, now: Instant) -> bool:
     """True while reports may date from a loss of quorum, or none has arrived since."""
     last_boot = max(view.reported_boot.values(), default=view.started_boot)
     return now.boot - view.resumed_boot < FRESH_S or now.boot - last_boot > STILL_S
+
+
+def waiting_reason(view: View, now: Instant) -> str:
+    """Why there is no verdict while `is_resuming`. The loss of a quorum begins with missing reports too."""
+    if not view.has_quorum:
+        return NO_QUORUM
+    has_returned = now.boot - max(view.resumed_boot, view.alone_boot) < FRESH_S
+    return RESUMING if has_returned else "no peer has reported lately"
 
 
 def joined_s(peer: str, view: View, now: Instant) -> float:

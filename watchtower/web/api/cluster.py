@@ -18,7 +18,7 @@ from watchtower.core.model import COMMAND_VERSION, State
 from watchtower.core.status import Snapshot
 from watchtower.core.uplinks import Uplinks
 from watchtower.core.values import parse_duration
-from watchtower.core.verdicts.quorum import FRESH_S, ineligible
+from watchtower.core.verdicts.quorum import FRESH_S, Ineligible, ineligible
 from watchtower.errors import HistoryError
 from watchtower.uplinks import read_uplinks
 from watchtower.web.auth import Scope
@@ -112,7 +112,8 @@ class ClusterDoc(Struct, frozen=True, kw_only=True):
 
     `members` are those of the ledger, `counted` those of Raft, `file_peers` those of the configuration.
     `gate`: the command version in force. `quarantine`: why this peer must not vote. `trouble`: what is wrong
-    with its disk now, `findings`: what was wrong at startup.
+    with its disk now, `findings`: what was wrong at startup. `can_write`: it has a leader and links to a
+    majority; `quorum`: they also make progress.
     """
 
     cluster: str
@@ -120,6 +121,7 @@ class ClusterDoc(Struct, frozen=True, kw_only=True):
     role: str
     leader: str | None
     quorum: bool
+    can_write: bool
     term: int
     index: int
     entries: int
@@ -293,8 +295,15 @@ class ClusterApi(Resource):
 
 def ineligibility(snap: Snapshot) -> dict[str, str]:
     """For each peer, why its votes do not count now; "" if they do."""
+    # A last report stays fresh for some seconds, in which dead peers would look like a majority.
+    cluster = snap.cluster
+    gone = (
+        {}
+        if cluster.is_linked
+        else {peer: Ineligible.SILENT for peer, is_up in cluster.links.items() if not is_up}
+    )
     return {
-        peer: str(ineligible(snap.state, peer, snap.view, snap.now) or "")
+        peer: str(ineligible(snap.state, peer, snap.view, snap.now) or gone.get(peer) or "")
         for peer in snap.settings.cluster.peer_names
     }
 
@@ -374,7 +383,8 @@ def cluster_doc(snap: Snapshot) -> ClusterDoc:
         peer=snap.settings.me,
         role=cluster.role,
         leader=cluster.leader or None,
-        quorum=cluster.can_write,
+        quorum=cluster.has_quorum,
+        can_write=cluster.can_write,
         term=cluster.term,
         index=cluster.applied_index,
         entries=state.entries,

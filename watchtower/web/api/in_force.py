@@ -53,7 +53,7 @@ class InForceApi(Resource):
         return replace(
             outline_of(snap.settings),
             revision=snap.revision.number,
-            quorum=snap.cluster.can_write,
+            quorum=snap.cluster.has_quorum,
             is_ping_key=key is not None and given.isascii() and hmac.compare_digest(given, key_hash(key)),
         )
 

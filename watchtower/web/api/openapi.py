@@ -170,7 +170,9 @@ def _responses(one: Route, schemas: _Schemas) -> _Json:
         if status not in answers:
             description = _ERRORS.get(status, description)
         elif status not in (204, 304):
-            content |= _content(one.answer, schemas)
+            for media, body in _content(one.answer, schemas).items():
+                error = content.get(media)
+                content[media] = {"schema": {"anyOf": [body["schema"], error["schema"]]}} if error else body
         responses[str(status)] = {"description": description, **({"content": content} if content else {})}
     return responses
 

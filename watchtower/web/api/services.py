@@ -27,6 +27,7 @@ from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Figures, HistoryReader, Snapshot
 from watchtower.core.targets import HeartbeatTarget, Target
 from watchtower.core.verdicts.evaluate import vote_of
+from watchtower.core.verdicts.quorum import NO_QUORUM
 from watchtower.core.verdicts.route53 import reading_of
 from watchtower.core.view import HeldVerdict
 from watchtower.errors import HistoryError
@@ -362,7 +363,7 @@ def service_docs(snap: Snapshot, known: DocumentList[str, ServiceDoc]) -> list[S
     state, services, reasons = snap.state, snap.settings.services, ineligibility(snap)
     # Everything that `_service_doc` reads must be in `context` or in `inputs`.
     defaults = [(peer, row.default, row.unhealthy_reason) for peer, row in state.peers.items()]
-    context = (services, reasons, defaults, round(snap.now.wall - snap.now.boot))
+    context = (services, reasons, defaults, snap.cluster.is_quorum_lost, round(snap.now.wall - snap.now.boot))
     rows = list(map(state.services.get, services))
     inputs = zip(
         map(_SHOWN_OF_VERDICT, map(snap.view.held_verdicts.get, services, repeat(NO_VERDICT))),
@@ -426,7 +427,8 @@ def service_named(text: str, settings: Settings, also: Iterable[str] = ()) -> tu
 
     `also` are valid names that are not, or no longer, in the configuration.
     """
-    names = {**dict.fromkeys(also, ""), **{name: one.title for name, one in settings.services.items()}}
+    services = settings.services | settings.paused_services
+    names = {**dict.fromkeys(also, ""), **{name: one.title for name, one in services.items()}}
     if not text or text in names:
         return text, ""
     lowered = text.casefold()
@@ -452,6 +454,8 @@ def _service_doc(
     row = snap.state.service(service.name)
     # A heartbeat is not probed, so it has no votes.
     voters = () if isinstance(service.target, HeartbeatTarget) else service.voters
+    # The last votes count for some seconds more, but their peers may be dead.
+    is_lost = snap.cluster.is_quorum_lost
     return ServiceDoc(
         name=service.name,
         title=service.shown_as,
@@ -460,8 +464,8 @@ def _service_doc(
         instance=old.instance if old else service.target.instance(),  # parsing a URL is slow
         labels=dict(service.labels),
         verdict=held.level,
-        reason=held.verdict.reason,
-        undecided=held.verdict.level is None,
+        reason=NO_QUORUM if is_lost else held.verdict.reason,
+        undecided=is_lost or held.verdict.level is None,
         since=to_datetime(_since_wall(snap, service.name, held)),
         votes=[_vote_doc(snap, peer, service.name, reasons.get(peer, "config")) for peer in voters],
         incident=row.incident if row.open else None,

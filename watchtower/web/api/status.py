@@ -4,27 +4,30 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
 from typing import Final
 
 import msgspec
 from aiohttp import web
 from msgspec import Struct
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from watchtower.core import matching, selfcheck
 from watchtower.core.alerting import delivery
 from watchtower.core.alerting.delivery import Waiting
+from watchtower.core.alerts import ALERT_PREFIX
+from watchtower.core.filters import Filter, Filters
 from watchtower.core.formatting import duration, listed, plural, shown_key, utc
-from watchtower.core.model import Level, Matcher, MuteReason
+from watchtower.core.model import Level, MuteReason
 from watchtower.core.selfcheck import nobody_reached
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Settings
 from watchtower.core.status import Snapshot
+from watchtower.core.verdicts.quorum import NO_QUORUM
 from watchtower.web.api.cluster import PeerDoc, alerter_of, peer_docs
 from watchtower.web.api.incidents import IncidentDoc, open_incident_docs
 from watchtower.web.api.notifications import title_of
-from watchtower.web.api.services import NO_VERDICT, ServiceDoc, service_docs, service_named
+from watchtower.web.api.services import NO_VERDICT, ServiceDoc, service_docs
 from watchtower.web.auth import Scope
 from watchtower.web.caching import DocumentList, PolledBody
 from watchtower.web.routes import JSON, BadQuery, Param, large_response, route
@@ -32,7 +35,7 @@ from watchtower.web.routes import JSON, BadQuery, Param, large_response, route
 REBUILD_S: Final = 0.25
 STALE_S: Final = 1.0
 SHOWN_MAX: Final = 5
-_MATCH: Final = Param("match", "Only services that match all of these.", list[str], ["level!=up"])
+MATCH: Final = Param("match", "Only services that match all of these.", list[str], ["level!=up"])
 
 
 class Alarm(Struct, frozen=True, kw_only=True):
@@ -118,9 +121,10 @@ class StatusAnswer(StatusDoc, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ServiceList(Struct, frozen=True, omit_defaults=True):
-    """Services. `hint` explains a filter that names nothing known."""
+    """Services; without `quorum`, as last known. `hint` explains a filter that names nothing known."""
 
     services: list[ServiceDoc]
+    quorum: bool
     hint: str = ""
 
 
@@ -130,13 +134,14 @@ class StatusApi:
     def __init__(self, cache: StatusCache) -> None:
         self._cache = cache
 
-    @route("GET", "/api/v1/status", Scope.READ, StatusAnswer, query=(_MATCH,), also=(304,))
+    @route("GET", "/api/v1/status", Scope.READ, StatusAnswer, query=(MATCH,), also=(304,))
     async def status(self, request: web.Request) -> web.Response:
         """The cluster, its peers, services and open incidents, with `at`, `index` and `knowledge_age_s`."""
-        if wanted := request.query.getall("match", []):
+        if texts := request.query.getall(MATCH.name, []):
             snap = self._cache.refresh()
-            found = _filter_services(self._cache.doc.services, wanted, snap.settings)
-            answer = StatusAnswer(**asdict(freshness(snap)) | asdict(self._cache.doc) | asdict(found))
+            wanted = self._cache.filter(texts, snap.settings)
+            doc = _narrowed(self._cache.doc, wanted, snap)
+            answer = StatusAnswer(**asdict(freshness(snap)), **asdict(doc), hint=_hint(request, wanted))
             return large_response(msgspec.json.encode(answer), JSON)
         body = self._cache.body()
         headers = {"ETag": self._cache.etag, "Cache-Control": "no-cache"}
@@ -144,17 +149,13 @@ class StatusApi:
             return web.Response(status=304, headers=headers)
         return body.response(request, JSON, headers)
 
-    @route("GET", "/api/v1/services", Scope.READ, query=(_MATCH,))
+    @route("GET", "/api/v1/services", Scope.READ, query=(MATCH,))
     async def services(self, request: web.Request) -> ServiceList:
         """All services, as in the status."""
         snap = self._cache.refresh()
-        services = self._cache.doc.services
-        if wanted := request.query.getall("match", []):
-            return _filter_services(services, wanted, snap.settings)
-        if request.query:
-            key = shown_key(next(iter(request.query)))
-            return ServiceList(services, f"`{key}` is no parameter here; write match={key}=...")
-        return ServiceList(services)
+        wanted = self._cache.filter(request.query.getall(MATCH.name, []), snap.settings)
+        doc = _narrowed(self._cache.doc, wanted, snap) if request.query else self._cache.doc
+        return ServiceList(doc.services, doc.quorum, _hint(request, wanted))
 
 
 class StatusCache:
@@ -168,6 +169,7 @@ class StatusCache:
         self._services = DocumentList[str, ServiceDoc]()
         self._incidents = DocumentList[int, IncidentDoc]()
         self._body: PolledBody | None = None
+        self._filters: Filters | None = None
         self.etag = ""
         self.doc: StatusDoc
 
@@ -176,6 +178,15 @@ class StatusCache:
         snap = self._snapshot()
         self._update(snap)
         return snap
+
+    def filter(self, texts: Iterable[str], settings: Settings) -> Filter:
+        """What these matchers select. Raises BadQuery."""
+        if self._filters is None or self._filters.settings is not settings:
+            self._filters = Filters(settings)
+        try:
+            return self._filters.read(tuple(texts))
+        except matching.NoMatcher as error:
+            raise BadQuery(str(error)) from None
 
     def _update(self, snap: Snapshot) -> None:
         age_s = snap.now.boot - self._built_boot
@@ -215,7 +226,7 @@ def status_doc(
     cluster, state = snap.cluster, snap.state
     services = service_docs(snap, known_services or DocumentList())
     incidents = open_incident_docs(snap, known_incidents or DocumentList())
-    whole = snap.view.held_verdicts.get(CLUSTER_SUBJECT, NO_VERDICT)
+    level, reason = _cluster_verdict(snap)
     return StatusDoc(
         cluster=snap.settings.cluster.name,
         peer=snap.settings.me,
@@ -229,8 +240,8 @@ def status_doc(
         ready=not snap.ready_reason,
         ready_reason=snap.ready_reason,
         doubt=snap.unhealthy_reason,
-        cluster_verdict=whole.level,
-        cluster_reason=whole.verdict.reason,
+        cluster_verdict=level,
+        cluster_reason=reason,
         config=ConfigDoc(
             in_force=state.config.hash,
             mine=snap.settings.reported_hash(snap.state.gate),
@@ -247,6 +258,14 @@ def status_doc(
         paused=list(snap.settings.paused),
         incidents=incidents,
     )
+
+
+def _cluster_verdict(snap: Snapshot) -> tuple[Level, str]:
+    """A verdict is held for a while, but a cluster without a quorum is not up for a moment longer."""
+    held = snap.view.held_verdicts.get(CLUSTER_SUBJECT, NO_VERDICT)
+    if not snap.cluster.has_quorum and held.level in (Level.UP, Level.UNKNOWN):
+        return Level.UNKNOWN, ": ".join(filter(None, (NO_QUORUM, snap.cluster.stall_reason)))
+    return held.level, held.verdict.reason
 
 
 def freshness(snap: Snapshot) -> Freshness:
@@ -300,42 +319,50 @@ def _not_modified(request: web.Request, etag: str) -> bool:
 # Filters
 
 
-def _filter_services(docs: Iterable[ServiceDoc], wanted: Iterable[str], settings: Settings) -> ServiceList:
-    """The services that match all of `wanted`, written as for silences. Raises BadQuery.
+def _narrowed(doc: StatusDoc, wanted: Filter, snap: Snapshot) -> StatusDoc:
+    """The part of the status that a filter selects.
 
-    An unknown name gets a hint, because an empty list alone would suggest that nothing is wrong.
+    The summary counts each level, so `level` does not narrow it: `watchtower status` of earlier releases asks
+    for `level!=up`, and takes a summary without services for a cluster that monitors nothing.
     """
-    known = {**matching.known(settings), "level": {level.value for level in Level}}
-    matchers: list[Matcher] = []
-    hints: list[str] = []
-    for text in wanted:
-        made, hint = _matchers(text, known, settings)
-        matchers += made
-        hints += [hint] if hint else []
-    # The level mostly rules out all but a few services, and takes no lookup of labels.
-    of_level = [one for one in matchers if one.label == "level"]
-    levels = {level for level in Level if matching.fits(of_level, {"level": level.value})}
-    found = [doc for doc in docs if doc.verdict in levels and matching.fits(matchers, _facts(doc, settings))]
-    return ServiceList(found, "; ".join(hints))
+    names = frozenset(wanted.names)
+    services = [one for one in doc.services if one.name in names]
+    shown = {one.name: one for one in services if one.verdict in wanted.levels}
+    counted, incidents = [], []
+    for one in doc.incidents:
+        stays = _is_about_monitoring(one.service, snap.settings)
+        if stays or one.service in names or _is_wanted_alert(one, wanted, snap):
+            counted.append(one)
+            if stays or one.service in shown or one.level in wanted.levels:
+                incidents.append(one)
+    return replace(
+        doc,
+        summary=_summary(services, counted),
+        services=list(shown.values()),
+        paused=[name for name in doc.paused if name in names],
+        incidents=incidents,
+    )
 
 
-def _matchers(text: str, known: matching.Known, settings: Settings) -> tuple[tuple[Matcher, ...], str]:
-    label, equals, value = text.partition("=")
-    if not label or not equals:
-        raise BadQuery("match is label=value, as in ?match=team=shop")
-    if label in ("service", "service!"):
-        value = service_named(value, settings, known["service"])[0]
-    try:
-        return matching.read_text(f"{label}={value}", known), ""
-    except matching.NoMatcher as error:
-        is_not = label.endswith("!")
-        return (Matcher(label=label.removesuffix("!"), patterns=(value,), is_not=is_not),), str(error)
+def _is_about_monitoring(subject: str, settings: Settings) -> bool:
+    if subject.startswith(ALERT_PREFIX):
+        return False
+    return subject.startswith(PEER_PREFIX) or settings.service_called(subject) is None
 
 
-def _facts(doc: ServiceDoc, settings: Settings) -> Mapping[str, str]:
-    service = settings.services.get(doc.name)
-    # The document may be a quarter of a second older than the settings.
-    return matching.facts(doc.name, doc.verdict, service.severity, settings) if service else doc.labels
+def _is_wanted_alert(doc: IncidentDoc, wanted: Filter, snap: Snapshot) -> bool:
+    incident = snap.state.incidents.get(doc.number)
+    if incident is None or not incident.alert:
+        return False
+    facts = matching.facts(doc.service, doc.level, doc.severity, snap.settings, incident.alert)
+    return matching.fits(wanted.matchers, facts)
+
+
+def _hint(request: web.Request, wanted: Filter) -> str:
+    """What seems mistyped. An empty list alone would suggest that nothing is wrong."""
+    key = next((shown_key(key) for key in request.query if key != MATCH.name), "")
+    stray = key and f"`{key}` is no parameter here; write match={key}=..."
+    return "; ".join(filter(None, ("" if wanted.is_for_alerts else wanted.hint, stray)))
 
 
 # Alarms

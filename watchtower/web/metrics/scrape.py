@@ -85,8 +85,9 @@ class Metrics:
         ]
 
     def _shared(self, snap: Snapshot) -> list[bytes]:
+        verdicts = {} if snap.cluster.is_quorum_lost else snap.view.held_verdicts
         return [
-            *self._verdicts.render(snap.settings, snap.view.held_verdicts.get),
+            *self._verdicts.render(snap.settings, verdicts.get),
             *self._objectives.render(
                 snap.settings, lambda name: snap.uptime.budget(snap.settings.services[name])
             ),

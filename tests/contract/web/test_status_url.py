@@ -1,0 +1,163 @@
+"""The status for programs: `/api/v1/health`, filters, and what a peer without a majority says."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+from support.web.world import READ, World, ask, bearer, http_service, world
+
+from watchtower.core.access_rules import Knowledge
+from watchtower.core.model import Level, Opinion, Verdict
+from watchtower.core.status import Stall
+from watchtower.web import auth, server
+
+HEALTH = "/api/v1/health"
+
+
+def _world(**http: Any) -> World:
+    """`db` and the peer c are down, and `blog` is paused."""
+    made = world(
+        http_service("shop", title="Shop, EU", group="web", formerly=("store",), labels=(("team", "sales"),)),
+        http_service("db", group="data"),
+        **http,
+    )
+    blog = http_service("blog", group="web", labels=(("team", "press"),))
+    made.turn(settings=replace(made.snap.settings, paused=("blog",), paused_services={"blog": blog}))
+    for number, name in enumerate(("db", "peer/c"), 1):
+        made.judge(name, Level.DOWN, "2 of 3 peers see it down", down=2)
+        made.open(name, number)
+    return made
+
+
+def _codes(made: World, query: str, **options: Any) -> tuple[int, ...]:
+    """By default, and for a load balancer."""
+    return tuple(ask(made, f"{HEALTH}?{query}{more}", **options)[0] for more in ("", "&unknown=200"))
+
+
+def _doc(made: World, path: str) -> Any:
+    return json.loads(ask(made, path)[2])
+
+
+@pytest.mark.parametrize(
+    ("codes", "queries"),
+    [
+        ((200, 200), ["service=shop", "service=store", "service=shop, eu", "group=web", "service=shop,blog"]),
+        ((200, 200), ["match=group!=data", "match=service=*,!db", "group=web&match=service!=test-*"]),
+        ((503, 503), ["", "service=db,blog", "service=db,shp", "service=shop&service=db", "service=peer/*"]),
+        ((503, 200), ["service=blog", "match=team=press"]),
+        ((404, 404), ["service=shp", "service=shop,dbb", "service=shop,dbb-*", "service=", "service=blog,x"]),
+        ((404, 404), ["group=web&match=taem!=x", "group=web&service=db", "group=web&match=level=down"]),
+        ((400, 400), ["servce=shop", "match=shop", "service=shop&unknown=ok"]),
+    ],
+)
+def test_filters(codes: tuple[int, int], queries: list[str]) -> None:
+    """A mistake is never 200, and never hides an outage."""
+    assert {query: _codes(_world(), query) for query in queries} == dict.fromkeys(queries, codes)
+
+
+@pytest.mark.parametrize(
+    ("name", "level", "ups", "codes"),
+    [
+        ("shop", Level.DEGRADED, 0, (200, 200)),
+        ("shop", Level.PARTIAL, 2, (200, 200)),
+        ("shop", Level.PARTIAL, 0, (503, 200)),
+        ("shop", None, 1, (503, 200)),
+        ("db", None, 0, (503, 503)),
+        ("db", Level.PARTIAL, 1, (503, 503)),
+    ],
+)
+def test_verdicts(name: str, level: Level | None, ups: int, codes: tuple[int, int]) -> None:
+    """A held `up` is unknown, and missing votes do not end an outage."""
+    made = _world()
+    verdict = Verdict(level=level, reason="", counts={Opinion.UP: ups})
+    made.held_verdicts[name] = replace(made.held_verdicts[name], verdict=verdict)
+    assert _codes(made, f"service={name}") == _codes(made, f"service={name}", method="HEAD") == codes
+
+
+def test_the_body_says_why() -> None:
+    """It is not to be cached."""
+    _, headers, body = ask(_world(), HEALTH)
+    reason = "2 of 3 peers see it down"
+    assert headers["Cache-Control"] == "no-store"
+    assert json.loads(body) == {
+        "status": "down",
+        "reason": f"db is down: {reason}",
+        "counts": {"down": 1, "up": 1, "paused": 1},
+        "problems": [{"service": "db", "status": "down", "reason": reason, "incident": 1, "muted": None}],
+    }
+
+
+def test_without_a_quorum_an_outage_stands_only_while_this_peer_sees_it() -> None:
+    """An election changes nothing, and this peer's own probe confirms nothing."""
+    made = _world()
+    made.turn(cluster=replace(made.snap.cluster, leader=""))
+    assert (_codes(made, "service=shop"), _codes(made, "service=db")) == ((200, 200), (503, 503))
+    made.lose_quorum()
+    for name in ("shop", "db"):
+        made.result(name, opinion=Opinion.DOWN)
+    assert (_codes(made, "service=shop"), _codes(made, "service=db")) == ((503, 200), (503, 503))
+    for result in ({"opinion": Opinion.DOWN, "at_wall": 1.0}, {"opinion": Opinion.UP}):
+        made.result("db", **result)
+        assert _codes(made, "service=db") == (503, 200)
+
+
+@pytest.mark.parametrize("knowledge", [Knowledge.CHANGING, Knowledge.NO_LEDGER])
+def test_a_busy_or_starting_peer_reports_no_outage(
+    knowledge: Knowledge, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Elsewhere it answers 503 or 401."""
+    monkeypatch.setattr(auth, "RULES_WITHIN_S", 0.0)
+    monkeypatch.setattr(server, "REQUESTS_MAX", 0)
+    made = _world(anonymous_read=False)
+    assert _codes(made, "service=shop") == (401, 401)
+    assert _codes(made, "service=shop", headers=bearer(READ)) == (200, 200)
+    control = dataclasses.replace(made.control(), knowledge=lambda: knowledge)
+    monkeypatch.setattr(made, "control", lambda: control)
+    assert _codes(made, "service=db", headers=bearer(READ)) == (503, 200)
+
+
+@pytest.mark.parametrize("other", ["blog", "shp", "", "store", ",".join(f"s{n}" for n in range(30))])
+def test_another_name_in_a_list_hides_no_outage(other: str) -> None:
+    """Whether that service is paused, renamed or unknown."""
+    doc = _doc(_world(), f"/api/v1/services?match=service=db,{other}&match=level=down")
+    assert [one["name"] for one in doc["services"]] == ["db"]
+    assert ("hint" in doc) is (other not in ("blog", "store"))
+
+
+@pytest.mark.parametrize(
+    ("match", "counts", "incidents", "paused"),
+    [
+        ("group=web", (1, 0, 1), {"peer/c"}, ["blog"]),
+        ("group=data", (1, 1, 2), {"db", "peer/c"}, []),
+        ("level!=up", (2, 1, 2), {"db", "peer/c"}, ["blog"]),
+    ],
+)
+def test_a_filter_narrows_the_status(
+    match: str, counts: tuple[int, ...], incidents: set[str], paused: list[str]
+) -> None:
+    """Incidents about monitoring stay. `watchtower status` needs the total beside `level!=up`."""
+    doc = _doc(_world(), f"/api/v1/status?match={match}")
+    assert tuple(doc["summary"][key] for key in ("services", "down", "incidents_open")) == counts
+    assert ({one["service"] for one in doc["incidents"]}, doc["paused"]) == (incidents, paused)
+
+
+@pytest.mark.parametrize(
+    "loss", [{"links": {"b": False, "c": False}}, {"stall": Stall(reason="slow", for_s=20)}]
+)
+def test_no_answer_claims_a_lost_majority(loss: dict[str, Any]) -> None:
+    """From the first moment, while the last votes are still fresh."""
+    made = _world()
+    made.judge("cluster", Level.UP, "the cluster can judge every service")
+    made.turn(cluster=replace(made.snap.cluster, **loss))
+    for path in ("status", "services", "cluster", "config/outline"):
+        assert _doc(made, f"/api/v1/{path}")["quorum"] is False
+    doc = _doc(made, "/api/v1/status")
+    assert (doc["cluster_verdict"], doc["cluster_reason"][:9]) == ("unknown", "no quorum")
+    assert {(one["undecided"], one["reason"]) for one in doc["services"]} == {(True, "no quorum")}
+    assert not any(peer["eligible"] for peer in doc["peers"] if peer["link"] is False)
+    assert 'watchtower_service_verdict{service="shop",verdict="unknown"} 1' in ask(made, "/metrics")[2]
+    assert _codes(made, "service=shop") == (503, 200)
