@@ -117,7 +117,11 @@ def test_customers_get_posts_once_and_nothing_internal(tmp_path: Path, mode: str
         wait_for(lambda: is_shown("Checkout: outage", "API: outage", path=f"{PAGE}/feed.atom"), 60, "outages")
         _run(cluster, "statuspage", "post", "customers", "Checkout is slow, we are on it")
         wait_for(lambda: is_shown("we are on it") and is_delivered(2), 60, "the post everywhere")
+        (first,) = json.loads(_run(cluster, "statuspage", "list", "--json"))["posts"]
+        _run(cluster, "statuspage", "edit", "customers", first["id"], "--affects", "planted-shop")
+        wait_for(lambda: is_shown("Affected: Checkout", "(edited"), 60, "the edit everywhere")
         texts = _public(cluster, last)
+        assert "Affected: Checkout" in texts["index.html"]
         for name in ("index.html", PAGE, "feed.atom", "badge/checkout/status.svg"):
             assert "Checkout: outage" in texts[name]
         assert "aintenance: API" in texts["feed.atom"]

@@ -24,7 +24,8 @@ map $cookie_session $member_of { jane "staff,on-call"; joe staff; default ""; }
 server {
   listen {1};
   location = /oauth2/auth {
-    add_header X-Auth-Request-Email $cookie_session always; add_header X-Auth-Request-Groups $member_of always;
+    add_header X-Auth-Request-Email $cookie_session always;
+    add_header X-Auth-Request-Groups $member_of always;
     if ($cookie_session) { return 202; }
     return 401;
   }

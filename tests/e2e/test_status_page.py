@@ -96,8 +96,18 @@ def test_an_operator_posts_with_the_form() -> None:
             assert await violations(tab) == []
             assert "Checkout is slow" in await (await http.get("/status/customers")).text()
             assert [item.channel for item in made.snap.state.notifications.values()] == ["mail"]
-            await tab.evaluate("document.querySelector('.ledger button').click()")
-            await tab.wait("!document.querySelector('.ledger')", 60)
+            for action, question, tick, result in (
+                ("edit", "Edit the post", "[value=login]", "Degraded: Login"),
+                ("delete", "Delete this post?", "h1", "New incident"),
+            ):
+                await tab.evaluate(f"document.querySelector('.posts [href$={action}]').click()")
+                await _shows(tab, question)
+                assert await violations(tab) == []
+                assert len(made.snap.state.posts) == 1
+                await tab.evaluate(
+                    f"document.querySelectorAll('{tick}, main button').forEach(one => one.click())"
+                )
+                await _shows(tab, result)
             assert made.snap.state.posts == ()
 
     asyncio.run(main())

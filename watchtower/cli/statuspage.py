@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 from urllib.parse import quote
 
 import click
@@ -18,12 +18,27 @@ from watchtower.cli.client import (
     client_options,
 )
 from watchtower.cli.groups import Group
+from watchtower.cli.options import confirm
 from watchtower.cli.output import fail, print_json, print_table, time_text
-from watchtower.core.formatting import clean, duration, plural
+from watchtower.core.formatting import clean, duration, listed, plural
 from watchtower.core.post_text import clean_line
-from watchtower.core.posts import TEXT_MAX, TITLE_MAX, PostStatus
+from watchtower.core.posts import TEXT_MAX, TITLE_MAX, Impact, PostStatus
 from watchtower.web.statuspage import render
 from watchtower.web.statuspage.document import PublicPage, PublicStatus
+
+_STATUSES: Final = click.Choice([status.value for status in PostStatus], case_sensitive=False)
+_affects_option = click.option(
+    "--affects",
+    "affected",
+    multiple=True,
+    metavar="ROW",
+    help='An affected row; repeat it for more, "" for none.  [default: unchanged]',
+)
+_impact_option = click.option(
+    "--impact",
+    type=click.Choice([impact.value for impact in Impact], case_sensitive=False),
+    help="What those rows show until it is resolved.  [default: unchanged, at first degraded]",
+)
 
 
 @click.group(cls=Group, default="list")
@@ -36,11 +51,13 @@ def statuspage() -> None:
 @click.argument("text")
 @click.option(
     "--status",
-    type=click.Choice([status.value for status in PostStatus], case_sensitive=False),
+    type=_STATUSES,
     help="A notice is an announcement without an incident.  [default: unchanged, at first investigating]",
 )
 @click.option("--title", default="", help="Heading of the incident.  [default: its first line]")
 @click.option("--incident", default="", metavar="ID|new", help="Incident to update.  [default: the open one]")
+@_affects_option
+@_impact_option
 @click.option("--notify/--no-notify", default=True, help="Send it to the page's channels.  [default: yes]")
 @author_option
 @client_options
@@ -49,21 +66,44 @@ def post(*, page: str, client: Client, as_json: bool, **body: Any) -> None:
 
     It updates the open incident, or opens one. Needs a token of scope write.
     """
-    if not 1 <= len(body["text"]) <= TEXT_MAX or len(body["title"]) > TITLE_MAX:
-        raise click.UsageError(f"a post has 1 to {TEXT_MAX} characters, its title at most {TITLE_MAX}")
-    doc = client.write(_posts_path(page), body)
+    doc = client.write(_posts_path(page), _checked(body))
     if as_json:
         print_json(doc)
         return
     made = {key: clean_line(str(value), TEXT_MAX) for key, value in doc["post"].items()}
     done = "Already posted" if doc["is_repeat"] else "Posted"
     click.echo(f"{done} {made['id']} on {client.writer.urls[0]}/status/{page}")
-    click.echo(f"{made['status'].capitalize()}: {made['title']}")
+    _print_incident(doc["post"])
     if doc["channels"]:
         click.echo(f"Sending it to {clean(', '.join(doc['channels']))}.")
     if made["status"] not in (PostStatus.RESOLVED, PostStatus.NOTICE):
         which = f" --incident {made['incident']}" if body["incident"] else ""
         click.echo(f'When it is fixed: watchtower statuspage post {page} "TEXT" --status resolved{which}')
+
+
+@statuspage.command("edit")
+@click.argument("page")
+@click.argument("id_", metavar="ID")
+@click.argument("text", required=False)
+@click.option("--status", type=_STATUSES, help="Status of this post.  [default: unchanged]")
+@click.option("--title", default="", help="Heading of its incident.  [default: unchanged]")
+@_affects_option
+@_impact_option
+@author_option
+@client_options
+def edit(*, page: str, id_: str, client: Client, as_json: bool, **body: Any) -> None:
+    """Correct post ID on PAGE. It keeps its time, and is not sent again.
+
+    Needs a token of scope write.
+    """
+    if not any(value for key, value in body.items() if key != "author"):
+        raise click.UsageError("give a new TEXT, --status, --title, --affects or --impact")
+    doc = client.write(f"{_posts_path(page)}/{quote(id_, safe='')}", _checked(body), method="PATCH")
+    if as_json:
+        print_json(doc)
+        return
+    click.echo(f"Edited {clean(doc['id'])} on {client.writer.urls[0]}/status/{page}")
+    _print_incident(doc)
 
 
 @statuspage.command("list")
@@ -88,9 +128,15 @@ def list_posts(*, client: Client, as_json: bool) -> None:
 @statuspage.command("delete")
 @click.argument("page")
 @click.argument("id_", metavar="ID")
+@click.option("--yes", is_flag=True, help="Do not ask. Without a terminal it never asks.")
 @client_options
-def delete(*, page: str, id_: str, client: Client, as_json: bool) -> None:
+def delete(*, page: str, id_: str, yes: bool, client: Client, as_json: bool) -> None:
     """Remove post ID from PAGE. Needs a token of scope write."""
+    # Scripts that were written for earlier releases have no --yes.
+    if not (yes or as_json) and os.isatty(0) and os.isatty(1):
+        for one in client.read("/api/v1/status-pages")["posts"]:
+            if (one["page"], one["id"]) == (page, id_):
+                confirm("Delete this post?", clean_line(str(one["text"]), TEXT_MAX), yes=False)
     doc = client.write(f"{_posts_path(page)}/{quote(id_, safe='')}", method="DELETE")
     if as_json:
         print_json(doc)
@@ -118,6 +164,21 @@ def export(*, page: str, folder: Path, client: Client, as_json: bool) -> None:
         return
     click.echo(f"Wrote {plural(len(files), 'file')}; open {folder / render.INDEX}. {clean(doc.headline)}.")
     click.echo(f'Export again within {duration(doc.stale_after_s)}, or the page shows "No recent data".')
+
+
+def _checked(options: dict[str, Any]) -> dict[str, Any]:
+    """The body of a request. It has only what was given, because older peers refuse unknown fields."""
+    text, rows = options["text"], options["affected"]
+    if (text is not None and not 1 <= len(text) <= TEXT_MAX) or len(options["title"]) > TITLE_MAX:
+        raise click.UsageError(f"a post has 1 to {TEXT_MAX} characters, its title at most {TITLE_MAX}")
+    body = options | {"affected": [row for row in rows if row] if rows else None}
+    return {key: value for key, value in body.items() if value is not None}
+
+
+def _print_incident(doc: dict[str, Any]) -> None:
+    click.echo(clean_line(f"{doc['status'].capitalize()}: {doc['title']}", TEXT_MAX))
+    if doc.get("affected") and doc["status"] not in (PostStatus.RESOLVED, PostStatus.NOTICE):
+        click.echo(clean(f"Shown as {doc['impact'].replace('_', ' ')}: {listed(doc['affected'], 8)}"))
 
 
 def _posts_path(page: str) -> str:

@@ -33,7 +33,7 @@ from watchtower.core.model import (
     Vote,
 )
 from watchtower.core.page_records import Announcement
-from watchtower.core.posts import Post
+from watchtower.core.posts import Impact, Post, PostStatus
 from watchtower.core.revisions import Handovers, PeerAnswer
 from watchtower.core.rotations import Swap
 from watchtower.core.sent_audit import SentAudit
@@ -449,6 +449,19 @@ class RecordPage(Struct, frozen=True, kw_only=True, tag="record_page"):
     forgotten: tuple[str, ...] = ()
 
 
+class EditPost(Struct, frozen=True, kw_only=True, tag="edit_post"):
+    """Correct a post; None keeps a field. `title`, `affected` and `impact` change in its whole incident."""
+
+    id: str
+    by: str
+    at_wall: float
+    text: str | None = None
+    status: PostStatus | None = None
+    title: str | None = None
+    affected: tuple[str, ...] | None = None
+    impact: Impact = Impact.DEGRADED
+
+
 class DeletePost(Struct, frozen=True, kw_only=True, tag="delete_post"):
     """Remove a post from its status page."""
 
@@ -604,6 +617,7 @@ Command = (
     | TryChannels
     | StartDrill
     | AddPost
+    | EditPost
     | DeletePost
     | RecordPage
     | AddSwap

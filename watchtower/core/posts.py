@@ -6,10 +6,13 @@ from collections.abc import Iterable
 from enum import StrEnum
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 POSTS_SINCE: Final = 4
 """The first command version with posts."""
+EDITS_SINCE: Final = 11
+"""The first command version in which posts can be edited and can mark rows."""
+AFFECTED_MAX: Final = 200
 TEXT_MAX: Final = 2_000
 TITLE_MAX: Final = 120
 PAGE_PREFIX: Final = "status/"
@@ -31,8 +34,20 @@ class PostStatus(StrEnum):
         return self not in (PostStatus.RESOLVED, PostStatus.NOTICE)
 
 
+class Impact(StrEnum):
+    """What the affected rows of an open incident show at least, the worst first."""
+
+    OUTAGE = "outage"
+    PARTIAL = "partial_outage"
+    DEGRADED = "degraded"
+
+
 class Post(Struct, frozen=True, kw_only=True):
-    """One post. `incident` is the id of the first post of its incident. `author` is never published."""
+    """One post. `incident` is the id of the first post of its incident. Authors are never published.
+
+    `affected` has the keys of rows, and comes with `impact`. These and `title` hold for the whole incident,
+    as its latest post has them.
+    """
 
     id: str
     page: str
@@ -42,6 +57,10 @@ class Post(Struct, frozen=True, kw_only=True):
     text: str
     author: str
     at_wall: float
+    affected: tuple[str, ...] | UnsetType = UNSET
+    impact: Impact | UnsetType = UNSET
+    edited_by: str | UnsetType = UNSET
+    edited_wall: float | UnsetType = UNSET
 
 
 def by_incident(posts: Iterable[Post]) -> dict[str, list[Post]]:

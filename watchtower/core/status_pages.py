@@ -64,6 +64,9 @@ class StatusPage(Struct, frozen=True, kw_only=True):
     ] = ()
     url: Annotated[str, Key(LINK, "address at which customers open the page, for messages and the feed")] = ""
     website: Annotated[str, Key(LINK, "where the heading links to")] = ""
+    subscribe_url: Annotated[
+        str, Key(LINK, "where *Subscribe* links to, such as the form of a mailing list", name="subscribe")
+    ] = ""
     accent: Annotated[str, Key(Value(_read_colour, "colour"), "colour of the top edge and the button")] = (
         "#2563eb"
     )

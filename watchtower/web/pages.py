@@ -85,6 +85,7 @@ BY_LINK: Final = "by link"
 _HERE: Final = Path(__file__).parent
 _STATIC: Final = {
     "style.css": "text/css",
+    "posts.css": "text/css",
     "live.js": "text/javascript",
     "editor.js": "text/javascript",
     "up.svg": "image/svg+xml",

@@ -189,7 +189,7 @@ class WebServer:
             self._login,
             ActionLinks(snapshot, templates, self._access, incidents, silences),
             OnCallPage(snapshot, templates, oncall),
-            PostForms(templates, posts),
+            PostForms(snapshot, templates, posts),
             StatusPages(snapshot),
             ServiceBadges(snapshot),
         )

@@ -40,8 +40,8 @@ def _post(made: World, text: str, token: str = WRITE, **body: object) -> int:
         ("up unknown", "No known problems", "operational"),
         ("unknown unknown", "No recent data", "no_data"),
         ("degraded up", "Some systems are degraded", "degraded"),
-        ("partial degraded", "Partial outage", "partial_outage"),
-        ("down up", "Partial outage", "outage"),
+        ("partial degraded", "Some systems have a partial outage", "partial_outage"),
+        ("down up", "Some systems are down", "outage"),
         ("down down", "Major outage", "outage"),
     ],
 )

@@ -11,7 +11,7 @@ from support.web.world import NOW, World, http_service, settings
 from watchtower.core.commands import AddPost
 from watchtower.core.ledger.posts import add_post
 from watchtower.core.model import Level, Matcher
-from watchtower.core.posts import POSTS_SINCE, Post, PostStatus
+from watchtower.core.posts import EDITS_SINCE, Post, PostStatus
 from watchtower.core.settings import Window
 from watchtower.core.spans import DAY_S
 from watchtower.core.status_pages import StatusPage
@@ -38,7 +38,7 @@ def published(count: int = 3, http: dict[str, Any] | None = None, **page: Any) -
         for name in titles
     }
     uptime = Uptime(sample_spans(troubles, NOW - 85 * DAY_S, NOW, is_sample=False), NOW)
-    made.turn(state=replace(made.snap.state, gate=POSTS_SINCE), uptime=uptime)
+    made.turn(state=replace(made.snap.state, gate=EDITS_SINCE), uptime=uptime)
     return made
 
 

@@ -78,6 +78,7 @@ _EFFECTS: Final[dict[type, Callable[[State, Any], tuple[State, Answer]]]] = {
     commands.AddSwap: swaps.add_swap,
     commands.EndSwap: swaps.end_swap,
     commands.AddPost: posts.add_post,
+    commands.EditPost: posts.edit_post,
     commands.DeletePost: posts.delete_post,
 }
 

@@ -119,6 +119,7 @@ SAMPLES: list[Command] = [
     c.RecordPage(epoch=1, gen=1, page="pub", basis="1", feed_base="Shop/pub", row_ids={"title/A": "a"}),
     c.AddSwap(swap=Swap(id="1", rotation="web", person="bob", starts_wall=1.0, ends_wall=2.0), at_wall=WALL),
     c.EndSwap(id="1", at_wall=WALL),
+    c.EditPost(id="1", by="jane", at_wall=WALL, text="t", affected=("k",)),
     c.DeletePost(id="1"),
     c.StartRun(run=Run(id="1", experiment="redis-down", deadline_s=60.0)),
     c.UpdateRun(id="1", update=RunUpdate(rev=1, outcome=RunOutcome.HELD), at_wall=WALL),

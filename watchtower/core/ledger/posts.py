@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from watchtower.core import commands as c
@@ -11,7 +12,16 @@ from watchtower.core.ledger import outbox
 from watchtower.core.ledger.peers import DONE, Applied, refuse
 from watchtower.core.model import AUTHOR_MAX, Level, Notice, NoticeKind, Notification, Severity, State
 from watchtower.core.page_records import PAGE_RECORDS_SINCE, PageRecord
-from watchtower.core.posts import PAGE_PREFIX, POSTS_SINCE, TEXT_MAX, TITLE_MAX, Post, by_incident
+from watchtower.core.posts import (
+    AFFECTED_MAX,
+    EDITS_SINCE,
+    PAGE_PREFIX,
+    POSTS_SINCE,
+    TEXT_MAX,
+    TITLE_MAX,
+    Post,
+    by_incident,
+)
 
 PAGE_POSTS_MAX: Final = 100
 POSTS_MAX: Final = 300
@@ -25,7 +35,11 @@ def add_post(state: State, command: c.AddPost) -> Applied:
         return state, refuse(refusal)
     post = command.post
     post = replace(
-        post, title=post.title[:TITLE_MAX], text=post.text[:TEXT_MAX], author=post.author[:AUTHOR_MAX]
+        post,
+        title=post.title[:TITLE_MAX],
+        text=post.text[:TEXT_MAX],
+        author=post.author[:AUTHOR_MAX],
+        affected=(post.affected or ())[:AFFECTED_MAX] or UNSET,
     )
     posts = [*(state.posts or ()), post]
     on_page = [one for one in posts if one.page == post.page]
@@ -59,6 +73,8 @@ def post_refusal(state: State, command: c.AddPost) -> str:
     """Why the post cannot be added, or ""."""
     if state.gate < POSTS_SINCE:
         return "posts need this release on all peers: finish the upgrade"
+    if command.post.affected and state.gate < EDITS_SINCE:
+        return "marking rows needs this release on all peers: finish the upgrade"
     if any(one.id == command.post.id for one in state.posts or ()):
         return "this is posted already"
     items = state.notifications.values()
@@ -73,6 +89,38 @@ def _dispensable(posts: list[Post]) -> list[Post]:
     incidents = list(by_incident(posts).values())
     finished = (updates for updates in incidents[:-1] if not updates[-1].status.is_open)
     return next(finished, []) or next((updates[:1] for updates in incidents if len(updates) > 1), [])
+
+
+def edit_post(state: State, command: c.EditPost) -> Applied:
+    """Correct a post in its place. Nothing is queued, but what has not been sent yet gets the new text."""
+    if refusal := edit_refusal(state, command):
+        return state, refuse(refusal)
+    posts = state.posts or ()
+    incident = next(one.incident for one in posts if one.id == command.id)
+    edited = tuple(_edited(one, command) if one.incident == incident else one for one in posts)
+    return (state, refuse("nothing to change")) if edited == posts else (replace(state, posts=edited), DONE)
+
+
+def edit_refusal(state: State, command: c.EditPost) -> str:
+    """Why the post cannot be edited, or ""."""
+    if state.gate < EDITS_SINCE:
+        return "editing a post needs this release on all peers: finish the upgrade"
+    return "" if any(one.id == command.id for one in state.posts or ()) else "no such post"
+
+
+def _edited(post: Post, command: c.EditPost) -> Post:
+    post = replace(post, title=(command.title or post.title)[:TITLE_MAX])
+    if (keys := command.affected) is not None:
+        post = replace(post, affected=keys[:AFFECTED_MAX] or UNSET, impact=command.impact if keys else UNSET)
+    if post.id != command.id:
+        return post
+    return replace(
+        post,
+        text=(command.text or post.text)[:TEXT_MAX],
+        status=command.status or post.status,
+        edited_by=command.by[:AUTHOR_MAX],
+        edited_wall=max(command.at_wall, post.at_wall),
+    )
 
 
 def delete_post(state: State, command: c.DeletePost) -> Applied:

@@ -337,6 +337,7 @@ _EFFECTS: Final[dict[type, _Effect]] = {
     c.TryChannels: _by_any_peer(outbox.try_channels),
     c.StartDrill: _by_any_peer(outbox.start_drill),
     c.AddPost: _by_any_peer(posts.add_post),
+    c.EditPost: _by_any_peer(posts.edit_post),
     c.DeletePost: _by_any_peer(posts.delete_post),
     c.RecordPage: _by_alerter(posts.record_page),
     c.AddSwap: _by_any_peer(swaps.add_swap),

@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from watchtower.core.posts import Post
 from watchtower.core.settings import Settings
 from watchtower.core.status_pages import StatusPage
 
@@ -107,6 +108,11 @@ def remembered_ids(rows: Sequence[Row], known: Mapping[str, str]) -> dict[str, s
 def by_key(rows: Sequence[Row]) -> dict[str, Row]:
     """The rows by their `key`, and by those of the rows that were merged into them."""
     return {_digest(id_, 8): row for row in rows for id_ in (row.id, *row.former_ids)}
+
+
+def affected_rows(post: Post, known: Mapping[str, Row]) -> list[Row]:
+    """The rows that a post marks and that are still on the page. `known` is from `by_key`."""
+    return list({known[key].id: known[key] for key in post.affected or () if key in known}.values())
 
 
 def _digest(text: str, length: int) -> str:

@@ -217,7 +217,7 @@ PROBES: Final[list[ServiceGauge[Result]]] = [
 VERDICTS: Final[list[ServiceGauge[HeldVerdict]]] = [
     ServiceGauge(
         "watchtower_service_verdict",
-        "1 for the verdict that the service has, 0 for every other.",
+        "1 for the verdict that the service has, 0 for every other; unknown without a quorum.",
         lambda _, held: list(chain.from_iterable([_IS_LEVEL[(one or NO_VERDICT).level] for one in held])),
         labels="service, verdict",
         variants=tuple(Level),

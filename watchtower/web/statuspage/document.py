@@ -69,10 +69,9 @@ def worst(statuses: Iterable[PublicStatus]) -> PublicStatus:
     return min(statuses, key=_ORDER.index, default=PublicStatus.NO_DATA)
 
 
-def combined(statuses: Iterable[PublicStatus]) -> PublicStatus:
-    """The status of a whole: that of its worst part, but an outage of only some parts is partial."""
-    found = set(statuses)
-    return PublicStatus.PARTIAL if PublicStatus.OUTAGE in found and len(found) > 1 else worst(found)
+def is_partly_down(statuses: set[PublicStatus]) -> bool:
+    """True if some rows have an outage, and others do not."""
+    return PublicStatus.OUTAGE in statuses and len(statuses) > 1
 
 
 class PublicDay(Struct, frozen=True, omit_defaults=True, gc=False):
@@ -98,12 +97,14 @@ class PublicComponent(Struct, frozen=True, kw_only=True):
 
 
 class PublicUpdate(Struct, frozen=True, kw_only=True):
-    """A post."""
+    """A post. `affected` has the names of components."""
 
     id: _Slug
     status: PostStatus
     text: str
     at: datetime
+    edited_at: datetime | None = None
+    affected: tuple[str, ...] = ()
 
 
 class PublicIncident(Struct, frozen=True, kw_only=True):
@@ -178,3 +179,9 @@ class PublicPage(Struct, frozen=True, kw_only=True):
     maintenance: tuple[PublicMaintenance, ...]
     announcements: tuple[PublicAnnouncement, ...] = ()
     feed_base: str = ""
+    subscribe_url: _Link = ""
+
+    @property
+    def is_partly_down(self) -> bool:
+        """For programs this `status` is `partial_outage`. People read that word only for a row's status."""
+        return is_partly_down({one.status for one in self.components})

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from functools import lru_cache
 from typing import Final
@@ -18,12 +18,13 @@ from watchtower.core.page_records import AnnouncementKind, PageRecord
 from watchtower.core.posts import PostStatus, by_incident
 from watchtower.core.publishing import maintenance
 from watchtower.core.publishing.recording import record_of
-from watchtower.core.publishing.rows import Row, by_key, rows_of
+from watchtower.core.publishing.rows import Row, affected_rows, by_key, rows_of
 from watchtower.core.spans import DAY_S, Span, union
 from watchtower.core.status import Snapshot
 from watchtower.core.status_pages import StatusPage
 from watchtower.core.uptime import MergedOutage, Period, Uptime
 from watchtower.core.verdicts.quorum import is_current
+from watchtower.web.api.posts import latest_posts
 from watchtower.web.statuspage.document import (
     DAYS,
     STATUSES,
@@ -36,7 +37,7 @@ from watchtower.web.statuspage.document import (
     PublicPage,
     PublicStatus,
     PublicUpdate,
-    combined,
+    is_partly_down,
     public_time,
     worst,
 )
@@ -51,7 +52,7 @@ RESOLVED_EARLY_S: Final = 300
 OUTAGES_MAX: Final = 50
 _HEADLINES: Final = {
     PublicStatus.OUTAGE: "Major outage",
-    PublicStatus.PARTIAL: "Partial outage",
+    PublicStatus.PARTIAL: "Some systems have a partial outage",
     PublicStatus.DEGRADED: "Some systems are degraded",
     PublicStatus.MAINTENANCE: "Maintenance in progress",
     PublicStatus.NO_DATA: "No recent data",
@@ -91,19 +92,20 @@ class Publisher:
         for incident in (self._archived | snap.state.incidents).values():
             by_service.setdefault(incident.service, []).append(incident)
         components, outages = [], list[PublicOutage]()
+        marks = self._marks(snap)
         for row, history in zip(self._rows, self._histories, strict=True):
             statuses = (_status(snap, name, is_in_maintenance=name in covered) for name in row.services)
             status = worst(one for one in statuses if one is not PublicStatus.NO_DATA)
-            window = history.window
+            shown, window = worst((status, marks.get(row.id, status))), history.window
             components.append(
                 PublicComponent(
                     id=row.id,
                     former_ids=row.former_ids,
                     name=row.title,
-                    status=status,
+                    status=shown,
                     uptime=window.ratio,
                     uptime_text=window.percent,
-                    days=_with_today(history.days, status),
+                    days=_with_today(history.days, shown),
                 )
             )
             names = (one for name in row.services for one in snap.settings.names_of(name))
@@ -111,7 +113,7 @@ class Publisher:
             outages += outages_of(row, status, history.outages, known, covered)
         ongoing = (one for one in outages if not one.ended_at)
         ended = (one for one in outages if one.ended_at)
-        incidents = tuple(_incidents(snap, page.name))
+        incidents = tuple(_incidents(snap, page.name, self._by_key))
         status, headline = _summary(components, incidents)
         # Only a majority can commit a report, so this time stands still without one.
         reported_wall = max((row.reported_wall for row in snap.state.peers.values()), default=0.0)
@@ -135,7 +137,18 @@ class Publisher:
             maintenance=tuple(self._maintenance(record, now_wall)),
             announcements=tuple(self._announcements(record, now_wall)),
             feed_base=record.feed_base,
+            subscribe_url=page.subscribe_url,
         )
+
+    def _marks(self, snap: Snapshot) -> dict[str, PublicStatus]:
+        """By row, what open incidents say of it. A peer that is cut off cannot know that they still are."""
+        marks: dict[str, PublicStatus] = {}
+        for post in latest_posts(snap, self._page.name) if is_current(snap.view, snap.now) else ():
+            if post.status.is_open and post.impact:
+                status = PublicStatus(post.impact)
+                for row in affected_rows(post, self._by_key):
+                    marks[row.id] = worst((status, marks.get(row.id, status)))
+        return marks
 
     def _refresh(self, snap: Snapshot, record: PageRecord) -> None:
         state, settings = snap.state, snap.settings
@@ -208,7 +221,9 @@ def _summary(
 ) -> tuple[PublicStatus, str]:
     """The page never claims that all is well while a row has no data, or people report an incident."""
     statuses = {one.status for one in components}
-    status = combined(statuses)
+    if is_partly_down(statuses):
+        return PublicStatus.PARTIAL, "Some systems are down"
+    status = worst(statuses)
     if not status.is_failing and statuses != {PublicStatus.NO_DATA}:
         if any(one.updates[0].status.is_open for one in incidents):
             return PublicStatus.DEGRADED, "We are working on an incident"
@@ -287,7 +302,7 @@ def _open_spans(incident: PublicIncident) -> list[Span]:
     return union((start, min(end, start + COVERED_S)) for one, start, end in periods if one.status.is_open)
 
 
-def _incidents(snap: Snapshot, page: str) -> Iterator[PublicIncident]:
+def _incidents(snap: Snapshot, page: str, rows: Mapping[str, Row]) -> Iterator[PublicIncident]:
     incidents = by_incident(post for post in snap.state.posts or () if post.page == page)
     for posts in reversed(incidents.values()):
         last = posts[-1]
@@ -295,7 +310,14 @@ def _incidents(snap: Snapshot, page: str) -> Iterator[PublicIncident]:
         is_on_top = last.status.is_open or (last.status is PostStatus.NOTICE and age_s < NOTICE_S)
         if is_on_top or age_s < DAYS * DAY_S:
             updates = (
-                PublicUpdate(id=one.id, status=one.status, text=one.text, at=public_time(one.at_wall))
+                PublicUpdate(
+                    id=one.id,
+                    status=one.status,
+                    text=one.text,
+                    at=public_time(one.at_wall),
+                    edited_at=public_time(one.edited_wall) if one.edited_wall else None,
+                    affected=tuple(row.title for row in affected_rows(one, rows)),
+                )
                 for one in reversed(posts)
             )
             yield PublicIncident(

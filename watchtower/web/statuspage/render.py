@@ -97,6 +97,8 @@ def file(page: PublicPage, name: str) -> bytes:
 
 
 def _badge(page: PublicPage, stem: str) -> badges.Badge:
+    if stem == "badge" and page.is_partly_down:
+        return badges.Badge(page.title, "some systems down", badges.COLOURS[PublicStatus.OUTAGE])
     if stem == "badge":
         return badges.of_status(page.title, page.status)
     _, wanted, kind = stem.split("/")
@@ -227,6 +229,7 @@ class _Entry(Struct, frozen=True):
     at: datetime
     title: str
     text: str
+    edited_at: datetime | None = None
 
 
 def _feed(page: PublicPage) -> bytes:
@@ -235,7 +238,7 @@ def _feed(page: PublicPage) -> bytes:
         "feed.xml",
         page=page,
         entries=entries,
-        updated_at=entries[0].at if entries else page.updated_at or _NEVER,
+        updated_at=max((one.edited_at or one.at for one in entries), default=page.updated_at or _NEVER),
         id=_urn(page, ""),
     )
 
@@ -253,9 +256,10 @@ def _entries(page: PublicPage) -> Iterator[_Entry]:
     for incident in page.incidents:
         for one in incident.updates:
             outages = folded[incident.id] if one is incident.updates[0] else ()
-            text = "\n".join((one.text, *(f"{_summary(outage)}." for outage in outages)))
+            affected = [f"Affected: {listed(one.affected, 12)}."] if one.affected else []
+            text = "\n".join((one.text, *affected, *(f"{_summary(outage)}." for outage in outages)))
             title = f"{one.status.capitalize()}: {incident.title}"
-            yield _Entry(_urn(page, one.id), f"i{incident.id}", one.at, title, text)
+            yield _Entry(_urn(page, one.id), f"i{incident.id}", one.at, title, text, one.edited_at)
     yield from (_of_outage(page, outage) for outage in page.outages if not outage.incident)
     yield from map(_of_maintenance, page.announcements if page.feed_base else _announced_before(page))
 

@@ -202,7 +202,9 @@ def test_votes_against_a_peer_that_reports_wait_after_any_loss(back_s: float, le
 @pytest.mark.parametrize("reported_boot", [dict.fromkeys("abc", 80.0), {}], ids=["long ago", "never"])
 def test_nothing_is_held_against_a_peer_before_the_first_report(reported_boot: dict[str, float]) -> None:
     """The first alerter after a loss of quorum has seen no reports, not even its own."""
-    assert judged(Book(), peer_view=replace(view(), reported_boot=reported_boot)) == (None, quorum.RESUMING)
+    silent = replace(view(), reported_boot=reported_boot)
+    assert judged(Book(), peer_view=silent) == (None, "no peer has reported lately")
+    assert judged(Book(), peer_view=replace(silent, alone_boot=BOOT - 1)) == (None, quorum.RESUMING)
 
 
 def test_an_added_member_has_two_minutes_to_join() -> None:

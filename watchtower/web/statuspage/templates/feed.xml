@@ -10,7 +10,8 @@
 <entry>
 <id>{{ entry.id }}</id>
 <title>{{ entry.title }}</title>
-<updated>{{ entry.at|stamp }}</updated>
+<published>{{ entry.at|stamp }}</published>
+<updated>{{ (entry.edited_at or entry.at)|stamp }}</updated>
 <link rel="alternate" type="text/html" href="{{ page.url or './' }}#{{ entry.anchor }}"/>
 <content type="text">{{ entry.text }}</content>
 </entry>

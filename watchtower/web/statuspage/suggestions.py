@@ -1,0 +1,77 @@
+"""Drafts of posts about an incident. They are made of fixed words and the public names of rows."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from watchtower.core.formatting import listed
+from watchtower.core.model import Incident, Level
+from watchtower.core.post_text import clean_line
+from watchtower.core.posts import AFFECTED_MAX, TITLE_MAX, Impact, PostStatus
+from watchtower.core.publishing.rows import Row, affected_rows, by_key
+from watchtower.core.status import Snapshot
+from watchtower.web.api.posts import NEW, PostBody, latest_posts, page_rows
+
+_IMPACTS: Final = {Level.DOWN: Impact.OUTAGE, Level.PARTIAL: Impact.PARTIAL}
+_WORST_FIRST: Final = tuple(Impact)
+
+
+def suggested_posts(snap: Snapshot, incident: Incident) -> dict[str, PostBody]:
+    """By status page, for those that show its service, or one that needs it and has failed with it."""
+    impacts, drafts = _impacts(snap, incident), {}
+    for page in snap.settings.status_pages:
+        rows = page_rows(snap, page)
+        if hit := [row for row in rows if any(name in impacts for name in row.services)]:
+            found = (impacts[name] for row in hit for name in row.services if name in impacts)
+            impact = min(found, key=_WORST_FIRST.index)
+            drafts[page] = _draft(snap, page, by_key(rows), hit, impact, is_open=incident.is_open)
+    return drafts
+
+
+def _impacts(snap: Snapshot, incident: Incident) -> dict[str, Impact]:
+    service = snap.settings.service_called(incident.service)
+    if service is None:
+        return {}
+    reached, waiting = set[str](), [service.name]
+    while waiting:
+        more = [one for one in snap.settings.graph.dependents.get(waiting.pop(), ()) if one not in reached]
+        reached.update(more)
+        waiting += more
+    # Customers must not read that something works again while it still fails, nor the opposite.
+    levels = {
+        one.service: one.level
+        for one in snap.state.incidents.values()
+        if one.service in reached
+        and one.is_open is incident.is_open
+        and (
+            one.is_open or (one.since_wall <= incident.closed_wall and incident.since_wall <= one.closed_wall)
+        )
+    }
+    levels[service.name] = incident.level
+    return {name: _IMPACTS.get(level, Impact.DEGRADED) for name, level in levels.items()}
+
+
+def _draft(
+    snap: Snapshot, page: str, known: Mapping[str, Row], hit: Sequence[Row], impact: Impact, *, is_open: bool
+) -> PostBody:
+    """It updates the open incident of the page that marks one of these rows, if there is one."""
+    ids, names = {row.id for row in hit}, listed([row.title for row in hit], 4)
+    posts = (one for one in latest_posts(snap, page) if one.status.is_open)
+    before = next((one for one in posts if any(row.id in ids for row in affected_rows(one, known))), None)
+    rows = [*affected_rows(before, known), *hit] if before else hit
+    status = before.status if before else PostStatus.INVESTIGATING
+    text = f"We are working on a problem with {names}. We will post an update as soon as we know more."
+    if not is_open and not any(snap.state.open_incident(name) for row in rows for name in row.services):
+        status, text = (
+            PostStatus.RESOLVED,
+            f"The problem with {names} is resolved. We are sorry for the trouble.",
+        )
+    return PostBody(
+        text=text,
+        status=status,
+        title=before.title if before else clean_line(f"Problems with {names}", TITLE_MAX),
+        incident=before.incident if before else NEW,
+        affected=tuple(dict.fromkeys(row.id for row in rows))[:AFFECTED_MAX],
+        impact=(before.impact if before else None) or impact,
+    )
