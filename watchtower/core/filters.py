@@ -18,6 +18,8 @@ from watchtower.core.model import Level, Matcher, Severity
 from watchtower.core.settings import PEER_PREFIX, Settings
 
 KEPT_MAX: Final = 256
+SCANS_MAX: Final = 50
+"""Of matchers, and of wildcards, in one filter. Each may look at every service."""
 HINTS_MAX: Final = 3
 """A suggestion compares a value with all known ones, which is slow."""
 
@@ -48,10 +50,6 @@ class Filters:
         self.settings = settings
         services = settings.services | settings.paused_services
         self._names = tuple(services)
-        self._facts = [
-            matching.labels_of(one) | {"service": name, "severity": one.severity.value}
-            for name, one in services.items()
-        ]
         self._positions: dict[str, dict[str, list[int]]] = {
             "service": {},
             "group": {},
@@ -60,7 +58,8 @@ class Filters:
         }
         self._aliases: dict[str, dict[str, None]] = {}
         for position, (name, service) in enumerate(services.items()):
-            for label, value in self._facts[position].items():
+            facts = matching.labels_of(service) | {"service": name, "severity": service.severity.value}
+            for label, value in facts.items():
                 self._positions.setdefault(label, {}).setdefault(value, []).append(position)
             for alias in filter(None, (name, service.title, *service.formerly)):
                 self._aliases.setdefault(alias.casefold(), {})[name] = None
@@ -72,16 +71,19 @@ class Filters:
     def _read(self, texts: tuple[str, ...]) -> Filter:
         """The filter in which all of `texts` must match. Raises NoMatcher for one without a label."""
         matchers = [one for text in dict.fromkeys(texts) for one in self._matchers(text)]
+        wildcards = sum(matching.is_glob(pattern) for one in matchers for pattern in one.patterns)
+        if max(len(matchers), wildcards) > SCANS_MAX:
+            hint = f"a filter has at most {SCANS_MAX} matchers and {SCANS_MAX} wildcards"
+            return Filter(matchers=(), levels=frozenset(), names=(), hint=hint, is_for_alerts=False)
         of_level = [one for one in matchers if one.label == "level"]
         others = tuple(one for one in matchers if one.label != "level")
         unknown = [(one.label, pattern) for one in matchers for pattern in self._unknown(one)]
-        found = (at for at in self._candidates(others) if matching.fits(others, self._facts[at]))
         return Filter(
             matchers=others,
             levels=frozenset(one for one in Level if matching.fits(of_level, {"level": one.value})),
-            names=tuple(self._names[at] for at in found),
+            names=tuple(self._names[at] for at in self._selected(others)),
             hint="; ".join(dict.fromkeys(self._hint(*one) for one in unknown[:HINTS_MAX])),
-            is_for_alerts=all(label in self._of_alerts for label, _ in unknown),
+            is_for_alerts=all(label != "service" and label in self._of_alerts for label, _ in unknown),
         )
 
     def _matchers(self, text: str) -> Iterator[Matcher]:
@@ -121,9 +123,14 @@ class Filters:
             return str(matching.unknown_label(label, self._positions))
         return str(matching.unknown_value(label, pattern, self._positions[label]))
 
-    def _candidates(self, matchers: tuple[Matcher, ...]) -> Iterable[int]:
-        wanted = next((one for one in matchers if not one.is_not), None)
-        if wanted is None:
-            return range(len(self._names))
-        values = (value for pattern in wanted.patterns for value in self._values(wanted.label, pattern))
-        return sorted({at for value in values for at in self._positions[wanted.label][value]})
+    def _selected(self, matchers: Iterable[Matcher]) -> list[int]:
+        """The positions of the services that `matching.fits` accepts."""
+        wanted, unwanted = list[set[int]](), set[int]()
+        for one in matchers:
+            values = (value for pattern in one.patterns for value in self._values(one.label, pattern))
+            found = {at for value in values for at in self._positions[one.label][value]}
+            if one.is_not:
+                unwanted |= found
+            else:
+                wanted.append(found)
+        return sorted((set.intersection(*wanted) if wanted else set(range(len(self._names)))) - unwanted)

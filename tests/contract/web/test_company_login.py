@@ -7,6 +7,7 @@ import contextlib
 import dataclasses
 import json
 import re
+import urllib.request
 from pathlib import Path
 from typing import Any
 
@@ -175,3 +176,18 @@ def test_every_recipe_overwrites_both_headers() -> None:
     for header in JANE:
         assert all(f"proxy_set_header {header} " in one for one in locations)
         assert text.count(f"http-request del-header {header}\n") == text.count("```haproxy")
+
+
+def test_headers_may_be_in_latin_1() -> None:
+    """As some proxies send them, and urllib."""
+
+    async def main() -> None:
+        made = _world()
+        async with serving(made) as (server, _):
+            request = urllib.request.Request(
+                f"http://127.0.0.1:{server.port}{ACK}", b"", JANE | {HEADER: "équipe"}
+            )
+            (await asyncio.to_thread(urllib.request.urlopen, request)).close()
+        assert made.snap.state.incidents[1].ack.by == "Jäne"
+
+    asyncio.run(main())

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
 import json
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support.web.world import READ, World, ask, bearer, http_service, world
+from support.web.world import READ, World, ask, bearer, http_service, serving, world
 
 from watchtower.core.access_rules import Knowledge
+from watchtower.core.alerts import Alert
 from watchtower.core.model import Level, Opinion, Verdict
 from watchtower.core.status import Stall
 from watchtower.web import auth, server
@@ -51,6 +53,7 @@ def _doc(made: World, path: str) -> Any:
         ((503, 200), ["service=blog", "match=team=press"]),
         ((404, 404), ["service=shp", "service=shop,dbb", "service=shop,dbb-*", "service=", "service=blog,x"]),
         ((404, 404), ["group=web&match=taem!=x", "group=web&service=db", "group=web&match=level=down"]),
+        ((404, 404), ["group=web" + "".join(f"&match=service!={n}*" for n in range(50))]),
         ((400, 400), ["servce=shop", "match=shop", "service=shop&unknown=ok"]),
     ],
 )
@@ -161,3 +164,29 @@ def test_no_answer_claims_a_lost_majority(loss: dict[str, Any]) -> None:
     assert not any(peer["eligible"] for peer in doc["peers"] if peer["link"] is False)
     assert 'watchtower_service_verdict{service="shop",verdict="unknown"} 1' in ask(made, "/metrics")[2]
     assert _codes(made, "service=shop") == (503, 200)
+
+
+def test_alerts_are_narrowed_by_their_labels() -> None:
+    """They are neither services nor about the monitoring."""
+    made = _world()
+    made.open("alert/Full/1", 3)
+    alert = Alert(labels={"team": "sales"}, starts_wall=1.0, ends_wall=3.0, received_wall=2.0)
+    made.snap.state.incidents[3] = replace(made.snap.state.incidents[3], alert=alert)
+    for team, numbers in (("sales", {2, 3}), ("press", {2})):
+        assert {
+            one["number"] for one in _doc(made, f"/api/v1/status?match=team={team}")["incidents"]
+        } == numbers
+
+
+def test_an_answer_about_many_services_stays_small_and_current() -> None:
+    """Although it is reused."""
+
+    async def main() -> None:
+        made = world(*(http_service(f"s{n}") for n in range(600)))
+        async with serving(made) as (_, http):
+            assert (await http.head(HEALTH)).status == 200
+            made.lose_quorum()
+            async with http.get(HEALTH) as answer:
+                assert (answer.status, len(await answer.read()) < 2_000) == (503, True)
+
+    asyncio.run(main())

@@ -46,6 +46,7 @@ def test_what_is_open_is_exactly_what_the_reference_says() -> None:
         "/api/v1/incidents/{number}/notes", "/incidents/{number}/notes",
         "/api/v1/status-pages/{page}/posts", "/api/v1/status-pages/{page}/posts/{id}",
         "/status-pages/{page}/posts", "/status-pages/{page}/posts/{id}/delete",
+        "/status-pages/{page}/posts/{id}/edit",
         "/api/v1/oncall/{rotation}/swaps", "/api/v1/swaps/{id}",
         "/oncall/{rotation}/swaps", "/swaps/{id}/end",
         "/api/v1/chaos/runs/{id}/abort", "/api/v1/cluster/doctor",

@@ -15,12 +15,14 @@ from watchtower.core.model import Level, MuteReason
 from watchtower.core.service_health import health_of, why_unknown
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.status import Snapshot
-from watchtower.web.api.status import MATCH, StatusCache
+from watchtower.web.api.status import MATCH, REBUILD_S, StatusCache
 from watchtower.web.auth import Scope
 from watchtower.web.routes import BadQuery, NotFound, Param, json_response, route
 
 HEALTH_PATH: Final = "/api/v1/health"
 PROBLEMS_MAX: Final = 10
+REUSE_FROM: Final = 500
+"""The answer about so many services is reused for REBUILD_S, however many programs ask."""
 _WORST_FIRST: Final = (Level.DOWN, Level.UNKNOWN, Level.PARTIAL, Level.DEGRADED, Level.UP)
 _QUERY: Final = (
     Param("service", "Any of these services.", list[str], ["shop"]),
@@ -55,6 +57,8 @@ class HealthApi:
     def __init__(self, snapshot: Callable[[], Snapshot], cache: StatusCache) -> None:
         self._snapshot = snapshot
         self._cache = cache
+        self._recent: dict[Filter, HealthDoc] = {}
+        self._recent_boot = float("-inf")
 
     # It has priority because "too busy" is a 503 too.
     @route(
@@ -67,7 +71,12 @@ class HealthApi:
         """
         snap = self._snapshot()
         wanted = self._cache.filter(_matchers(request), snap.settings)
-        return _response(request, _health_doc(snap, wanted))
+        if len(wanted.names) < REUSE_FROM:
+            return _response(request, _health_doc(snap, wanted))
+        if snap.now.boot - self._recent_boot >= REBUILD_S:
+            self._recent, self._recent_boot = {}, snap.now.boot
+        doc = self._recent.get(wanted) or self._recent.setdefault(wanted, _health_doc(snap, wanted))
+        return _response(request, doc)
 
 
 def unknown_health(request: web.Request, reason: str) -> web.Response:

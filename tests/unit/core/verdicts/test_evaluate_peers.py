@@ -204,7 +204,7 @@ def test_nothing_is_held_against_a_peer_before_the_first_report(reported_boot: d
     """The first alerter after a loss of quorum has seen no reports, not even its own."""
     silent = replace(view(), reported_boot=reported_boot)
     assert judged(Book(), peer_view=silent) == (None, "no peer has reported lately")
-    assert judged(Book(), peer_view=replace(silent, alone_boot=BOOT - 1)) == (None, quorum.RESUMING)
+    assert judged(Book(), peer_view=replace(silent, alone_boot=99.0)) == (None, quorum.RESUMING)
 
 
 def test_an_added_member_has_two_minutes_to_join() -> None:
