@@ -225,7 +225,7 @@ class Storm:
             self._canaries.notified(service, at_wall)
 
     def _is_calm(self) -> bool:
-        status = self._cluster.get(PEERS[0], "/api/v1/status?match=no=such") or {}
+        status = self._cluster.get(PEERS[0], "/api/v1/status?match=level=unknown") or {}
         return status.get("summary", {}).get("up") == self._size + CANARIES and not self._unhealthy_now()
 
     def _unhealthy_now(self) -> list[str]:

@@ -55,8 +55,8 @@ from watchtower.web.api.silences import (
     window_docs,
 )
 from watchtower.web.api.status import StatusCache, freshness
-from watchtower.web.overview import cause, headline, is_disputed, overview
 from watchtower.web.auth import FOREIGN_PAGE, PERSON, Access, Denied, Scope, author
+from watchtower.web.overview import cause, headline, is_disputed, overview
 from watchtower.web.routes import (
     BadBody,
     BadQuery,

@@ -19,7 +19,9 @@ def _routes() -> list[Route]:
 
 def test_every_path_is_documented_and_every_documented_path_exists() -> None:
     """Method and path, as they stand in the tables."""
-    documented = set(re.findall(r"^\| (GET|POST|DELETE) \| `([^`?]+)[^`]*`", DOC.read_text(), re.MULTILINE))
+    documented = set(
+        re.findall(r"^\| (GET|POST|PATCH|DELETE) \| `([^`?]+)[^`]*`", DOC.read_text(), re.MULTILINE)
+    )
     served = {(route.method, route.path.replace(NAME, "{name}")) for route in _routes()}
     assert documented == served
 
