@@ -21,7 +21,7 @@ from watchtower.config.sources import normalized
 from watchtower.core import rerouting
 from watchtower.core.commands import ProposeRevision
 from watchtower.core.editing import ChangeBody, Difference, KindForm, Plan, ServiceKeys, TextProblem
-from watchtower.core.formatting import clean, with_more
+from watchtower.core.formatting import clean, joined, with_more
 from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Result, State
 from watchtower.core.response_status import unchecked_status_warning
@@ -277,14 +277,14 @@ def _effects(answers: dict[str, DryRun | None], *, is_return: bool) -> Iterator[
             for name in names or ():
                 found.setdefault(clean(name), []).append(peer)
     for name, peers in grants.items():
-        yield f"this {'revives' if is_return else 'allows'} {name} on {_joined(peers)}"
+        yield f"this {'revives' if is_return else 'allows'} {name} on {joined(peers)}"
     untold = sorted(
         peer for peer, one in answers.items() if not one or (one.grants is None and not one.lacks)
     )
     if untold and is_return:
-        yield f"it is not known which tokens this revives on {_joined(untold)}"
+        yield f"it is not known which tokens this revives on {joined(untold)}"
     for key, peers in restarts.items():
-        yield f"{key} takes effect only after a restart of {_joined(peers)}"
+        yield f"{key} takes effect only after a restart of {joined(peers)}"
 
 
 def _unchecked_statuses(settings: Settings, changed: Sequence[Change]) -> tuple[str, ...]:
@@ -316,14 +316,10 @@ def outcome(answers: dict[str, str | None]) -> tuple[str, str]:
     """The summary of the peers' answers, and the refusal or ""."""
     able = sorted(peer for peer, lacks in answers.items() if lacks == "")
     silent = sorted(peer for peer, lacks in answers.items() if lacks is None)
-    summary = f"{_joined(able)} can run it." if able else ""
+    summary = f"{joined(able)} can run it." if able else ""
     if 2 * len(silent) >= len(answers):
-        summary += f" No answer from {_joined(silent)} in time: it is refused unless a majority answers."
+        summary += f" No answer from {joined(silent)} in time: it is refused unless a majority answers."
     elif silent:
-        summary += f" No answer from {_joined(silent)}: a peer that is away gets it when it is back."
+        summary += f" No answer from {joined(silent)}: a peer that is away gets it when it is back."
     refusals = (f"{peer} cannot run it: {lacks}" for peer, lacks in sorted(answers.items()) if lacks)
     return summary.strip(), "; ".join(refusals)
-
-
-def _joined(names: Sequence[str]) -> str:
-    return f"{', '.join(names[:-1])} and {names[-1]}" if len(names) > 1 else names[0]

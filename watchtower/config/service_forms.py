@@ -12,6 +12,7 @@ from watchtower.config.parts import SERVICE_KEYS
 from watchtower.config.service_edits import masked_content
 from watchtower.config.services import Form, forms
 from watchtower.core.editing import FormKey, KindForm
+from watchtower.core.formatting import joined
 from watchtower.core.keys import Key, ListOf, MapOf, Section
 from watchtower.core.values import FLAG
 
@@ -36,6 +37,7 @@ def _described(form: Form, defaults: dict[str, Any]) -> KindForm:
     return KindForm(
         kind=kind.name,
         selector=form.selector,
+        schemes=kind.schemes,
         examples=tuple(one.removeprefix(prefix) for one in examples),
         succeeds=kind.succeeds,
         facts=tuple(one.name for one in kind.fields),
@@ -52,6 +54,8 @@ def _keys(name: str, key: Key, default: Any) -> Iterator[FormKey]:
         for inner, one in key.type.keys.items():
             yield from _keys(f"{name}.{inner}", one, (default or {}).get(inner))
     elif name not in _LEFT_OUT:
+        if name == "alert" and isinstance(default, list):
+            default = joined(default) or "nobody"
         yield FormKey(
             name=name,
             shape="list"

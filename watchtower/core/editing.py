@@ -94,6 +94,7 @@ class KindForm(Struct, frozen=True, kw_only=True):
 
     kind: str
     selector: str
+    schemes: tuple[str, ...]
     examples: tuple[str, ...]
     succeeds: str
     facts: tuple[str, ...]

@@ -27,7 +27,7 @@ HINTS_MAX: Final = 3
 class Filter(Struct, frozen=True, kw_only=True):
     """`names`: the services that `matchers` select, also paused ones and peers. `levels`: what `level` asks.
 
-    `hint` names what no service has, and `is_for_alerts` is set if alerts from Prometheus may have it.
+    `hint` names what no service has, and `is_for_alerts` is set if only alerts have such a label.
     """
 
     matchers: tuple[Matcher, ...]
@@ -83,7 +83,9 @@ class Filters:
             levels=frozenset(one for one in Level if matching.fits(of_level, {"level": one.value})),
             names=tuple(self._names[at] for at in self._selected(others)),
             hint="; ".join(dict.fromkeys(self._hint(*one) for one in unknown[:HINTS_MAX])),
-            is_for_alerts=all(label != "service" and label in self._of_alerts for label, _ in unknown),
+            is_for_alerts=all(
+                label in self._of_alerts and not self._positions.get(label) for label, _ in unknown
+            ),
         )
 
     def _matchers(self, text: str) -> Iterator[Matcher]:
@@ -91,15 +93,19 @@ class Filters:
         if not key or not equals:
             raise matching.NoMatcher("match is label=value, as in ?match=team=shop")
         label = key.removesuffix("!").strip()
-        # A title or a group may have a comma in it.
-        is_whole = self._meant(label, value) in self._positions.get(label, ())
         patterns: dict[bool, list[str]] = {}
-        for one in [value] if is_whole else map(str.strip, value.split(",")):
+        for one in self._split(label, value):
             is_not = key.endswith("!") or one.startswith("!")
             pattern = one if key.endswith("!") else one.removeprefix("!")
             patterns.setdefault(is_not, []).append(self._meant(label, pattern))
         for is_not, some in patterns.items():
             yield Matcher(label=label, patterns=tuple(dict.fromkeys(some)), is_not=is_not)
+
+    def _split(self, label: str, value: str) -> Iterator[str]:
+        """At line breaks, and at commas unless they are part of a title or a group."""
+        for line in value.split("\n"):
+            is_whole = self._meant(label, line) in self._positions.get(label, ())
+            yield from [line] if is_whole else map(str.strip, line.split(","))
 
     def _meant(self, label: str, value: str) -> str:
         """A service also goes by its title and its former names, in any case."""

@@ -7,40 +7,95 @@ trouble of the monitoring would send traffic back to a dead server.
 
 from __future__ import annotations
 
+from functools import cached_property
+from typing import Final
+
+from watchtower.core.alerting.incidents import GONE
 from watchtower.core.model import Level, Opinion
+from watchtower.core.settings import Service
 from watchtower.core.status import Snapshot
+from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts.evaluate import probed_within_s
 from watchtower.core.verdicts.quorum import is_current
 
-
-def why_unknown(snap: Snapshot) -> str:
-    """Why this peer cannot know the status of any service, or "". An election is no reason."""
-    if snap.cluster.is_quorum_lost:
-        return f"peer {snap.settings.me} has no quorum"
-    if not is_current(snap.view, snap.now):
-        return f"peer {snap.settings.me} has no recent report of any peer"
-    return ""
+UNSEEN_STANDS_S: Final = 600.0
+"""How long a confirmed outage stands without any news of the service."""
+JUDGED_WITHIN_S: Final = 2.0
+"""After a change of the configuration, a verdict may still rest on the votes from before."""
 
 
-def health_of(snap: Snapshot, name: str, unknown: str) -> tuple[Level, str]:
-    """The status of a service and its reason. `unknown` is the result of `why_unknown`."""
-    incident = snap.state.open_incident(name)
-    outage = incident if incident and incident.level is Level.DOWN else None
-    if unknown:
-        if outage and _fails_here(snap, name):
-            return Level.DOWN, f"confirmed earlier; {unknown}, and still sees it down"
-        return Level.UNKNOWN, unknown
-    held = snap.view.held_verdicts.get(name)
-    level, reason = (held.verdict.level, held.verdict.reason) if held else (None, "no verdict yet")
-    if outage and level is not Level.DOWN:
-        return Level.DOWN, f"confirmed earlier; {reason}"
-    if held and level is Level.PARTIAL and not held.verdict.counts.get(Opinion.UP):
-        return Level.UNKNOWN, reason
-    return level or Level.UNKNOWN, reason
+class ServiceHealth:
+    """The status of services in one snapshot."""
+
+    def __init__(self, snap: Snapshot) -> None:
+        self.snap = snap
+
+    @cached_property
+    def why_unknown(self) -> str:
+        """Why this peer cannot know the status of any service, or "". An election is no reason."""
+        snap = self.snap
+        if snap.cluster.is_quorum_lost:
+            return f"peer {snap.settings.me} has no quorum"
+        if not is_current(snap.view, snap.now):
+            return f"peer {snap.settings.me} has no recent report of any peer"
+        return ""
+
+    def of(self, name: str) -> tuple[Level, str]:
+        """The status of a service and its reason."""
+        snap = self.snap
+        service, incident = snap.settings.services[name], snap.state.open_incident(name)
+        is_confirmed = incident is not None and incident.level is Level.DOWN
+        if self.why_unknown:
+            if is_confirmed and _may_still_fail(snap, service):
+                return Level.DOWN, f"confirmed earlier; {self.why_unknown}, and has seen no recovery"
+            return Level.UNKNOWN, self.why_unknown
+        level, reason = _verdict(snap, service)
+        # An incident ends with the former name, before the new one has a verdict.
+        if level is None and any(former in self._unrecovered for former in service.formerly):
+            is_confirmed |= _own_opinion(snap, service) is not Opinion.UP
+        if is_confirmed and level is not Level.DOWN:
+            return Level.DOWN, f"confirmed earlier; {reason}"
+        return level or Level.UNKNOWN, reason
+
+    @cached_property
+    def _unrecovered(self) -> frozenset[str]:
+        """The names that are down, or were when they recently left the configuration."""
+        since_wall = self.snap.now.wall - UNSEEN_STANDS_S
+        return frozenset(
+            one.service
+            for one in self.snap.state.incidents.values()
+            if one.level is Level.DOWN
+            if one.is_open
+            or (one.closed_wall > since_wall and any(step.reason == GONE for step in one.timeline[-1:]))
+        )
 
 
-def _fails_here(snap: Snapshot, name: str) -> bool:
-    result = snap.results.get(name)
-    if result is None or result.opinion is not Opinion.DOWN:
-        return False
-    return snap.now.wall - result.at_wall <= 2 * probed_within_s(snap.settings.services[name])
+def _verdict(snap: Snapshot, service: Service) -> tuple[Level | None, str]:
+    if (held := snap.view.held_verdicts.get(service.name)) is None:
+        return None, "no verdict yet"
+    verdict, config = held.verdict, snap.state.config
+    if verdict.level is Level.PARTIAL and not verdict.counts.get(Opinion.UP):
+        return None, verdict.reason
+    # Peers report only what is not up, so they seem to vote for a service that their configuration lacks.
+    if verdict.level is Level.UP and not isinstance(service.target, HeartbeatTarget):
+        is_changing = (
+            0 <= snap.now.wall - config.at_wall < JUDGED_WITHIN_S and snap.settings.me in service.voters
+        )
+        is_apart = is_changing or snap.settings.reported_hash(snap.state.gate) != config.hash
+        if is_apart and _own_opinion(snap, service) is not Opinion.UP:
+            return None, "the other peers may not probe it yet"
+    return verdict.level, verdict.reason
+
+
+def _may_still_fail(snap: Snapshot, service: Service) -> bool:
+    """Without a result of its own, as after a start or for a heartbeat, a peer believes a recent ledger."""
+    if (opinion := _own_opinion(snap, service)) is not Opinion.UNKNOWN:
+        return opinion is Opinion.DOWN
+    return any(snap.now.wall - row.reported_wall < UNSEEN_STANDS_S for row in snap.state.peers.values())
+
+
+def _own_opinion(snap: Snapshot, service: Service) -> Opinion:
+    result = snap.results.get(service.name)
+    if result is None or snap.now.wall - result.at_wall > 2 * probed_within_s(service):
+        return Opinion.UNKNOWN
+    return result.opinion

@@ -368,7 +368,7 @@ def _unexamined(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
         if why == Why.OLD:
             step = "Upgrade, or run `watchtower check --connect` there."
         elif "token" in why:
-            step = "Use the file with the secret, or a token of scope write (http.tokens, WATCHTOWER_TOKEN)."
+            step = "Use the file with the secret (on a host: sudo), or a write token in WATCHTOWER_TOKEN."
         else:
             step = "Run `sudo watchtower doctor` there."
         yield Finding(Status.WARN, "access", names, f"nothing was tested from {joined(names)} ({why})", step)

@@ -22,7 +22,17 @@ from watchtower.core import action_links, risk
 from watchtower.core.access_rules import NO_LEDGER
 from watchtower.core.alerting import announce
 from watchtower.core.alerting.context import Context
-from watchtower.core.formatting import duration, lifetime, listed, span, to_datetime, utc, vote_text
+from watchtower.core.formatting import (
+    duration,
+    lifetime,
+    listed,
+    span,
+    stage_called,
+    stage_word,
+    to_datetime,
+    utc,
+    vote_text,
+)
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX
 from watchtower.core.model import DRILL_PREFIX, Incident, Matcher, SilenceKind
@@ -206,7 +216,7 @@ class Pages:
             items=notification_docs(snap, page),
             channels=channel_docs(snap),
             following=following,
-            stage=stage,
+            stage=stage_called(stage),
             channel=channel,
         )
 
@@ -531,6 +541,7 @@ class Templates:
             base=base_path,
             duration=duration,
             vote_text=vote_text,
+            stage_word=stage_word,
             service_path=self._service_path,
             cause=cause,
             is_disputed=is_disputed,

@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from watchtower.core.editing import FormKey, KindForm, ServiceKeys
-from watchtower.core.formatting import listed
+from watchtower.core.formatting import joined, listed
 from watchtower.core.settings import Settings
 from watchtower.web.routes import BadBody
 
@@ -111,6 +111,10 @@ class ServiceForm:
 
     def changes(self) -> ServiceKeys:
         """The keys to set or remove. Raises BadBody."""
+        kind, scheme = self.kind, self._sent.get("url", "").partition(":")[0].strip().lower()
+        # The scheme decides the kind, so the service would stay what it is, and lose keys that it needs.
+        if kind is not self._before and kind.selector == "url" and scheme in self._before.schemes:
+            raise BadBody(f"url: for this kind, write it like {kind.examples[0]}")
         keys: ServiceKeys = dict.fromkeys(self.dropped, "")
         for key in filter(self._is_changed, self.kind.keys.values()):
             value = self._typed(key) if self._sent.get(key.name, "").strip() else ""
@@ -211,10 +215,9 @@ def sent_texts(fields: Iterable[tuple[str, object]]) -> dict[str, str]:
 
 def still_needed(dependents: Sequence[str]) -> str:
     """Why a service cannot be removed."""
-    *others, last = dependents
-    if not others:
-        return f"{last} needs it. Change that first, or pause it instead."
-    names = f"{', '.join(others)} and {last}" if len(others) < _NAMED_MAX else listed(dependents, _NAMED_MAX)
+    if len(dependents) == 1:
+        return f"{dependents[0]} needs it. Change that first, or pause it instead."
+    names = joined(dependents) if len(dependents) <= _NAMED_MAX else listed(dependents, _NAMED_MAX)
     return f"{names} need it. Change them first, or pause it instead."
 
 

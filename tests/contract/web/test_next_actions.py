@@ -178,3 +178,26 @@ def test_a_form_returns_only_to_an_own_page(wanted: str, path: str) -> None:
                 assert f'name="next" value="{path}"' in await answer.text()
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize(("hours_ago", "left_s"), [(1, [3600]), (9, [])])
+def test_maintenance_lasts_from_the_start_that_was_typed(hours_ago: int, left_s: list[int]) -> None:
+    """Today at 02:00, typed for tonight, mutes nothing now."""
+    made, starts = world(applies=True), utc(NOW - hours_ago * 3600).removesuffix(" UTC")
+    form = {
+        "kind": "maintenance",
+        "matchers": "service=shop",
+        "starts": starts,
+        "for": "2h",
+        "confirmed": "yes",
+    }
+
+    async def main() -> str:
+        async with (
+            serving(made) as (_, http),
+            http.post("/silences", data=form, headers=bearer(WRITE)) as answer,
+        ):
+            return await answer.text()
+
+    assert ("is over already" in asyncio.run(main())) == (not left_s)
+    assert [one.ends_wall - NOW for one in made.snap.state.silences.values()] == left_s

@@ -12,8 +12,10 @@ from msgspec.structs import replace
 from support.web.world import READ, World, ask, bearer, http_service, serving, world
 
 from watchtower.core.access_rules import Knowledge
+from watchtower.core.alerting.incidents import GONE
 from watchtower.core.alerts import Alert
-from watchtower.core.model import Level, Opinion, Verdict
+from watchtower.core.model import Level, Opinion, Step, Verdict
+from watchtower.core.prometheus import PrometheusSettings
 from watchtower.core.status import Stall
 from watchtower.web import auth, server
 
@@ -49,6 +51,7 @@ def _doc(made: World, path: str) -> Any:
     [
         ((200, 200), ["service=shop", "service=store", "service=shop, eu", "group=web", "service=shop,blog"]),
         ((200, 200), ["match=group!=data", "match=service=*,!db", "group=web&match=service!=test-*"]),
+        ((200, 200), ["service=Shop, EU&service=blog"]),
         ((503, 503), ["", "service=db,blog", "service=db,shp", "service=shop&service=db", "service=peer/*"]),
         ((503, 200), ["service=blog", "match=team=press"]),
         ((404, 404), ["service=shp", "service=shop,dbb", "service=shop,dbb-*", "service=", "service=blog,x"]),
@@ -97,15 +100,51 @@ def test_the_body_says_why() -> None:
 def test_without_a_quorum_an_outage_stands_only_while_this_peer_sees_it() -> None:
     """An election changes nothing, and this peer's own probe confirms nothing."""
     made = _world()
+    made.judge("cluster", Level.UP, "")
     made.turn(cluster=replace(made.snap.cluster, leader=""))
+    assert _doc(made, "/api/v1/status")["cluster_verdict"] == "up"
     assert (_codes(made, "service=shop"), _codes(made, "service=db")) == ((200, 200), (503, 503))
     made.lose_quorum()
     for name in ("shop", "db"):
         made.result(name, opinion=Opinion.DOWN)
     assert (_codes(made, "service=shop"), _codes(made, "service=db")) == ((503, 200), (503, 503))
-    for result in ({"opinion": Opinion.DOWN, "at_wall": 1.0}, {"opinion": Opinion.UP}):
-        made.result("db", **result)
-        assert _codes(made, "service=db") == (503, 200)
+    made.result("db", opinion=Opinion.UP)
+    assert _codes(made, "service=db") == (503, 200)
+    made.result("db", opinion=Opinion.DOWN, at_wall=1.0)
+    assert _codes(made, "service=db") == (503, 503), "without a current result, a recent ledger counts"
+    made.turn(now=replace(made.snap.now, wall=made.snap.now.wall + 601))
+    assert _codes(made, "service=db") == (503, 200)
+
+
+def test_renaming_a_dead_service_moves_no_traffic() -> None:
+    """Its outage stands until the new name has a verdict."""
+    made = _world()
+    made.open("store", 3)
+    made.held_verdicts.pop("shop")
+    assert _codes(made, "service=store") == (503, 503)
+    state, wall = made.snap.state, made.snap.now.wall
+    del state.services["store"]
+    for reason, codes in ((GONE, (503, 503)), ("3 of 3 peers see it up", (503, 200))):
+        end = Step(at_wall=wall, level=Level.UP, reason=reason)
+        state.incidents[3] = replace(state.incidents[3], closed_wall=wall, timeline=(end,))
+        assert _codes(made, "service=store") == codes
+
+
+def test_peers_with_another_configuration_do_not_vouch_for_a_service() -> None:
+    """They may not have it."""
+    made = _world()
+    made.turn(settings=replace(made.snap.settings, config_hash="new", file_hash="new"))
+    for opinion, codes in ((Opinion.DOWN, (503, 200)), (Opinion.UP, (200, 200))):
+        made.result("shop", opinion=opinion)
+        assert _codes(made, "service=shop") == codes
+
+
+def test_a_mistyped_value_gets_a_hint_also_where_alerts_have_its_label() -> None:
+    """A label that only alerts have may have any value."""
+    made = _world()
+    made.turn(settings=replace(made.snap.settings, prometheus=PrometheusSettings(labels=("team",))))
+    assert "sales" in _doc(made, "/api/v1/status?match=team=saels")["hint"]
+    assert "hint" not in _doc(made, "/api/v1/status?match=alertname=Full")
 
 
 @pytest.mark.parametrize("knowledge", [Knowledge.CHANGING, Knowledge.NO_LEDGER])
@@ -121,6 +160,7 @@ def test_a_busy_or_starting_peer_reports_no_outage(
     control = dataclasses.replace(made.control(), knowledge=lambda: knowledge)
     monkeypatch.setattr(made, "control", lambda: control)
     assert _codes(made, "service=db", headers=bearer(READ)) == (503, 200)
+    assert _codes(made, "servce=db", headers=bearer(READ)) == (400, 400)
 
 
 @pytest.mark.parametrize("other", ["blog", "shp", "", "store", ",".join(f"s{n}" for n in range(30))])

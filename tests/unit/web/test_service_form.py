@@ -97,7 +97,9 @@ def test_nobody_is_a_choice(tmp_path: Path) -> None:
     assert _saved(tmp_path, "login", {"alert": "[]"})["alert"] == []
 
 
-@pytest.mark.parametrize("typed", [{"labels": "team"}, {"labels": "a=1\na=2"}, {"alert": "chat\n[]"}])
+@pytest.mark.parametrize(
+    "typed", [{"labels": "team"}, {"labels": "a=1\na=2"}, {"alert": "chat\n[]"}, {"kind": "tcp"}]
+)
 def test_what_is_ambiguous_is_refused(tmp_path: Path, typed: dict[str, str]) -> None:
     """Nothing that was typed is dropped silently."""
     with pytest.raises(BadBody):
@@ -124,3 +126,11 @@ def test_a_refused_removal_names_who_needs_it() -> None:
     """A paused service counts. One that is named in its own `needed_by` does not."""
     assert still_needed(dependents(FILE, "db")).startswith("shop and login need it.")
     assert still_needed(dependents(FILE, "job")).startswith("shop needs it.")
+
+
+def test_the_default_channels_are_named() -> None:
+    """A choice replaces them."""
+    assert (
+        kind_forms(FILE.replace("interval: 20s", "alert: [chat, pager]"))[0].keys["alert"].default
+        == "chat and pager"
+    )

@@ -20,9 +20,8 @@ from msgspec import Struct
 from watchtower.core.status import Clock
 
 PERMISSION: Final = (
-    "set `sysctl -w net.ipv4.ping_group_range='0 2147483647'` and keep that in /etc/sysctl.d, "
-    "or give the process CAP_NET_RAW "
-    "(systemd: AmbientCapabilities=CAP_NET_RAW)"
+    "set `sysctl -w net.ipv4.ping_group_range='0 2147483647'`, also in /etc/sysctl.d, "
+    "or in systemd AmbientCapabilities=CAP_NET_RAW"
 )
 """How to permit pinging, for both families."""
 

@@ -12,12 +12,12 @@ from msgspec import Struct
 from watchtower.core.filters import Filter
 from watchtower.core.formatting import listed, plural, shown_key, suggestion
 from watchtower.core.model import Level, MuteReason
-from watchtower.core.service_health import health_of, why_unknown
+from watchtower.core.service_health import ServiceHealth
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.status import Snapshot
 from watchtower.web.api.status import MATCH, REBUILD_S, StatusCache
 from watchtower.web.auth import Scope
-from watchtower.web.routes import BadQuery, NotFound, Param, json_response, route
+from watchtower.web.routes import BadQuery, NotFound, Param, error_response, json_response, route
 
 HEALTH_PATH: Final = "/api/v1/health"
 PROBLEMS_MAX: Final = 10
@@ -80,7 +80,11 @@ class HealthApi:
 
 
 def unknown_health(request: web.Request, reason: str) -> web.Response:
-    """The answer of a peer that does not even know yet who may ask."""
+    """The answer of a peer that does not even know yet who may ask, nor which services there are."""
+    try:
+        _matchers(request)
+    except BadQuery as error:
+        return error_response(error.status, error.error, error.detail)
     return _response(request, HealthDoc(status=Level.UNKNOWN, reason=reason))
 
 
@@ -97,19 +101,19 @@ def _matchers(request: web.Request) -> list[str]:
             raise BadQuery(f"`{shown_key(key)}` is no parameter here; {suggestion(key, known)}")
     if query.getall("unknown", []) not in ([], ["200"], ["503"]):
         raise BadQuery("unknown is either 200 or 503")
-    short = [f"{key}={','.join(query.getall(key))}" for key in ("service", "group") if key in query]
+    short = [f"{key}=" + "\n".join(query.getall(key)) for key in ("service", "group") if key in query]
     return [*short, *query.getall("match", [])]
 
 
 def _health_doc(snap: Snapshot, wanted: Filter) -> HealthDoc:
-    unknown, has_peers = why_unknown(snap), wanted.names_peers
+    health, has_peers = ServiceHealth(snap), wanted.names_peers
     found: dict[Level, list[str]] = {level: [] for level in _WORST_FIRST}
     paused = []
     for name in wanted.names:
         if name not in snap.settings.services:
             paused.append(name)
         elif has_peers or not name.startswith(PEER_PREFIX):
-            found[health_of(snap, name, unknown)[0]].append(name)
+            found[health.of(name)[0]].append(name)
     if paused and not any(found.values()) and not wanted.hint:
         reason = f"paused: {listed(paused, 3)}"
         return HealthDoc(status=Level.UNKNOWN, reason=reason, counts={"paused": len(paused)})
@@ -122,24 +126,24 @@ def _health_doc(snap: Snapshot, wanted: Filter) -> HealthDoc:
     counts = {level.value: len(names) for level, names in found.items()}
     return HealthDoc(
         status=status,
-        reason="; ".join(filter(None, (_reason(snap, worst, unknown), wanted.hint))),
+        reason="; ".join(filter(None, (_reason(health, worst), wanted.hint))),
         counts=counts | ({"paused": len(paused)} if paused else {}),
-        problems=[_problem(snap, name, unknown) for name in islice(failing, PROBLEMS_MAX)],
+        problems=[_problem(health, name) for name in islice(failing, PROBLEMS_MAX)],
     )
 
 
-def _reason(snap: Snapshot, worst: list[str], unknown: str) -> str:
-    status, reason = health_of(snap, worst[0], unknown)
-    if unknown and status is Level.UNKNOWN:
-        return unknown
+def _reason(health: ServiceHealth, worst: list[str]) -> str:
+    status, reason = health.of(worst[0])
+    if health.why_unknown and status is Level.UNKNOWN:
+        return reason
     if len(worst) == 1:
         return f"{worst[0]} is {status}: {reason}"
     return f"{plural(len(worst), 'service')} are {status}: {listed(worst, 3)}"
 
 
-def _problem(snap: Snapshot, name: str, unknown: str) -> ProblemDoc:
-    status, reason = health_of(snap, name, unknown)
-    incident = snap.state.open_incident(name)
+def _problem(health: ServiceHealth, name: str) -> ProblemDoc:
+    status, reason = health.of(name)
+    incident = health.snap.state.open_incident(name)
     return ProblemDoc(
         service=name,
         status=status,

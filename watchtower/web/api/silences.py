@@ -13,6 +13,7 @@ from typing import Annotated, Final, Literal
 
 from aiohttp import web
 from msgspec import Meta, Struct, field
+from msgspec.structs import replace
 
 from watchtower.core import matching, schedules
 from watchtower.core.alerting import muting
@@ -321,6 +322,8 @@ def timed_silence(
     if starts_wall > now_wall + STARTS_WITHIN_S:
         raise BadBody("starts: at most a year from now")
     ends_wall = _ends_wall(body, max(starts_wall, now_wall))
+    if starts_wall < ends_wall <= now_wall:
+        raise BadBody("this time is over already: check the day")
     if ends_wall <= max(starts_wall, now_wall):
         raise BadBody(f"{'for' if body.for_ else 'until'}: this ends before it starts")
     if ends_wall - starts_wall > SILENCE_MAX_S:
@@ -345,7 +348,7 @@ def silence_from_form(values: Mapping[str, object]) -> SilenceBody:
     if any(len(value) > REASON_MAX * 5 for value in text.values()):
         raise BadBody("one of the fields is too long")
     starts, until = text.get("starts", ""), text.get("until", "")
-    return SilenceBody(
+    body = SilenceBody(
         matchers=text.get("matchers", "").split()[: MATCHERS_MAX + 1],
         for_="" if until else text.get("for", ""),
         until=_form_time(until, "until") if until else None,
@@ -353,6 +356,11 @@ def silence_from_form(values: Mapping[str, object]) -> SilenceBody:
         reason=text.get("reason", ""),
         author=text.get("author", "")[:AUTHOR_MAX],
     )
+    if body.starts is None:
+        return body
+    # The API counts a duration from now if the start is past. In a form, such a start is a mistyped day.
+    ends_wall = _ends_wall(body, _wall(body.starts, "starts"))
+    return replace(body, for_="", until=to_datetime(ends_wall))
 
 
 def _parse_matchers(texts: list[str], snap: Snapshot) -> tuple[Matcher, ...]:

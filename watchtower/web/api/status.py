@@ -141,7 +141,7 @@ class StatusApi:
             snap = self._cache.refresh()
             wanted = self._cache.filter(texts, snap.settings)
             doc = _narrowed(self._cache.doc, wanted, snap)
-            answer = StatusAnswer(**asdict(freshness(snap)), **asdict(doc), hint=_hint(request, wanted))
+            answer = StatusAnswer(**asdict(freshness(snap)), **asdict(doc), hint=_hint(request, wanted, doc))
             return large_response(msgspec.json.encode(answer), JSON)
         body = self._cache.body()
         headers = {"ETag": self._cache.etag, "Cache-Control": "no-cache"}
@@ -155,7 +155,7 @@ class StatusApi:
         snap = self._cache.refresh()
         wanted = self._cache.filter(request.query.getall(MATCH.name, []), snap.settings)
         doc = _narrowed(self._cache.doc, wanted, snap) if request.query else self._cache.doc
-        return ServiceList(doc.services, doc.quorum, _hint(request, wanted))
+        return ServiceList(doc.services, doc.quorum, _hint(request, wanted, doc))
 
 
 class StatusCache:
@@ -263,7 +263,7 @@ def status_doc(
 def _cluster_verdict(snap: Snapshot) -> tuple[Level, str]:
     """A verdict is held for a while, but a cluster without a quorum is not up for a moment longer."""
     held = snap.view.held_verdicts.get(CLUSTER_SUBJECT, NO_VERDICT)
-    if not snap.cluster.has_quorum and held.level in (Level.UP, Level.UNKNOWN):
+    if snap.cluster.is_quorum_lost and held.level in (Level.UP, Level.UNKNOWN):
         return Level.UNKNOWN, ": ".join(filter(None, (NO_QUORUM, snap.cluster.stall_reason)))
     return held.level, held.verdict.reason
 
@@ -358,11 +358,14 @@ def _is_wanted_alert(doc: IncidentDoc, wanted: Filter, snap: Snapshot) -> bool:
     return matching.fits(wanted.matchers, facts)
 
 
-def _hint(request: web.Request, wanted: Filter) -> str:
+def _hint(request: web.Request, wanted: Filter, doc: StatusDoc) -> str:
     """What seems mistyped. An empty list alone would suggest that nothing is wrong."""
     key = next((shown_key(key) for key in request.query if key != MATCH.name), "")
     stray = key and f"`{key}` is no parameter here; write match={key}=..."
-    return "; ".join(filter(None, ("" if wanted.is_for_alerts else wanted.hint, stray)))
+    finds_only_alerts = not wanted.names and any(
+        one.service.startswith(ALERT_PREFIX) for one in doc.incidents
+    )
+    return "; ".join(filter(None, ("" if wanted.is_for_alerts or finds_only_alerts else wanted.hint, stray)))
 
 
 # Alarms
