@@ -45,15 +45,13 @@ class ServiceHealth:
         snap = self.snap
         service, incident = snap.settings.services[name], snap.state.open_incident(name)
         is_confirmed = incident is not None and incident.level is Level.DOWN
-        if self.why_unknown:
-            if is_confirmed and _may_still_fail(snap, service):
-                return Level.DOWN, f"confirmed earlier; {self.why_unknown}, and has seen no recovery"
-            return Level.UNKNOWN, self.why_unknown
-        level, reason = _verdict(snap, service)
+        level, reason = (None, self.why_unknown) if self.why_unknown else _verdict(snap, service)
         # An incident ends with the former name, before the new one has a verdict.
         if level is None and any(former in self._unrecovered for former in service.formerly):
             is_confirmed |= _own_opinion(snap, service) is not Opinion.UP
-        if is_confirmed and level is not Level.DOWN:
+        if is_confirmed and self.why_unknown:
+            is_confirmed = _may_still_fail(snap, service)
+        if is_confirmed and level not in (Level.DOWN, Level.UP):
             return Level.DOWN, f"confirmed earlier; {reason}"
         return level or Level.UNKNOWN, reason
 

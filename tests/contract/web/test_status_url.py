@@ -72,6 +72,7 @@ def test_filters(codes: tuple[int, int], queries: list[str]) -> None:
         ("shop", Level.PARTIAL, 2, (200, 200)),
         ("shop", Level.PARTIAL, 0, (503, 200)),
         ("shop", None, 1, (503, 200)),
+        ("db", Level.UP, 3, (200, 200)),
         ("db", None, 0, (503, 503)),
         ("db", Level.PARTIAL, 1, (503, 503)),
     ],
@@ -124,6 +125,7 @@ def test_renaming_a_dead_service_moves_no_traffic() -> None:
     assert _codes(made, "service=store") == (503, 503)
     state, wall = made.snap.state, made.snap.now.wall
     del state.services["store"]
+    made.lose_quorum()
     for reason, codes in ((GONE, (503, 503)), ("3 of 3 peers see it up", (503, 200))):
         end = Step(at_wall=wall, level=Level.UP, reason=reason)
         state.incidents[3] = replace(state.incidents[3], closed_wall=wall, timeline=(end,))
