@@ -18,7 +18,6 @@ from watchtower.cli.client import (
     client_options,
 )
 from watchtower.cli.groups import Group
-from watchtower.cli.options import confirm
 from watchtower.cli.output import fail, print_json, print_table, time_text
 from watchtower.core.formatting import clean, duration, listed, plural
 from watchtower.core.post_text import clean_line
@@ -128,15 +127,9 @@ def list_posts(*, client: Client, as_json: bool) -> None:
 @statuspage.command("delete")
 @click.argument("page")
 @click.argument("id_", metavar="ID")
-@click.option("--yes", is_flag=True, help="Do not ask. Without a terminal it never asks.")
 @client_options
-def delete(*, page: str, id_: str, yes: bool, client: Client, as_json: bool) -> None:
+def delete(*, page: str, id_: str, client: Client, as_json: bool) -> None:
     """Remove post ID from PAGE. Needs a token of scope write."""
-    # Scripts that were written for earlier releases have no --yes.
-    if not (yes or as_json) and os.isatty(0) and os.isatty(1):
-        for one in client.read("/api/v1/status-pages")["posts"]:
-            if (one["page"], one["id"]) == (page, id_):
-                confirm("Delete this post?", clean_line(str(one["text"]), TEXT_MAX), yes=False)
     doc = client.write(f"{_posts_path(page)}/{quote(id_, safe='')}", method="DELETE")
     if as_json:
         print_json(doc)

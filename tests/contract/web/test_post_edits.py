@@ -124,6 +124,10 @@ def test_an_incident_suggests_a_post_in_public_words() -> None:
     assert draft() == ["new", "investigating", "degraded"]
     made.open("internal-1", 2, Level.DOWN)
     assert draft() == ["new", "investigating", "login", "outage"]
+    state = made.snap.state
+    made.open("internal-0", 3, Level.DEGRADED)
+    assert draft() == ["new", "investigating", "checkout", "login", "degraded"]
+    made.turn(state=state)
     posted = _post(made, "Down", affected=["login"], impact="outage")
     made.close(1)
     made.close(2)

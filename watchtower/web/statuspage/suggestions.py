@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from watchtower.core.formatting import listed
+from watchtower.core.formatting import joined, listed
 from watchtower.core.model import Incident, Level
 from watchtower.core.post_text import clean_line
 from watchtower.core.posts import AFFECTED_MAX, TITLE_MAX, Impact, PostStatus
@@ -24,7 +24,8 @@ def suggested_posts(snap: Snapshot, incident: Incident) -> dict[str, PostBody]:
         rows = page_rows(snap, page)
         if hit := [row for row in rows if any(name in impacts for name in row.services)]:
             found = (impacts[name] for row in hit for name in row.services if name in impacts)
-            impact = min(found, key=_WORST_FIRST.index)
+            # The mildest, since it holds for all of these rows, and the probes show what is worse.
+            impact = max(found, key=_WORST_FIRST.index)
             drafts[page] = _draft(snap, page, by_key(rows), hit, impact, is_open=incident.is_open)
     return drafts
 
@@ -56,7 +57,8 @@ def _draft(
     snap: Snapshot, page: str, known: Mapping[str, Row], hit: Sequence[Row], impact: Impact, *, is_open: bool
 ) -> PostBody:
     """It updates the open incident of the page that marks one of these rows, if there is one."""
-    ids, names = {row.id for row in hit}, listed([row.title for row in hit], 4)
+    ids, titles = {row.id for row in hit}, [row.title for row in hit]
+    names = listed(titles, 4) if titles[4:] else joined(titles)
     posts = (one for one in latest_posts(snap, page) if one.status.is_open)
     before = next((one for one in posts if any(row.id in ids for row in affected_rows(one, known))), None)
     rows = [*affected_rows(before, known), *hit] if before else hit
