@@ -20,9 +20,19 @@ from simulation.process import Host, Process
 from simulation.texts import Stored
 
 from watchtower.core.chaos.runs import Run
-from watchtower.core.commands import Acknowledge, AddSwap, ProposeRevision, Resize, SetSilence, StartRun
+from watchtower.core.commands import (
+    Acknowledge,
+    AddPost,
+    AddSwap,
+    EditPost,
+    ProposeRevision,
+    Resize,
+    SetSilence,
+    StartRun,
+)
 from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Acknowledgement, Matcher, Silence, SilenceKind
+from watchtower.core.posts import Impact, Post, PostStatus
 from watchtower.core.revisions import base_of
 from watchtower.core.rotations import Swap
 
@@ -38,6 +48,7 @@ REBOOTS: Final = 0.3
 """So often a crash is one of the whole machine, and its boot clock begins anew."""
 HARMLESS: Final = (
     *TARGET_KINDS, "no-beat", "no-prometheus", "slow", "silence", "maintenance", "acknowledge", "swap",
+    "post", "edit-post",
 )  # fmt: skip
 """What excuses no delay."""
 MODE_OF: Final = {
@@ -435,6 +446,28 @@ class Injector:
         )
         process.propose(AddSwap(swap=swap, at_wall=now_wall))
         self._spell("swap", who[0], fault.for_s)
+        return ""
+
+    def post(self, _fault: Fault, who: tuple[str, ...]) -> str:
+        """Somebody tells the customers that a service is affected."""
+        process = self._desk()
+        if process is None:
+            return "nobody is there to take it"
+        words = dict.fromkeys(("id", "incident", "title", "text", "author"), who[0])
+        at_wall, status = process.host.clock.now().wall, PostStatus.INVESTIGATING
+        post = Post(
+            **words, page="public", status=status, at_wall=at_wall, affected=who, impact=Impact.OUTAGE
+        )
+        process.propose(AddPost(post=post))
+        return ""
+
+    def edit_post(self, _fault: Fault, who: tuple[str, ...]) -> str:
+        """That post is corrected, also if it never arrived."""
+        process = self._desk()
+        if process is None:
+            return "nobody is there to take it"
+        at_wall = process.host.clock.now().wall
+        process.propose(EditPost(id=who[0], by="support", at_wall=at_wall, text="corrected", affected=()))
         return ""
 
     def experiment(self, fault: Fault, who: tuple[str, ...]) -> str:

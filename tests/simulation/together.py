@@ -44,6 +44,7 @@ def draw_plan(seed: int, peers: int, level: str) -> Plan:
     faults += _dependents(random, lasts) + _waves(random, lasts) + _others(draw, random, lasts)
     faults += _spared(Random(f"spared {seed}"), draw.peers, faults)  # noqa: S311 - as above
     faults += _filtered(Random(f"filtered {seed}"), faults)  # noqa: S311 - as above
+    faults += _posts(Random(f"posts {seed}"), lasts)  # noqa: S311 - as above
     shape = replace(
         plan.shape,
         features="all",
@@ -115,6 +116,13 @@ def _filtered(random: Random, faults: list[Fault]) -> list[Fault]:
         (random.choice(("chat", "pager")), outage.who[0]),
     )
     return [_at(at, "filter", who, random.uniform(10, 25))] if random.random() < FILTERED else []
+
+
+def _posts(random: Random, lasts: float) -> list[Fault]:
+    """A post is published and corrected. All ledgers must stay equal, also after snapshots."""
+    times = sorted(random.uniform(FIRST_S, lasts) for _ in range(2))
+    faults = [_at(at, kind, ("shop",)) for at, kind in zip(times, ("post", "edit-post"), strict=True)]
+    return faults if random.random() < 0.4 else []
 
 
 def _others(draw: Draw, random: Random, lasts: float) -> list[Fault]:
