@@ -153,13 +153,13 @@ def test_a_demo_does_not_answer_for_real_peers(
     """Not to a Nagios check, and not when a token or an address is given. No request is sent."""
     asked: list[str] = []
 
-    def record(peers: Peers, **_: object) -> None:
+    def record(peers: Peers, *_: object, **__: object) -> None:
         asked.extend(peers.urls)
         sys.exit()
 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("watchtower.cli.client.find_demo", lambda: Access("http://demo.test", "token"))
-    for name in ("_read", "_watch"):
+    for name in ("_read", "_readings"):
         monkeypatch.setattr(f"watchtower.cli.status.{name}", record)
     CliRunner().invoke(status, arguments, env=dict.fromkeys(FOREIGN))
     assert asked == [url]

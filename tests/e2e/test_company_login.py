@@ -14,6 +14,7 @@ from support.web.proxies import MANUAL, blocks, localized, with_locations
 from support.web.world import READ, TOKENS, World, serving, world
 
 from watchtower.config.loader import load
+from watchtower.core.model import Level
 
 pytestmark = [pytest.mark.skipif(chromium_path() is None, reason="needs chromium"), pytest.mark.timeout(300)]
 
@@ -62,6 +63,7 @@ def test_groups_come_only_from_the_login(tmp_path: Path, recipe: str) -> None:
 
     async def main() -> None:
         made = world(applies=True)
+        made.judge("shop", Level.DOWN, "3 of 3 peers see it down", down=3)
         made.open("shop", 1)
         async with serving(made) as (server, http), chromium() as tab:
             text = with_locations(re.sub(r"127.0.0.1:\d+", "{1}", recipe))
