@@ -56,7 +56,7 @@ def test_each_fault_has_one_line(
 ) -> None:
     """The faults are there from the first start, or come later. No test message reaches the channel."""
     if why := refusal(CELLS["disk/errors/one"]):
-        pytest.skip(why)
+        pytest.skip(why)  # the faults need namespaces and FUSE, which a kernel may forbid
     folder, names = tmp_path / "cell", faults.split("+")
     assert run_in_namespaces(folder, "host_faults.doctor", when, *names), (folder / "seen.txt").read_text()
     result = json.loads((folder / "result.json").read_text())

@@ -18,7 +18,7 @@ from watchtower.cli.client import POLL_S, NoAnswerError, Peers, RefusedError
 from watchtower.cli.options import FILE, config_option, json_option, peer_option
 from watchtower.cli.output import fail, note, print_json, write_private
 from watchtower.cli.stored_revision import stored_number
-from watchtower.core.formatting import clean, joined, listed, plural
+from watchtower.core.formatting import clean, endpoint_text, joined, listed, plural
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 from watchtower.host_file import HostFile
@@ -236,7 +236,7 @@ def _is_ready(settings: Settings) -> bool:
 def _readiness(settings: Settings) -> dict[str, Any]:
     http = settings.http
     host = _LOOPBACK.get(http.listen_host, http.listen_host)
-    address = f"[{host}]:{http.listen_port}" if ":" in host else f"{host}:{http.listen_port}"
+    address = endpoint_text(host, http.listen_port)
     peer = Peers([f"http://{address}{http.base_path}"], base_path=http.base_path)
     try:
         doc = peer.get("/readyz")

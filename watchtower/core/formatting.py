@@ -139,6 +139,11 @@ def stage_called(word: str) -> str:
     return next((stage for stage, shown in _STAGE_WORDS.items() if shown == word), word)
 
 
+def endpoint_text(host: str, port: int) -> str:
+    """`192.0.2.1:80` or `[2001:db8::1]:80`."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
 def shown_key(key: str) -> str:
     """A key made safe to print: no control characters, no credentials, limited length."""
     if "://" in key:

@@ -15,7 +15,7 @@ from msgspec.structs import StructConfig, replace
 
 from watchtower.core.addresses import parse_dns_name
 from watchtower.core.conditions import Clause
-from watchtower.core.formatting import without_secrets
+from watchtower.core.formatting import endpoint_text, without_secrets
 from watchtower.core.keys import Key, Value
 from watchtower.core.secret import Secret
 from watchtower.core.values import FLAG, PEM_FILE, TIMEZONE, duration
@@ -103,7 +103,7 @@ class Target:
                 return ""
             return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path}"
         host, port = self.endpoint() or ("", 0)
-        return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        return endpoint_text(host, port)
 
     def public_address(self) -> str:
         """The address for messages, which third parties carry: without possible secrets in its path."""

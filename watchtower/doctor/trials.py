@@ -25,7 +25,7 @@ from watchtower.clock import SystemClock
 from watchtower.cluster.disk import WAIT_S, reason
 from watchtower.cluster.trust import Trust
 from watchtower.core.examination import HIDDEN_NAME, Kind, Tried, Why
-from watchtower.core.formatting import listed, span
+from watchtower.core.formatting import endpoint_text, listed, span
 from watchtower.core.settings import Channel, PeerSettings, Service, Settings
 from watchtower.missing_names import NO_SUCH_NAME
 from watchtower.notify import destinations
@@ -262,7 +262,7 @@ def _source(addresses: Iterable[str], port: int) -> str:
 
 
 def _address(host: str, port: int) -> str:
-    return f"[{host.strip('[]')}]:{port}" if ":" in host else f"{host}:{port}"
+    return endpoint_text(host.strip("[]"), port)
 
 
 # Names

@@ -21,7 +21,7 @@ import msgspec
 from msgspec import Struct
 
 from watchtower.core.conditions import Clause, Condition, Unmet, judge
-from watchtower.core.formatting import clean
+from watchtower.core.formatting import clean, endpoint_text
 from watchtower.core.model import Basis, Opinion, ResultKind
 from watchtower.core.status import Clock
 
@@ -219,8 +219,7 @@ def socket_factory(info: tuple[int, int, int, str, tuple[Any, ...]]) -> socket.s
 
 def format_address(address: tuple[Any, ...]) -> str:
     """`192.0.2.1:80` or `[2001:db8::1]:80`."""
-    host, port = address[0], address[1]
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    return endpoint_text(address[0], address[1])
 
 
 def json_facts(document: bytes | str) -> dict[str, Any]:

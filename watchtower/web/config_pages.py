@@ -103,9 +103,8 @@ class ConfigPages:
     async def service_form(self, request: web.Request) -> web.Response:
         """The form for a new service of `?kind=`, or for the one in `?name=`."""
         try:
-            form = await self._form(request, {"kind": request.query.get("kind", "")})
-            if name := request.query.get("name", ""):
-                await self._require(name)
+            form, exists = await self._form(request, {"kind": request.query.get("kind", "")})
+            _existing_name(request, exists=exists)
         except HttpError as error:
             return self._templates.not_found(request, f"The service cannot be shown: {error}.")
         return self._service_page(request, form, {})()
@@ -114,12 +113,12 @@ class ConfigPages:
     async def save_service(self, request: web.Request) -> web.Response:
         """Try a service from every peer, or add, change, pause, resume or remove it."""
         sent, base = sent_texts((await request.post()).items()), self._base()
-        form = await self._form(request, sent)
+        form, exists = await self._form(request, sent)
         page, act = self._service_page(request, form, sent), sent.get("act", "try")
         if "pick" in sent:
             return page()
         try:
-            name = await self._name(request, sent)
+            name = _existing_name(request, exists=exists) or await self._new_name(sent)
             keys = None if act in ("ask-remove", "remove") else form.changes() | _SWITCHES.get(act, {})
             with self._api.editor() as editor:
                 if keys is None and (dependents := await editor.dependents(name)):
@@ -145,22 +144,15 @@ class ConfigPages:
         await self._api.propose(request, change)
         return self._templates.redirect("/config" + (service and f"?{urlencode({'service': service})}"))
 
-    async def _form(self, request: web.Request, sent: Mapping[str, str]) -> ServiceForm:
+    async def _form(self, request: web.Request, sent: Mapping[str, str]) -> tuple[ServiceForm, bool]:
+        """The form, and whether the configuration has the service in `?name=`."""
         name = request.query.get("name", "")
         with self._api.editor() as editor:
             written = await editor.service(name) if name else None
-            return ServiceForm(await editor.forms(), self._snapshot().settings, name, written or {}, sent)
+            form = ServiceForm(await editor.forms(), self._snapshot().settings, name, written or {}, sent)
+        return form, written is not None
 
-    async def _require(self, name: str) -> None:
-        with self._api.editor() as editor:
-            if await editor.service(name) is None:
-                raise NotFound("the configuration has no service of that name")
-
-    async def _name(self, request: web.Request, form: Mapping[str, str]) -> str:
-        """The service that the form is about: one that still exists, or a new one whose name is free."""
-        if name := request.query.get("name", ""):
-            await self._require(name)
-            return name
+    async def _new_name(self, form: Mapping[str, str]) -> str:
         name = form.get("name", "").strip()
         with self._api.editor() as editor:
             if await editor.service(name) is not None:
@@ -186,6 +178,14 @@ class ConfigPages:
             results={},
             errors={},
         )
+
+
+def _existing_name(request: web.Request, *, exists: bool) -> str:
+    """The name in `?name=`, or "" for a new service. Raises NotFound."""
+    name = request.query.get("name", "")
+    if name and not exists:
+        raise NotFound("the configuration has no service of that name")
+    return name
 
 
 def _field_errors(plan: Plan, name: str, kind: KindForm) -> dict[str, str]:
