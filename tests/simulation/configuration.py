@@ -17,6 +17,7 @@ from watchtower.core.model import Matcher
 from watchtower.core.parts import Need
 from watchtower.core.prometheus import PrometheusSettings
 from watchtower.core.rotations import Rotation
+from watchtower.core.routes import Route
 from watchtower.core.secret import Secret
 from watchtower.core.settings import (
     CLUSTER_SUBJECT,
@@ -32,7 +33,6 @@ from watchtower.core.settings import (
     PeerSettings,
     Rate,
     Recover,
-    Route,
     Service,
     Settings,
     WithoutQuorum,

@@ -44,6 +44,7 @@ from watchtower.core.keys import (
 from watchtower.core.model import MATCHERS_MAX, Severity
 from watchtower.core.parts import AuditSettings, Part
 from watchtower.core.prometheus import PrometheusSettings
+from watchtower.core.routes import Inhibition, Route
 from watchtower.core.schedules import earliest_wall, latest_wall
 from watchtower.core.settings import (
     PEER_PREFIX,
@@ -61,7 +62,6 @@ from watchtower.core.settings import (
     PeerSettings,
     ProbeSettings,
     Rate,
-    Route,
     Service,
     Settings,
     Token,
@@ -81,6 +81,7 @@ MAY_BE_EMPTY: Final = (
     "components",
     "defaults",
     "routes",
+    "inhibitions",
     "escalation",
     "rotations",
     "maintenance",
@@ -204,6 +205,20 @@ _ROUTE: Final = Section(
         unset="always",
     ),
     MENTION,
+    build=dict,
+)
+
+_INHIBITION: Final = Section(
+    Inhibition,
+    *(
+        Key(
+            MapOf(_MATCH_VALUES, MATCHERS_MAX, build=dict),
+            f"{what}, as `match` in `routes`",
+            name=name,
+            required=True,
+        )
+        for name, what in (("source", "what mutes"), ("target", "what is muted"))
+    ),
     build=dict,
 )
 
@@ -339,6 +354,12 @@ FILE: Final = _File(
     ),
     ROTATIONS,
     Key(
+        ListOf(_INHIBITION, 200, single=()),
+        "alerts that [mute others](../guide/muting.md#inhibition) while they fire",
+        name="inhibitions",
+        default=[],
+    ),
+    Key(
         ListOf(_WINDOW, 200, single=()),
         "planned maintenance: alerts that match are muted, see [muting](#muting)",
         name="maintenance",
@@ -433,6 +454,7 @@ def build_settings(values: Keys, me: str, config_hash: str) -> Settings:
         "cluster": cluster,
         "services": services | peer_services(cluster),
         "routes": tuple(_route(route, timezone) for route in values["routes"]),
+        "inhibitions": tuple(map(_inhibition, values["inhibitions"])),
         "rotations": {
             name: replace(one, timezone=one.timezone or timezone) for name, one in values["rotations"].items()
         },
@@ -491,6 +513,12 @@ def peer_services(cluster: ClusterSettings) -> dict[str, Service]:
 def _route(values: Keys, timezone: str) -> Route:
     active = tuple(replace(hours, timezone=hours.timezone or timezone) for hours in values.get("active", ()))
     return Route(**{**values, "match": matching.read_match(values.get("match", {})), "active": active})
+
+
+def _inhibition(values: Keys) -> Inhibition:
+    return Inhibition(
+        **{**values, **{side: matching.read_match(values[side]) for side in ("source", "target")}}
+    )
 
 
 def _window(values: Keys, timezone: str) -> Window:

@@ -57,7 +57,16 @@ ALL_BYTES_MAX: Final = 4 * FILE_BYTES_MAX
 FILES_MAX: Final = 1_000
 COMPARISONS_MAX: Final = 25_000
 INCLUDE: Final = "include"
-SHARED: Final = ("notify", "services", "components", "routes", "escalation", "maintenance", "rotations")
+SHARED: Final = (
+    "notify",
+    "services",
+    "components",
+    "routes",
+    "escalation",
+    "maintenance",
+    "rotations",
+    "inhibitions",
+)
 """The sections that an included file may have."""
 LOCAL_KEYS: Final = (*(("cluster", key) for key in ("name", "peers", "secret", "profile")), *HOST_KEYS)
 """The keys that come from the local file even while a revision is in force."""

@@ -9,8 +9,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from watchtower.core.routes import Route
 from watchtower.core.secret import Secret
-from watchtower.core.settings import Route, Settings
+from watchtower.core.settings import Settings
 
 _ALWAYS_FIRING: Final = re.compile(
     r"\*?(watchdog|dead_?m[ae]n\w*|heartbeat|always_?firing)\*?", re.IGNORECASE

@@ -17,7 +17,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.alerts import Alert
+from watchtower.core.alerts import ALERT_PREFIX, Alert
 from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
 from watchtower.core.formatting import is_line, shown_key, suggestion
 from watchtower.core.model import DRILL_PREFIX, Level, Matcher, Severity
@@ -66,6 +66,13 @@ def facts(
 def labels_of(service: Service) -> dict[str, str]:
     """Its labels and its group."""
     return dict(service.labels, group=service.group) if service.group else dict(service.labels)
+
+
+def value_of(label: str, found: Facts) -> str:
+    """The value by which `group_by` and `equal` compare: an alert's as it was sent, "" if it has none."""
+    if found.get("service", "").startswith(ALERT_PREFIX):
+        return found.get(_OF_ALERT.get(label, label), "")
+    return found.get(label, "")
 
 
 def fits(matchers: Iterable[Matcher], found: Facts) -> bool:

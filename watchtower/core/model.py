@@ -55,7 +55,7 @@ DEFERRED: Final = "this message was deferred: "
 TOO_LATE: Final = "its time to send had run out"
 """As the whole detail of an attempt: the cluster was too slow, which says nothing about the channel."""
 EVIDENCE_TEXT_MAX: Final = 160
-COMMAND_VERSION: Final = 12
+COMMAND_VERSION: Final = 13
 
 
 class Instant(Struct, frozen=True, kw_only=True):

@@ -14,7 +14,8 @@ from watchtower.core import matching
 from watchtower.core.alerts import Alert, alert_subject
 from watchtower.core.model import Matcher
 from watchtower.core.prometheus import SEVERITIES, alert_level, alert_severity
-from watchtower.core.settings import Route, Settings
+from watchtower.core.routes import Route
+from watchtower.core.settings import Settings
 
 Labels = dict[str, str]
 SAMPLES_MAX: Final = 5_000

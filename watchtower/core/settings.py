@@ -14,17 +14,18 @@ from typing import Annotated, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core.alerts import ALERT_PREFIX
 from watchtower.core.chaos.experiments import Experiment
 from watchtower.core.conditions import Condition
 from watchtower.core.formatting import duration_text
 from watchtower.core.graph import Graph, build_graph
-from watchtower.core.hours import Hours
 from watchtower.core.keys import InvalidValue, Key, ListOf, MapOf, Section, Value
 from watchtower.core.model import Matcher, Severity
 from watchtower.core.parts import AuditSettings, Need, Part
 from watchtower.core.prometheus import PrometheusSettings
 from watchtower.core.proxy_groups import GROUPS, SCOPE, ProxyGroups
 from watchtower.core.rotations import Rotation
+from watchtower.core.routes import Inhibition, Mention, Route
 from watchtower.core.secret import Secret
 from watchtower.core.status_pages import StatusPage
 from watchtower.core.targets import HeartbeatTarget, Target
@@ -292,13 +293,6 @@ class ChannelTemplate(Struct, frozen=True, kw_only=True):
     body: str = ""
 
 
-class Mention(Struct, frozen=True):
-    """Alerts of `severity` mention `who` in Slack: `here`, `channel`, or the ID of a member or user group."""
-
-    severity: Severity
-    who: str
-
-
 PAGERS: Final = frozenset(
     ("pagerduty", "opsgenie", "jira", "splunk", "victorops", "ilert", "pagertree", "squadcast", "incidentio",
      "firehydrant", "signl4", "goalert", "goalerts", "opsimate", "opsimates")
@@ -348,6 +342,34 @@ class Channel(Struct, frozen=True, kw_only=True):
         ),
     ] = ""
     mention: tuple[Mention, ...] = ()
+    resolved: Annotated[bool, Key(FLAG, "`false`: no message when an alert ends")] = True
+    format: Annotated[
+        str,
+        Key(
+            one_of("watchtower", "alertmanager"),
+            "json:// and jsons:// only: the body, see [Alertmanager's JSON](messages.md#alertmanagers-json)",
+        ),
+    ] = "watchtower"
+    receiver: Annotated[
+        str, Key(line(), "what Alertmanager's JSON and `/api/v2` call it", unset="the channel's name")
+    ] = ""
+    max_alerts: Annotated[
+        int, Key(count(0, 100_000), "in Alertmanager's JSON, the most alerts in one message; 0: all")
+    ] = 0
+    dead_mans_switch: Annotated[
+        bool | None,
+        Key(
+            FLAG,
+            "`true`: it gets [only the firing alerts of its routes]"
+            "(../guide/prometheus.md#feed-a-dead-mans-switch), at their `repeat`",
+            unset="true for a webhook that only Watchdog is routed to",
+        ),
+    ] = None
+
+    @property
+    def is_alertmanager(self) -> bool:
+        """True for a webhook that gets Alertmanager's JSON."""
+        return self.format == "alertmanager"
 
     @property
     def is_pager(self) -> bool:
@@ -375,24 +397,6 @@ class Recover(Struct, frozen=True, kw_only=True):
         int, Key(count(1, 100), "successful probes in a row before a peer votes *up* again")
     ] = 2
     recheck_s: Annotated[float, Key(duration(0.1, 300), "pause between those probes")] = 1.0
-
-
-class Route(Struct, frozen=True, kw_only=True):
-    """Sends matching incidents to channels and escalations, during the `active` hours (empty: always).
-
-    `repeat_s` 0: no reminders; None: as in Alerting. `is_continued`: later routes are tried too.
-    """
-
-    match: tuple[Matcher, ...] = ()
-    notify: Annotated[
-        tuple[str, ...], Key(RECEIVERS, "channels or escalations to notify; `[]`: none", required=True)
-    ] = ()
-    repeat_s: Annotated[float | None, Key(REPEAT, "time between reminders", unset="that of `alerting`")] = (
-        None
-    )
-    active: tuple[Hours, ...] = ()
-    is_continued: Annotated[bool, Key(FLAG, "whether to check the next routes too", name="continue")] = False
-    mention: tuple[Mention, ...] = ()
 
 
 class EscalationStep(Struct, frozen=True, kw_only=True):
@@ -784,6 +788,7 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     """Errors that are tolerated because the text is in force. `cautions` has them with their locations."""
     alerting: Alerting = Alerting()
     routes: tuple[Route, ...] = ()
+    inhibitions: tuple[Inhibition, ...] = ()
     default_alert: tuple[str, ...] | None = None
     """Recipients when no route matches; None: the first channel."""
     escalations: dict[str, tuple[EscalationStep, ...]] = {}
@@ -835,6 +840,12 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     def monitors_nothing(self) -> bool:
         """True without services and without alerts from Prometheus."""
         return not self.watched and not self.prometheus
+
+    def is_monitored(self, subject: str, *, with_services: bool = True) -> bool:
+        """True for a posted alert or a service, and false for watchtower's own subjects, such as peers."""
+        if subject in self.services:
+            return with_services and not subject.startswith(PEER_PREFIX)
+        return subject.startswith(ALERT_PREFIX)
 
     def is_public(self, channel: str) -> bool:
         """True for a channel of a status page. Customers read it, so it gets no alerts."""

@@ -37,7 +37,8 @@ from watchtower.core.model import (
 )
 from watchtower.core.parts import Need
 from watchtower.core.rotations import Rotation, Swap
-from watchtower.core.settings import Alerting, EscalationStep, Flap, Route, Settings, Window
+from watchtower.core.routes import Route
+from watchtower.core.settings import Alerting, EscalationStep, Flap, Settings, Window
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.view import View, listen
 

@@ -11,7 +11,8 @@ from watchtower.core import matching
 from watchtower.core.alerts import Alert, merged
 from watchtower.core.ledger import alerts as ledger
 from watchtower.core.model import Level, ServiceRow, Severity, State, Watch
-from watchtower.core.settings import EscalationStep, Route
+from watchtower.core.routes import Route
+from watchtower.core.settings import EscalationStep
 from watchtower.core.verdicts.alerts import alert_verdict
 
 SUBJECT = "alert/A/1"

@@ -14,7 +14,8 @@ from watchtower.core import matching, sample_alerts
 from watchtower.core.alerting import routing
 from watchtower.core.rerouting import channels_to_notify, lines, on_call, rerouted
 from watchtower.core.rotations import Swap
-from watchtower.core.settings import Route, Settings
+from watchtower.core.routes import Route
+from watchtower.core.settings import Settings
 
 FILE = """\
 notify:

@@ -9,7 +9,7 @@ from support.core.builders import service, settings
 from watchtower.core.model import Matcher, Severity
 from watchtower.core.parts import Need
 from watchtower.core.priority import by_priority
-from watchtower.core.settings import Route
+from watchtower.core.routes import Route
 from watchtower.probes.queues import PacedQueue, Priorities, ServiceQueue
 
 

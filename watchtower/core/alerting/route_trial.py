@@ -16,7 +16,8 @@ from watchtower.core.formatting import shown_key, suggestion, to_datetime
 from watchtower.core.matching import NoMatcher
 from watchtower.core.model import Level, Severity
 from watchtower.core.rotations import Swaps
-from watchtower.core.settings import Channel, Route, Settings
+from watchtower.core.routes import Route
+from watchtower.core.settings import Channel, Settings
 
 LEVELS: Final = ("down", "partial", "degraded")
 

@@ -21,7 +21,8 @@ from watchtower.core.matching import Facts
 from watchtower.core.model import DRILL_PREFIX, Incident, Level, Notification, Severity
 from watchtower.core.priority import Priority, by_priority, causes_first, priority
 from watchtower.core.rotations import Swaps
-from watchtower.core.settings import CHANNEL_PREFIX, Route, Service, Settings
+from watchtower.core.routes import Route
+from watchtower.core.settings import CHANNEL_PREFIX, Service, Settings
 
 _T = TypeVar("_T")
 

@@ -12,7 +12,8 @@ from watchtower.core import commands as r
 from watchtower.core.alerting import routing
 from watchtower.core.hours import Hours
 from watchtower.core.model import Acknowledgement, Matcher, NoticeKind, Outcome
-from watchtower.core.settings import Alerting, EscalationStep, Route, Settings
+from watchtower.core.routes import Route
+from watchtower.core.settings import Alerting, EscalationStep, Settings
 
 CHANNELS = ("chat", "pager", "mail")
 LABELS = {"team": ("shop", "pay"), "severity": ("critical", "info"), "zone": ("eu", "us")}

@@ -21,7 +21,8 @@ from watchtower.core.ledger.incidents import LATER_ACKS_SINCE
 from watchtower.core.ledger.outbox import MARKED_SINCE
 from watchtower.core.model import Acknowledgement, Level, Notice, NoticeKind, Notification, Outcome, Stage
 from watchtower.core.rotations import Rotation
-from watchtower.core.settings import Alerting, EscalationStep, Route, Settings
+from watchtower.core.routes import Route
+from watchtower.core.settings import Alerting, EscalationStep, Settings
 
 MINUTE_S, HOUR_S = 60.0, 3_600.0
 CHANNELS = {"chat": "", "pager": "", "boss": ""}

@@ -15,7 +15,8 @@ from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.routing import Audience, Recipient, audience, is_off_duty
 from watchtower.core.hours import Hours
 from watchtower.core.model import Instant, Level, Severity, State
-from watchtower.core.settings import Alerting, EscalationStep, Route, Settings
+from watchtower.core.routes import Route
+from watchtower.core.settings import Alerting, EscalationStep, Settings
 
 CHANNELS = {"chat": "", "mail": "", "pager": "", "boss": ""}
 OFFICE = Hours(days=(0, 1, 2, 3, 4), from_minute=480, until_minute=1080, timezone="UTC")
