@@ -217,7 +217,7 @@ def _unused_matchers(settings: Settings) -> Iterator[str]:
     )
     possible = _possible_facts(settings) if rules else []
     for where, matchers in rules:
-        if all(one.label in of_alerts for one in matchers):
+        if all(one.label in of_alerts or (one.syntax and of_alerts) for one in matchers):
             continue
         if matchers and not any(matching.fits(matchers, facts) for facts in possible):
             yield f"{where} ({matching.shown(matchers)}) matches no service of this file."

@@ -7,15 +7,16 @@ wrong shape is skipped; reading the keys reports it.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 from watchtower.config.parts import ALL, NEEDED_BY_ALL_MAX
 from watchtower.config.sources import Faults
 from watchtower.config.values import NEED_FORMS, read_local_time
-from watchtower.core import matching, schedules
+from watchtower.core import label_matchers, matching, schedules
 from watchtower.core.formatting import duration_text, shown_key
 from watchtower.core.keys import InvalidValue, KeyPath
-from watchtower.core.matching import NoMatcher
+from watchtower.core.label_matchers import NoMatcher
 from watchtower.core.settings import (
     DEFAULT_INTERVAL_S,
     FLAP_SHARE,
@@ -48,6 +49,7 @@ def check_references(content: Mapping[str, Any], faults: Faults) -> None:
     known = _known_labels(content)
     _check_routes(content, known, faults)
     _check_maintenance(content, known, faults)
+    _check_inhibitions(content, known, faults)
     _check_flap(content, faults)
     _check_rotations(content, faults)
     _check_fallbacks(content, faults)
@@ -202,7 +204,13 @@ def _known_labels(content: Mapping[str, Any]) -> dict[str, set[str]]:
 
 
 def _check_match(match: object, path: KeyPath, known: Known, faults: Faults) -> None:
-    """Every key of a `match:` can match something."""
+    """Every key of a `match:` can match something. In a list, any label may be that of an alert."""
+    if isinstance(match, list) and matching.ANY not in known.get("alertname", ()):
+        for here, text in _members(match, path):
+            with suppress(NoMatcher):  # reported with the keys
+                for label in (one.label for one in label_matchers.parse(text) if one.label not in known):
+                    unknown = matching.unknown_label(label, known, faults.suggestions.among)
+                    faults.at(here, InvalidValue(unknown.what, unknown.fix))
     for label, given in _mapping(match).items():
         items = [given] if isinstance(given, str) else given
         if not isinstance(items, list) or not all(isinstance(item, str) for item in items) or not items:
@@ -211,6 +219,13 @@ def _check_match(match: object, path: KeyPath, known: Known, faults: Faults) -> 
             matching.read(label, items, known, faults.suggestions.among)
         except NoMatcher as error:
             faults.at((*path, label), InvalidValue(error.what, error.fix), at_key=label not in known)
+
+
+def _check_inhibitions(content: Mapping[str, Any], known: Known, faults: Faults) -> None:
+    written = content.get("inhibitions")
+    for index, rule in enumerate(written if isinstance(written, list) else ()):
+        for side in ("source", "target"):
+            _check_match(_mapping(rule).get(side), ("inhibitions", index, side), known, faults)
 
 
 def _check_routes(content: Mapping[str, Any], known: Known, faults: Faults) -> None:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from watchtower.config.allow import ALLOW
 from watchtower.config.chaos import CHAOS, PERIOD
 from watchtower.config.document import Scalar, Sequence, Table, Tree
+from watchtower.config.matchers import Match, matchers_of
 from watchtower.config.mentions import MENTION
 from watchtower.config.parts import COMPONENT, PARTS_MAX, alerting_needs, build_parts
 from watchtower.config.rotations import ROTATIONS
@@ -28,7 +29,6 @@ from watchtower.config.values import (
     read_storage_path,
     read_template,
 )
-from watchtower.core import matching
 from watchtower.core.addresses import host_and_port, parse_endpoint, parse_http_url, parse_listen
 from watchtower.core.keys import (
     InvalidValue,
@@ -41,7 +41,7 @@ from watchtower.core.keys import (
     Value,
     sorted_items,
 )
-from watchtower.core.model import MATCHERS_MAX, Severity
+from watchtower.core.model import Severity
 from watchtower.core.parts import AuditSettings, Part
 from watchtower.core.prometheus import PrometheusSettings
 from watchtower.core.routes import Inhibition, Route
@@ -114,7 +114,6 @@ def parse_reference(text: str) -> str:
     return text
 
 
-_MATCH_VALUES: Final = ListOf(line(), 20, least=1)
 _TEMPLATE: Final = Value(read_template, "template")
 _LOCAL_TIME: Final = Value(read_local_time, "time")
 _SCHEDULE: Final = Value(read_times, "`monday 10:00`, `day 10:00` or cron")
@@ -192,9 +191,10 @@ _CHANNEL: Final = Section(
 _ROUTE: Final = Section(
     Route,
     Key(
-        MapOf(_MATCH_VALUES, MATCHERS_MAX, build=dict),
+        Match(),
         "labels with their value, or with a list of up to 20 of which one must match; `*` and `?` "
-        'are wildcards, `"!value"` is what must not match',
+        'are wildcards, `"!value"` is what must not match; or a list of '
+        "[Alertmanager's matchers](../guide/prometheus.md#match-labels)",
         name="match",
         unset="everything",
     ),
@@ -212,7 +212,7 @@ _INHIBITION: Final = Section(
     Inhibition,
     *(
         Key(
-            MapOf(_MATCH_VALUES, MATCHERS_MAX, build=dict),
+            Match(),
             f"{what}, as `match` in `routes`",
             name=name,
             required=True,
@@ -224,9 +224,7 @@ _INHIBITION: Final = Section(
 
 _WINDOW: Final = Section(
     Window,
-    Key(
-        MapOf(_MATCH_VALUES, MATCHERS_MAX, least=1, build=dict), "what is muted, as in `routes`", name="match"
-    ),
+    Key(Match(least=1), "what is muted, as in `routes`", name="match"),
     Key(
         _LOCAL_TIME,
         "one-time: start, as in `2026-12-01 22:00`",
@@ -333,7 +331,7 @@ FILE: Final = _File(
         default={},
     ),
     Key(
-        ListOf(_ROUTE, 200, single=()),
+        ListOf(_ROUTE, 1_000, single=()),
         "which alerts go to which channels: checked in order, the first match applies, see "
         "[routing](#routing)",
         name="routes",
@@ -512,17 +510,15 @@ def peer_services(cluster: ClusterSettings) -> dict[str, Service]:
 
 def _route(values: Keys, timezone: str) -> Route:
     active = tuple(replace(hours, timezone=hours.timezone or timezone) for hours in values.get("active", ()))
-    return Route(**{**values, "match": matching.read_match(values.get("match", {})), "active": active})
+    return Route(**{**values, "match": matchers_of(values.get("match", {})), "active": active})
 
 
 def _inhibition(values: Keys) -> Inhibition:
-    return Inhibition(
-        **{**values, **{side: matching.read_match(values[side]) for side in ("source", "target")}}
-    )
+    return Inhibition(**{**values, **{side: matchers_of(values[side]) for side in ("source", "target")}})
 
 
 def _window(values: Keys, timezone: str) -> Window:
-    fields = {"timezone": timezone, **values, "match": matching.read_match(values["match"])}
+    fields = {"timezone": timezone, **values, "match": matchers_of(values["match"])}
     if "start_wall" in values:
         fields["start_wall"] = earliest_wall(values["start_wall"], fields["timezone"])
         fields["end_wall"] = latest_wall(values["end_wall"], fields["timezone"])

@@ -30,6 +30,7 @@ class Alert(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     `slack_s`: resends that move the end by no more than this are not written, so it lasts that much longer.
     `resolved_wall`: the latest end that a sender has reported. It is kept when the alert fires again.
+    `keyed_hashes`: of the labels that are not stored as they were sent, by name.
     """
 
     labels: dict[str, str]
@@ -40,6 +41,7 @@ class Alert(Struct, frozen=True, kw_only=True, omit_defaults=True):
     url: str = ""
     slack_s: float = 0.0
     resolved_wall: float = 0.0
+    keyed_hashes: dict[str, str] = {}
 
     @property
     def expires_wall(self) -> float:
@@ -60,6 +62,11 @@ class Alert(Struct, frozen=True, kw_only=True, omit_defaults=True):
 def fingerprint(labels: Mapping[str, str]) -> str:
     """The same for equal labels in any order."""
     return hashlib.sha256(msgspec.json.encode(sorted(labels.items()))).hexdigest()[:16]
+
+
+def api_fingerprint(subject: str, _alert: Alert | None = None) -> str:
+    """What API v2 and Alertmanager's JSON call its fingerprint. Scripts find the subject by it."""
+    return subject.rpartition("/")[2]
 
 
 def alert_subject(alert: Alert, fingerprint: str) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from watchtower.core.label_matchers import examples
 from watchtower.core.routes import Route
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Settings
@@ -53,7 +54,7 @@ def _address(url: Secret) -> str:
 
 def _is_always_firing(route: Route) -> bool:
     names = [
-        name for one in route.match if one.label == "alertname" and not one.is_not for name in one.patterns
+        name for one in route.match if one.label == "alertname" and not one.is_not for name in examples(one)
     ]
     # kube-prometheus routes InfoInhibitor together with Watchdog.
     names = [name for name in names if name != "InfoInhibitor"]
@@ -62,7 +63,7 @@ def _is_always_firing(route: Route) -> bool:
 
 def _may_ping(route: Route) -> bool:
     wanted = [one for one in route.match if not one.is_not]
-    is_selected = any(one.label == "alertname" or one.patterns == ("none",) for one in wanted)
+    is_selected = any(one.label == "alertname" or examples(one) == ("none",) for one in wanted)
     return is_selected or 0 < (route.repeat_s or 0) <= _PING_REPEAT_MAX_S
 
 

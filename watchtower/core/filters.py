@@ -14,6 +14,7 @@ from typing import Final
 from msgspec import Struct
 
 from watchtower.core import matching
+from watchtower.core.label_matchers import NoMatcher
 from watchtower.core.model import Level, Matcher, Severity
 from watchtower.core.settings import PEER_PREFIX, Settings
 
@@ -91,7 +92,7 @@ class Filters:
     def _matchers(self, text: str) -> Iterator[Matcher]:
         key, equals, value = unicodedata.normalize("NFC", text).partition("=")
         if not key or not equals:
-            raise matching.NoMatcher("match is label=value, as in ?match=team=shop")
+            raise NoMatcher("match is label=value, as in ?match=team=shop")
         label = key.removesuffix("!").strip()
         patterns: dict[bool, list[str]] = {}
         for one in self._split(label, value):

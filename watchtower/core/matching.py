@@ -2,7 +2,7 @@
 
 A matcher is a label with globs: `team=payments`, `service=shop-*`, `severity!=info`. The facts of an incident
 are the labels of its service and the BUILT_IN ones. Parsing rejects what could never match, with a
-suggestion.
+suggestion. A matcher with a `syntax` is Alertmanager's, and sees only the labels that an alert was sent with.
 """
 
 from __future__ import annotations
@@ -17,11 +17,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from watchtower.core import label_matchers
 from watchtower.core.alerts import ALERT_PREFIX, Alert
 from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
-from watchtower.core.formatting import is_line, shown_key, suggestion
-from watchtower.core.model import DRILL_PREFIX, Level, Matcher, Severity
-from watchtower.core.prometheus import USUAL_LABELS
+from watchtower.core.formatting import HIDDEN, is_line, shown_key, suggestion
+from watchtower.core.label_matchers import NoMatcher, covering_globs
+from watchtower.core.model import DRILL_PREFIX, Level, Matcher, Severity, Syntax
+from watchtower.core.passwords import masked
+from watchtower.core.prometheus import USUAL_LABELS, shown_labels
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Service, Settings
 
 Facts = Mapping[str, str]
@@ -41,13 +44,11 @@ _LEVELS: Final = (Level.DEGRADED, Level.PARTIAL, Level.DOWN)
 _WILD: Final = re.compile(r"[*?]")
 
 
-class NoMatcher(ValueError):  # noqa: N818 - invalid input, not a fault
-    """A matcher is invalid or could never match: what is wrong, and how to fix it."""
+class AlertFacts(dict[str, str]):
+    """The facts of a posted alert, fit to be shown. `alert` has the labels as they were sent."""
 
-    def __init__(self, what: str, fix: str = "") -> None:
-        super().__init__(f"{what}; {fix}" if fix else what)
-        self.what = what
-        self.fix = fix
+    __slots__ = ("alert",)
+    alert: Alert
 
 
 def facts(
@@ -57,7 +58,8 @@ def facts(
     service = settings.services.get(subject)
     found = labels_of(service) if service else {}
     if alert:
-        found = {"source": "prometheus", **alert.labels}
+        found = AlertFacts({"source": "prometheus", **shown_labels(alert)})
+        found.alert = alert
         found |= {other: found[label] for label, other in _OF_ALERT.items() if label in found}
     found.update(service=subject, severity=severity.value, level=level.value)
     return found
@@ -70,9 +72,14 @@ def labels_of(service: Service) -> dict[str, str]:
 
 def value_of(label: str, found: Facts) -> str:
     """The value by which `group_by` and `equal` compare: an alert's as it was sent, "" if it has none."""
-    if found.get("service", "").startswith(ALERT_PREFIX):
-        return found.get(_OF_ALERT.get(label, label), "")
-    return found.get(label, "")
+    return "\0".join(filter(None, as_sent(label, found)))
+
+
+def as_sent(label: str, found: Facts) -> tuple[str, str]:
+    """The value that Alertmanager's matchers test, and its keyed hash if a password in it is masked."""
+    if isinstance(found, AlertFacts):
+        return found.alert.labels.get(label, ""), found.alert.keyed_hashes.get(label, "")
+    return masked(found.get(label, "")), ""
 
 
 def fits(matchers: Iterable[Matcher], found: Facts) -> bool:
@@ -84,7 +91,11 @@ def after_renames(matchers: tuple[Matcher, ...], settings: Settings) -> tuple[Ma
     """Stored matchers, in which a former name also stands for its service. Wildcards do not follow."""
 
     def followed(matcher: Matcher) -> Matcher:
-        names = (one.name for one in map(settings.service_called, matcher.patterns) if one)
+        names = [one.name for one in map(settings.service_called, covering_globs(matcher)) if one]
+        if matcher.syntax:
+            own = matcher.patterns[0] if matcher.syntax is Syntax.REGEX else re.escape(matcher.patterns[0])
+            either = "|".join((*map(re.escape, names), own))
+            return replace(matcher, patterns=(either,), syntax=Syntax.REGEX) if names else matcher
         return replace(matcher, patterns=tuple(dict.fromkeys((*matcher.patterns, *names))))
 
     if not settings.former_names:
@@ -98,18 +109,33 @@ def misfit(matchers: Iterable[Matcher], found: Facts) -> Matcher | None:
 
 
 def _fits(matcher: Matcher, found: Facts) -> bool:
-    """A missing label matches only negated matchers, not even `team=*`."""
+    """Of globs, a missing label matches only negated ones, not even `team=*`."""
+    if matcher.syntax:
+        return label_matchers.accepts(matcher, *as_sent(matcher.label, found))
     for value in _values(matcher.label, found):
-        if value in matcher.patterns or any(_is_like(value, pattern) for pattern in matcher.patterns):
+        is_like = _is_like_subject if matcher.label == "service" and value == found["service"] else _is_like
+        if value in matcher.patterns or any(is_like(value, pattern) for pattern in matcher.patterns):
             return not matcher.is_not
     return matcher.is_not
 
 
 def _values(label: str, found: Facts) -> tuple[str, ...]:
-    if label not in found:
-        return ()
-    other = _OF_ALERT.get(label)
-    return (found[label], found[other]) if other and other in found else (found[label],)
+    """All that a glob is tested against: a label as it is shown, and as it was sent."""
+    values: tuple[str, ...] = (found[label],) if label in found else ()
+    if (other := _OF_ALERT.get(label)) and other in found:
+        values += (found[other],)
+    sent = found.alert.labels.get(label) if isinstance(found, AlertFacts) else None
+    return (*values, sent) if sent and sent not in values else values
+
+
+def _is_like_subject(subject: str, pattern: str) -> bool:
+    """`*db*` does not mean the alerts that happen to have these digits in their fingerprint."""
+    if not _is_like(subject, pattern):
+        return False
+    if not subject.startswith(ALERT_PREFIX):
+        return True
+    name, _, digits = subject.rpartition("/")
+    return digits[:6] in pattern or _is_like(f"{name}/{'#' * len(digits)}", pattern)
 
 
 def _is_like(value: str, pattern: str) -> bool:
@@ -138,7 +164,9 @@ def is_glob(pattern: str) -> bool:
 def shown(matchers: Iterable[Matcher]) -> str:
     """The matchers as text: `team=payments severity!=info`, or "everything"."""
     texts = (
-        f"{matcher.label}{'!=' if matcher.is_not else '='}{','.join(matcher.patterns)}"
+        label_matchers.text_of(matcher)
+        if matcher.syntax
+        else f"{matcher.label}{'!=' if matcher.is_not else '='}{','.join(matcher.patterns)}"
         for matcher in matchers
     )
     return " ".join(texts) or "everything"
@@ -174,21 +202,28 @@ class Index:
 
     def _put(self, position: int, row: tuple[Matcher, ...]) -> None:
         """Index the row by its first positive matcher whose patterns all have a prefix or suffix, if any."""
-        for matcher in row:
-            edges = [_edge(pattern) for pattern in matcher.patterns]
-            if matcher.is_not or not edges or any(length == 0 for length, _ in edges):
+        positive = [one for one in row if _can_be_indexed(one)]
+        for matcher in positive:
+            edges = [_edge(pattern) for pattern in covering_globs(matcher)]
+            if not edges or any(length == 0 for length, _ in edges):
                 continue
             known = self._edges.setdefault(matcher.label, {})
             for length, edge in edges:
                 known.setdefault(length, {}).setdefault(edge, []).append(position)
             return
-        wanted = next((matcher for matcher in row if not matcher.is_not), None)
+        wanted = next(iter(positive), None)
         if wanted is None:
             self._always.append(position)
             return
-        for pattern in wanted.patterns:
+        for pattern in covering_globs(wanted):
             text = max(_WILD.split(pattern), key=len)
             self._inner.setdefault(wanted.label, {}).setdefault(text * text.isascii(), []).append(position)
+
+
+def _can_be_indexed(matcher: Matcher) -> bool:
+    """Not if it matches a missing label, or asks for a mask, which the facts of a service do not have."""
+    is_masked = matcher.syntax and HIDDEN in matcher.patterns[0].replace("\\", "")
+    return not (matcher.is_not or is_masked or _fits(matcher, {}))
 
 
 def _edge(pattern: str) -> tuple[int, str]:

@@ -232,12 +232,24 @@ class Severity(StrEnum):
 _RANKS: Final = {severity: rank for rank, severity in enumerate(Severity)}
 
 
+class Syntax(StrEnum):
+    """What the pattern of one of Alertmanager's matchers is."""
+
+    TEXT = "text"
+    REGEX = "regex"
+
+
 class Matcher(Struct, frozen=True, kw_only=True):
-    """`label` matches one of the glob `patterns`, or with `is_not` none of them."""
+    """`label` matches one of the glob `patterns`, or with `is_not` none of them.
+
+    With `syntax` it is Alertmanager's, and has one pattern. `keyed_hash`: of a text with a masked password.
+    """
 
     label: str
     patterns: tuple[str, ...]
     is_not: bool = False
+    syntax: Syntax | UnsetType = UNSET
+    keyed_hash: str | UnsetType = UNSET
 
 
 class SilenceKind(StrEnum):
@@ -888,3 +900,8 @@ class State(Struct, frozen=True, kw_only=True):
         """The open incident of `service`, if any."""
         row = self.service(service)
         return self.incidents.get(row.incident) if row.open else None
+
+    def alert_of(self, incident: Incident) -> Alert | None:
+        """The latest copy of its alert, but none of a later incident."""
+        is_latest = incident.alert and self.service(incident.service).incident == incident.number
+        return ((self.alerts or {}).get(incident.service) if is_latest else None) or incident.alert or None

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Annotated, Final
 
 from msgspec import Struct
 
 from watchtower.core.alerts import Alert
-from watchtower.core.keys import Key, ListOf, Value
+from watchtower.core.formatting import clean
+from watchtower.core.keys import Key, ListOf
+from watchtower.core.label_matchers import NAME_MAX
 from watchtower.core.model import REASON_MAX, Level, Severity
-from watchtower.core.values import duration, read_label_name
+from watchtower.core.values import duration, line
 
 USUAL_LABELS: Final = ("alertname", "instance", "job", "source")
+SHOWN_MAX: Final = 2_000
 SEVERITIES: Final = {
     **dict.fromkeys(("warning", "warn", "minor", "medium", "ticket"), Severity.WARNING),
     **dict.fromkeys(("info", "informational", "none", "low", "debug"), Severity.INFO),
@@ -24,9 +28,9 @@ class PrometheusSettings(Struct, frozen=True, kw_only=True):
     labels: Annotated[
         tuple[str, ...],
         Key(
-            ListOf(Value(read_label_name, "label name"), 200),
-            "labels of [alerts](../guide/prometheus.md) that `match:` may use with any value, "
-            "besides `alertname`, `instance`, `job` and `source`",
+            ListOf(line(NAME_MAX, "label name"), 200),
+            "labels of [alerts](../guide/prometheus.md) that a mapping under `match:` may use with any "
+            "value, besides `alertname`, `instance`, `job` and `source`",
         ),
     ] = ()
     resolve_timeout_s: Annotated[
@@ -34,9 +38,19 @@ class PrometheusSettings(Struct, frozen=True, kw_only=True):
     ] = 300.0
 
 
+def shown_labels(alert: Alert) -> dict[str, str]:
+    """Its labels for people: each on one line, without anything that looks like a secret."""
+    return {_shown(name): _shown(value) for name, value in alert.labels.items()}
+
+
+@lru_cache(maxsize=4_096)
+def _shown(text: str) -> str:
+    return clean(text, SHOWN_MAX)
+
+
 def alert_severity(alert: Alert) -> Severity:
     """An unknown severity is critical, so that no page is lost."""
-    return SEVERITIES.get(alert.labels.get("severity", "").lower(), Severity.CRITICAL)
+    return SEVERITIES.get(_shown(alert.labels.get("severity", "")).lower(), Severity.CRITICAL)
 
 
 def alert_level(alert: Alert) -> Level:

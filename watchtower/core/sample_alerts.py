@@ -12,6 +12,7 @@ from typing import Final
 
 from watchtower.core import matching
 from watchtower.core.alerts import Alert, alert_subject
+from watchtower.core.label_matchers import examples
 from watchtower.core.model import Matcher
 from watchtower.core.prometheus import SEVERITIES, alert_level, alert_severity
 from watchtower.core.routes import Route
@@ -31,6 +32,8 @@ def samples(old: Settings, new: Settings, changed: Collection[int] | None) -> li
     With `changed`, only for those that include one of these positions in the old and then the new routes.
     """
     routes = (*old.routes, *new.routes)
+    if not all(examples(one) for route in routes for one in route.match):
+        return None
     names = dict.fromkeys(one.label for route in routes for one in route.match)
     groups = [_BY_SEVERITY, *((name,) for name in names if name not in _BY_SEVERITY)]
     sides = (_mask(range(len(old.routes))), _mask(range(len(old.routes), len(routes))))
@@ -74,7 +77,7 @@ def _choices(group: Sequence[str], routes: Sequence[Route], settings: Settings) 
 def _values(label: str, rows: Sequence[Sequence[Matcher]]) -> Iterator[str]:
     """A glob matches its own text, and `db-*` and `*-prod` both match the two joined."""
     patterns = dict.fromkeys(
-        text for row in rows for one in row if one.label == label for text in one.patterns
+        text for row in rows for one in row if one.label == label for text in examples(one)
     )
     yield from ("", *patterns, *(SEVERITIES if label == "severity" else ()), "other")
     yield from map("".join, permutations([one for one in patterns if "*" in one][:_JOINED_GLOBS_MAX], 2))

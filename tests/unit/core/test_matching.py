@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from support.core.builders import peer_services, service, settings
 
 from watchtower.core import matching
-from watchtower.core.matching import NoMatcher, facts, fits, known, misfit, read, read_match, read_text, shown
+from watchtower.core.label_matchers import NoMatcher
+from watchtower.core.matching import facts, fits, known, misfit, read, read_match, read_text, shown
 from watchtower.core.model import Level, Matcher, Severity
 
 SHOP = replace(service("shop-api"), labels=(("team", "payments"), ("zone", "eu [1]")), group="shop")

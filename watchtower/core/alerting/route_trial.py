@@ -8,13 +8,15 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core import matching, schedules
+from watchtower.core import matching, prometheus, schedules
 from watchtower.core.alerting import mentions, routing
 from watchtower.core.alerting.context import severity
 from watchtower.core.alerting.routing import Audience
+from watchtower.core.alerts import Alert, alert_subject, fingerprint
 from watchtower.core.formatting import shown_key, suggestion, to_datetime
-from watchtower.core.matching import NoMatcher
+from watchtower.core.label_matchers import NoMatcher
 from watchtower.core.model import Level, Severity
+from watchtower.core.passwords import masked
 from watchtower.core.rotations import Swaps
 from watchtower.core.routes import Route
 from watchtower.core.settings import Channel, Settings
@@ -89,7 +91,11 @@ def _labels(
 ) -> dict[str, str]:
     """The labels of the service, overridden by the `given` ones. Raises NoMatcher."""
     known = matching.known(settings)
-    pairs = dict(_pair(text, known, notes) for text in given)
+    pairs = dict(map(_pair, given))
+    if not service and _is_posted(pairs, settings):
+        return _of_alert(pairs, level_name, settings, notes)
+    for label, value in pairs.items():
+        _check_known(label, value, known, notes)
     subject = service or pairs.get("service", "")
     if subject and known["service"].isdisjoint((subject, matching.ANY)):
         raise NoMatcher(_unknown("service", subject, known["service"]))
@@ -104,17 +110,44 @@ def _labels(
     return labels
 
 
-def _pair(text: str, known: dict[str, set[str]], notes: list[str]) -> tuple[str, str]:
+def _is_posted(pairs: dict[str, str], settings: Settings) -> bool:
+    """True if no service could have these labels, and an alert from Prometheus could."""
+    if not settings.prometheus:
+        return False
+    own = matching.known_of(settings.services.values(), settings.channels, settings.chaos)
+    if "alertname" not in pairs and pairs.get("service") in own["service"]:
+        return False
+    return any(value not in own.get(label, ()) for label, value in pairs.items())
+
+
+def _of_alert(pairs: dict[str, str], level_name: str, settings: Settings, notes: list[str]) -> dict[str, str]:
+    """The facts that a peer gives to an alert with these labels."""
+    if level_name and level_name not in LEVELS:
+        raise NoMatcher(_unknown("level", level_name, LEVELS))
+    used = {*matching.known(settings), *(one.label for route in settings.routes for one in route.match)}
+    notes += (f"no route asks for the label `{shown_key(label)}`" for label in pairs if label not in used)
+    labels = {label: masked(value) for label, value in pairs.items()}
+    alert = Alert(labels=labels, starts_wall=0.0, ends_wall=0.0, received_wall=0.0)
+    level = Level(level_name) if level_name else prometheus.alert_level(alert)
+    subject = alert_subject(alert, fingerprint(labels))
+    return matching.facts(subject, level, prometheus.alert_severity(alert), settings, alert)
+
+
+def _pair(text: str) -> tuple[str, str]:
     label, equals, value = text.partition("=")
     if not equals or not label or label.endswith("!") or not value:
         raise NoMatcher(f"{text!r} is not a label; write it like team=payments")
+    is_quoted = len(value) > 2 and value[0] == value[-1] == '"'
+    return label, value[1:-1] if is_quoted else value
+
+
+def _check_known(label: str, value: str, known: dict[str, set[str]], notes: list[str]) -> None:
     if label not in known:
         raise NoMatcher(_unknown("label", label, known))
     if known[label].isdisjoint((value, matching.ANY)):
         if label in ("severity", "level", "service"):
             raise NoMatcher(_unknown(label, value, known[label]))
         notes.append(_unknown(label, value, known[label]))
-    return label, value
 
 
 def _unknown(what: str, name: str, known: Iterable[str]) -> str:

@@ -16,6 +16,7 @@ from watchtower.core import matching, oncall, schedules, selfcheck
 from watchtower.core.alerting.context import Context, per_pass, severity_now
 from watchtower.core.alerts import Alert
 from watchtower.core.chaos.builtin import TEST_OUTAGE
+from watchtower.core.formatting import clean
 from watchtower.core.hours import Hours
 from watchtower.core.matching import Facts
 from watchtower.core.model import DRILL_PREFIX, Incident, Level, Notification, Severity
@@ -308,8 +309,8 @@ def _misfit(route: Route, found: Facts) -> str:
     wrong = matching.misfit(route.match, found)
     if wrong is None:
         return "outside its hours: " + ", ".join(map(schedules.shown, route.active))
-    value = found.get(wrong.label)
-    is_so = f"{wrong.label} is {value}" if value is not None else f"it has no {wrong.label}"
+    value = clean(matching.as_sent(wrong.label, found)[0]) if wrong.syntax else found.get(wrong.label)
+    is_so = f"{wrong.label} is {value}" if value else f"it has no {wrong.label}"
     return f"{matching.shown((wrong,))} does not match: {is_so}"
 
 

@@ -12,7 +12,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from watchtower.core.alerting.route_trial import RoutedAlert, routed
-from watchtower.core.matching import NoMatcher
+from watchtower.core.label_matchers import NoMatcher
 from watchtower.core.outline import Outline, key_hash, outline_of
 from watchtower.core.revisions import in_force
 from watchtower.core.status import Snapshot

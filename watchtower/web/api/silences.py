@@ -20,6 +20,7 @@ from watchtower.core.alerting import muting
 from watchtower.core.commands import EndSilence, SetSilence
 from watchtower.core.formatting import clean, shown_key, suggestion, to_datetime
 from watchtower.core.keys import InvalidValue
+from watchtower.core.label_matchers import NoMatcher
 from watchtower.core.model import AUTHOR_MAX, MATCHERS_MAX, REASON_MAX, Matcher, Silence, SilenceKind
 from watchtower.core.settings import Window
 from watchtower.core.status import Snapshot
@@ -375,7 +376,7 @@ def _parse_matchers(texts: list[str], snap: Snapshot) -> tuple[Matcher, ...]:
     for text in texts:
         try:
             found += matching.read_text(text, known)
-        except matching.NoMatcher as error:
+        except NoMatcher as error:
             raise BadBody(f"matcher {shown_key(text)}: {error.what}; {error.fix}") from None
     if not 1 <= len(found) <= MATCHERS_MAX:
         raise BadBody(f"1 to {MATCHERS_MAX} matchers are needed, as in team=shop or service=shop-*")

@@ -19,6 +19,7 @@ from watchtower.core.alerting.delivery import Waiting
 from watchtower.core.alerts import ALERT_PREFIX
 from watchtower.core.filters import Filter, Filters
 from watchtower.core.formatting import duration, listed, plural, shown_key, utc
+from watchtower.core.label_matchers import NoMatcher
 from watchtower.core.model import Level, MuteReason
 from watchtower.core.selfcheck import nobody_reached
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Settings
@@ -185,7 +186,7 @@ class StatusCache:
             self._filters = Filters(settings)
         try:
             return self._filters.read(tuple(texts))
-        except matching.NoMatcher as error:
+        except NoMatcher as error:
             raise BadQuery(str(error)) from None
 
     def _update(self, snap: Snapshot) -> None:

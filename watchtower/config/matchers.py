@@ -1,0 +1,49 @@
+"""`match`, `source` and `target`: a mapping of globs, or a list of Alertmanager's matchers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from watchtower.core import label_matchers, matching
+from watchtower.core.keys import Fault, InvalidValue, JsonSchema, KeyPath, ListOf, MapOf, Type, Value
+from watchtower.core.label_matchers import LIST_MAX, NoMatcher
+from watchtower.core.model import MATCHERS_MAX, Matcher
+from watchtower.core.values import line
+
+
+class Match(Type):
+    """Accepts either form, with at least `least` entries. `matchers_of` takes its value."""
+
+    def __init__(self, least: int = 0) -> None:
+        values = ListOf(line(), matching.PATTERNS_MAX, least=1)
+        self._mapping = MapOf(values, MATCHERS_MAX, least=least, build=dict)
+        self._list = ListOf(Value(_checked, "matcher"), LIST_MAX, least=least, single=())
+        self.label = f"{self._mapping.label}, or {self._list.label}"
+
+    def parse(self, content: object, path: KeyPath, faults: list[Fault]) -> object:
+        """The globs by label, or the texts of the matchers."""
+        return (self._list if isinstance(content, list) else self._mapping).read(content, path, faults)
+
+    def is_public(self, path: Sequence[str]) -> bool:
+        """A matcher, or the value of a label."""
+        return len(path) <= 1
+
+    def json_schema(self) -> JsonSchema:
+        """An object or an array."""
+        return {"anyOf": [self._mapping.json_schema(), self._list.json_schema()]}
+
+
+def _checked(text: str) -> str:
+    try:
+        if not label_matchers.parse(text):
+            raise InvalidValue("this matcher is empty", 'write it like team="db"')
+    except NoMatcher as error:
+        raise InvalidValue(error.what, error.fix) from None
+    return text
+
+
+def matchers_of(match: Mapping[str, Sequence[str]] | tuple[str, ...]) -> tuple[Matcher, ...]:
+    """The matchers of a valid value."""
+    if isinstance(match, tuple):
+        return tuple(one for text in match for one in label_matchers.parse(text))
+    return matching.read_match(match)
