@@ -37,6 +37,7 @@ _MUTED: Final = {
     "suppressed": "muted: caused by",
     "held": "muted: checking its dependencies",
     "flapping": "muted: flapping",
+    "inhibited": "muted: inhibited",
     "unrouted": "muted: no route",
 }
 """Text for each value of `withheld.why` in the API."""

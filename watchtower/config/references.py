@@ -239,6 +239,12 @@ def _check_routes(content: Mapping[str, Any], known: Known, faults: Faults) -> N
         path: KeyPath = ("routes", index)
         _check_match(_mapping(route).get("match"), (*path, "match"), known, faults)
         _check_receivers(_mapping(route).get("notify"), (*path, "notify"), channels, faults, escalations)
+        for key in ("group_wait", "group_interval", "group_name", "group_probes"):
+            if key in _mapping(route) and "group_by" not in route:
+                error = InvalidValue(
+                    "this route has no groups", "add `group_by: [alertname]`, or `[]` for one group"
+                )
+                faults.at((*path, key), error, at_key=True)
     _check_reached(routes, faults)
     for path, receivers in _alerts(content):
         _check_receivers(receivers, path, channels, faults, escalations)

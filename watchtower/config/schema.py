@@ -30,6 +30,7 @@ from watchtower.config.values import (
     read_template,
 )
 from watchtower.core.addresses import host_and_port, parse_endpoint, parse_http_url, parse_listen
+from watchtower.core.channels import with_switches
 from watchtower.core.keys import (
     InvalidValue,
     JsonSchema,
@@ -46,6 +47,7 @@ from watchtower.core.parts import AuditSettings, Part
 from watchtower.core.prometheus import PrometheusSettings
 from watchtower.core.routes import Inhibition, Route
 from watchtower.core.schedules import earliest_wall, latest_wall
+from watchtower.core.secret import Secret
 from watchtower.core.settings import (
     PEER_PREFIX,
     PROFILES,
@@ -173,6 +175,17 @@ _TEMPLATES: Final = Section(
     Key(_TEMPLATE, "everything below it", name="body", unset="the standard text"),
 )
 
+
+def _channel(url: tuple[str, Secret], **fields: Any) -> Channel:
+    channel = Channel(name="", schema=url[0], url=url[1], **fields)
+    # Its groups cannot share a digest, so the usual rate would make a storm late.
+    return (
+        replace(channel, rate=Rate(every_s=0.0))
+        if channel.is_alertmanager and "rate" not in fields
+        else channel
+    )
+
+
 _CHANNEL: Final = Section(
     Channel,
     Key(
@@ -184,7 +197,7 @@ _CHANNEL: Final = Section(
     Key(Section(Rate, build=lambda **fields: Rate(is_hard="hour" in fields, **fields)), name="rate"),
     Key(_TEMPLATES, name="template"),
     MENTION,
-    build=lambda url, **fields: Channel(name="", schema=url[0], url=url[1], **fields),
+    build=_channel,
     short="url",
 )
 
@@ -458,7 +471,7 @@ def build_settings(values: Keys, me: str, config_hash: str) -> Settings:
         },
         "maintenance": tuple(_window(window, timezone) for window in values["maintenance"]),
     }
-    return Settings(
+    settings = Settings(
         me=me,
         config_hash=config_hash,
         paused=paused,
@@ -469,6 +482,7 @@ def build_settings(values: Keys, me: str, config_hash: str) -> Settings:
         **storage,
         **fields,
     )
+    return with_switches(settings)
 
 
 def _cluster(values: Keys, me: str) -> ClusterSettings:

@@ -13,9 +13,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core import decide, oncall, schedules
+from watchtower.core import decide, matching, oncall, schedules
 from watchtower.core.alerting import dependencies, due, muting, routing
 from watchtower.core.alerting.context import Context, is_full, queued
+from watchtower.core.alerting.inhibition import Sources
 from watchtower.core.changes import changed, with_changed_incidents
 from watchtower.core.commands import Command, Drop, Enqueue, Mute, Transition
 from watchtower.core.deadlines import Deadlines
@@ -54,6 +55,7 @@ class Agenda:
             SubjectQueue() for _ in range(4)
         ]
         """A subject is only in the first that applies."""
+        self._sources: Sources | None = None
         self._again: list[str] = []
         self._priorities: dict[str, Priority] = {}
         """Kept while a verdict stands, because routing all open incidents again would hold up a pass."""
@@ -68,7 +70,7 @@ class Agenda:
         self._note(before, context)
         chosen = list(self._take(context))
         self.is_behind = any(self._queues)
-        context = Context(state, settings, view, now, frozenset(chosen))
+        context = Context(state, settings, view, now, frozenset(chosen), self._sources)
         commands, is_complete = decide.reconcile(context)
         busy = {subject for command in commands for subject in _subjects_of(command, state)}
         self._again = []
@@ -101,6 +103,7 @@ class Agenda:
         state, settings = context.state, context.settings
         if before is None or before.settings is not settings:
             self._priorities, self._urgent.needs = {}, settings.graph.needs
+            self._sources = Sources(settings, {}) if settings.inhibitions else None
             before = Context(State(), settings, replace(context.view, held_verdicts={}), context.now)
         judged, written = (
             list(_judged(before, context)),
@@ -117,16 +120,32 @@ class Agenda:
             for one in (*judged, *dependencies.dependents_of(settings, *judged, *written))
             if state.service(one).open
         ]
+        inhibited = self._with_other_source(before, context, [*judged, *written])
         shared = (*_shared_inputs(context), self._deadlines.setbacks)
         if shared != self._shared:
             self._shared = shared
             rest += [one.service for one in state.incidents.values()]
             # A digest waits until its members that are muted now have been withdrawn.
             written |= {item.service: None for item in outbox.unfinished(state) if item.incident}
-        for subject in (*written, *self._again):
+        for subject in (*written, *inhibited, *self._again):
             self._add(context, subject, self._queue_after_change(context, subject))
         for subject in rest:
             self._add(context, subject, self._rest)
+
+    def _with_other_source(self, before: Context, context: Context, subjects: list[str]) -> list[str]:
+        """The open incidents whose inhibition changes because these subjects have changed."""
+        if self._sources is None:
+            return []
+        if muting.is_starting(before) != muting.is_starting(context):
+            subjects = [*subjects, *context.settings.services]
+        incidents = {subject: context.state.open_incident(subject) for subject in subjects}
+        return self._sources.update(
+            {subject: muting.source_facts(context, subject) for subject in incidents},
+            {
+                name: matching.incident_facts(one, context.settings) if one else None
+                for name, one in incidents.items()
+            },
+        )
 
     def _queue_after_change(self, context: Context, subject: str) -> SubjectQueue:
         incident = context.state.open_incident(subject)

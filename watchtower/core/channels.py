@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from msgspec.structs import replace
+
 from watchtower.core.label_matchers import examples
 from watchtower.core.routes import Route
 from watchtower.core.secret import Secret
@@ -23,6 +25,19 @@ _WEBHOOKS: Final = ("json", "jsons", "form", "forms", "xml", "xmls")
 _PING_REPEAT_MAX_S: Final = 300.0
 
 
+def with_switches(settings: Settings) -> Settings:
+    """Mark the webhooks that get only the alert that always fires. An end would feed them once more."""
+    channels = dict(settings.channels)
+    for name, channel in settings.alert_channels.items():
+        routes = [route for route in settings.routes if name in route.notify]
+        seems_so = channel.schema in _WEBHOOKS and routes and all(map(_is_always_firing, routes))
+        if channel.dead_mans_switch or (
+            channel.dead_mans_switch is None and seems_so and not _has_other_use(name, settings)
+        ):
+            channels[name] = replace(channel, dead_mans_switch=True, resolved=False)
+    return replace(settings, channels=channels)
+
+
 def read_by_people(settings: Settings) -> tuple[str, ...]:
     """The alert channels without dead man's switches, in the order of the file. Possible switches come last.
 
@@ -34,7 +49,7 @@ def read_by_people(settings: Settings) -> tuple[str, ...]:
     certain, possible = list[str](), list[str]()
     for name, channel in settings.alert_channels.items():
         address = _address(channel.url)
-        if address in addresses or address.partition("/")[0] in _SWITCH_HOSTS:
+        if channel.dead_mans_switch or address in addresses or address.partition("/")[0] in _SWITCH_HOSTS:
             continue
         routes = [route for route in settings.routes if name in route.notify]
         is_switch = all(map(_is_always_firing, routes))
@@ -70,6 +85,8 @@ def _may_ping(route: Route) -> bool:
 def _has_other_use(name: str, settings: Settings) -> bool:
     """True if anything but a route sends alerts to the channel."""
     default = tuple(settings.alert_channels)[:1] if settings.default_alert is None else settings.default_alert
+    if any(not route.match and not route.active for route in settings.routes):
+        default = ()
     return (
         name in (*default, settings.cluster.without_quorum.notify)
         or any(name == one.fallback for one in settings.channels.values())

@@ -219,9 +219,13 @@ class Shift(Transition, frozen=True, kw_only=True, tag="shift"):
 
 
 class Close(Transition, frozen=True, kw_only=True, tag="close"):
-    """Close an incident. `notice`, if any, goes to every channel that may have been notified of it."""
+    """Close an incident. `notice`, if any, goes to every channel that may have been notified of it.
+
+    Left out are the channels that have `declined` messages about ends.
+    """
 
     notice: Notice | None = None
+    declined: tuple[str, ...] | UnsetType = UNSET
 
 
 class Enqueue(Struct, frozen=True, kw_only=True, tag="enqueue"):
@@ -281,6 +285,16 @@ class Split(Struct, frozen=True, kw_only=True, tag="split"):
     parts: tuple[Draft, ...]
 
 
+class Flush(Struct, frozen=True, kw_only=True, tag="flush"):
+    """Queue notifications that were held for one group: in `digest` and under `page`, if these are given."""
+
+    epoch: int
+    members: tuple[str, ...]
+    at_wall: float
+    digest: Draft | None = None
+    page: str = ""
+
+
 class Assign(Struct, frozen=True, kw_only=True, tag="assign"):
     """Assign an unfinished notification to another sender."""
 
@@ -289,7 +303,7 @@ class Assign(Struct, frozen=True, kw_only=True, tag="assign"):
     sender: str
 
 
-Batched = Open | Shift | Close | Enqueue | Mute | Drop | Assign
+Batched = Open | Shift | Close | Enqueue | Mute | Drop | Flush | Assign
 
 
 class Batch(Struct, frozen=True, kw_only=True, tag="batch"):
@@ -605,6 +619,7 @@ Command = (
     | Retract
     | Coalesce
     | Split
+    | Flush
     | Assign
     | Batch
     | Claim

@@ -21,7 +21,8 @@ from watchtower.core.alerting.assignment import (
     unsendable_tests,
 )
 from watchtower.core.alerting.context import Context
-from watchtower.core.alerting.grouping import digests
+from watchtower.core.alerting.digests import digests
+from watchtower.core.alerting.flushes import flushes
 from watchtower.core.alerting.incidents import orphans, transitions
 from watchtower.core.alerting.missed import missed_summaries
 from watchtower.core.alerting.muting import expired_silences
@@ -86,6 +87,7 @@ def reconcile(context: Context) -> tuple[tuple[Command, ...], bool]:
         transitions,  # open, change and close incidents, with their notifications
         _orphans,  # close the incidents of what is no longer configured
         announcements,  # mute, unmute, remind and escalate
+        flushes,  # queue what has waited for its group
         fallbacks,  # copy to the fallback what a channel does not accept
         stranded_channel_alerts,  # notify a working channel of a broken one
         successors,  # redirect the recoveries of a removed channel
@@ -255,7 +257,7 @@ def is_idle(state: State, held_verdicts: Mapping[str, HeldVerdict]) -> bool:
     Passes are most of an idle peer's CPU time. What time alone changes (a missing report or ping) takes many
     seconds, so while the state `is_as_before`, one pass a second is enough.
     """
-    if state.queued() or any(one.is_open for one in state.incidents.values()):
+    if state.queued() or state.held() or any(one.is_open for one in state.incidents.values()):
         return False
     up = Level.UP  # looked up once: this loop is over all subjects
     others = [held for held in held_verdicts.values() if held.level is not up]

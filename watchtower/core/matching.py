@@ -22,7 +22,7 @@ from watchtower.core.alerts import ALERT_PREFIX, Alert
 from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
 from watchtower.core.formatting import HIDDEN, is_line, shown_key, suggestion
 from watchtower.core.label_matchers import NoMatcher, covering_globs
-from watchtower.core.model import DRILL_PREFIX, Level, Matcher, Severity, Syntax
+from watchtower.core.model import DRILL_PREFIX, Incident, Level, Matcher, Severity, Syntax
 from watchtower.core.passwords import masked
 from watchtower.core.prometheus import USUAL_LABELS, shown_labels
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Service, Settings
@@ -63,6 +63,11 @@ def facts(
         found |= {other: found[label] for label, other in _OF_ALERT.items() if label in found}
     found.update(service=subject, severity=severity.value, level=level.value)
     return found
+
+
+def incident_facts(incident: Incident, settings: Settings) -> dict[str, str]:
+    """Its `facts`."""
+    return facts(incident.service, incident.level, incident.severity, settings, incident.alert or None)
 
 
 def labels_of(service: Service) -> dict[str, str]:

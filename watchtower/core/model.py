@@ -289,6 +289,7 @@ class MuteReason(StrEnum):
 
     MAINTENANCE = "maintenance"
     SILENCED = "silenced"
+    INHIBITED = "inhibited"
     SUPPRESSED = "suppressed"
     HELD = "held"
     FLAPPING = "flapping"
@@ -530,6 +531,7 @@ class Notice(Struct, frozen=True, kw_only=True):
 
     `step` counts reminders and escalations. On a fallback, `instead_of` names the original channel.
     `page`: its key at an on-call service, if that is not the incident's (ledger/pages.py).
+    `group`: the key of its group, if its route has `group_by`.
     """
 
     level: Level
@@ -542,6 +544,7 @@ class Notice(Struct, frozen=True, kw_only=True):
     severity: Severity = Severity.CRITICAL
     step: int = 0
     page: str | UnsetType = UNSET
+    group: str | UnsetType = UNSET
 
 
 class Notification(Struct, frozen=True, kw_only=True):
@@ -552,6 +555,7 @@ class Notification(Struct, frozen=True, kw_only=True):
     `digest`: the id of the digest that contains it; `members`: the ids that a digest contains.
     `dropped`: why it was withdrawn unsent.
     `is_retracted`: a peer without a quorum has reported the end of this alert, so it no longer counts.
+    `is_held`: its group has not been flushed since it was made. `flush`: the `order` at which that happened.
     """
 
     id: str
@@ -580,6 +584,8 @@ class Notification(Struct, frozen=True, kw_only=True):
     members: tuple[str, ...] = ()
     dropped: str = ""
     is_retracted: bool | UnsetType = UNSET
+    is_held: bool | UnsetType = UNSET
+    flush: int | UnsetType = UNSET
 
     @property
     def is_singled_out(self) -> bool:
@@ -844,6 +850,7 @@ class State(Struct, frozen=True, kw_only=True):
     `session_base`: below every new session, so that a peer that is removed and added again reuses none.
     `policy_rev`: counts changes of silences, acknowledgements and swaps.
     `readings`: by `Target.aws_record`. `alerts`: from Prometheus, by subject.
+    `groups`: when each group of a route was last flushed on a channel.
     `posts`, `runs`, `revisions`: of all status pages, all experiments and the configuration, oldest first.
     """
 
@@ -879,6 +886,7 @@ class State(Struct, frozen=True, kw_only=True):
     audit: SentAudit | UnsetType = UNSET
     runs: tuple[Run, ...] | UnsetType = UNSET
     revisions: tuple[Revision, ...] | UnsetType = UNSET
+    groups: dict[str, float] | UnsetType = UNSET
 
     def row(self, peer: str) -> PeerRow:
         """The row of `peer`; an empty one when it never joined."""
@@ -893,8 +901,12 @@ class State(Struct, frozen=True, kw_only=True):
         return self.rev_base + self.service(service).rev
 
     def queued(self) -> list[Notification]:
-        """The unfinished messages. A digest stands for its members."""
-        return [item for item in self.notifications.values() if item.stage in UNFINISHED]
+        """The unfinished messages that are not `held`. A digest stands for its members."""
+        return [item for item in self.notifications.values() if item.stage in UNFINISHED and not item.is_held]
+
+    def held(self) -> list[Notification]:
+        """The notifications that wait for their group."""
+        return [item for item in self.notifications.values() if item.is_held and item.stage in UNFINISHED]
 
     def open_incident(self, service: str) -> Incident | None:
         """The open incident of `service`, if any."""

@@ -521,6 +521,7 @@ class QuorumLoss:
         is_just_back = 0 <= now.boot - self._back_boot < REJUDGED_S and self._without_s >= long_s
         self._has_outdated_alerts = is_just_back and any(
             item.kind is NoticeKind.FIRING
+            and not item.is_held
             and now.wall - item.created_wall >= long_s
             and outbox.is_unfinished(context.state, item)
             for item in context.state.notifications.values()

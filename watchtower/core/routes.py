@@ -60,7 +60,11 @@ class Route(Struct, frozen=True, kw_only=True, dict=True):
     ] = 0.0
     group_name: Annotated[
         str,
-        Key(line(), "routes with the same name and `group_by` share their groups", unset="its `match`"),
+        Key(
+            line(),
+            "routes with the same name and `group_by` share their groups, with the times of the first",
+            unset="none",
+        ),
     ] = ""
     group_probes: Annotated[
         bool, Key(FLAG, "`false`: only posted alerts are grouped, and those of services leave at once")
@@ -68,9 +72,9 @@ class Route(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def group_id(self) -> str:
-        """Begins the keys of its groups. It outlasts a change of its position, times or channels."""
-        identity = (self.group_name or self.match, sorted(self.group_by or ()))
-        return hashlib.sha256(msgspec.json.encode(identity)).hexdigest()[:12]
+        """Begins the keys of its groups. It outlasts a change of its position or its waits."""
+        identity = (self.group_name or (self.match, self.active, self.notify), sorted(self.group_by or ()))
+        return hashlib.sha256(msgspec.json.encode(identity, order="deterministic")).hexdigest()[:12]
 
 
 class Inhibition(Struct, frozen=True, kw_only=True):

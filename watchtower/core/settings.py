@@ -813,6 +813,11 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
         return build_graph({name: one.needs for name, one in self.services.items() if one.needs})
 
     @cached_property
+    def grouping_routes(self) -> dict[str, Route]:
+        """Those with `group_by`, by `group_id`. Of those that share their groups, the first."""
+        return {one.group_id: one for one in reversed(self.routes) if one.group_by is not None}
+
+    @cached_property
     def former_names(self) -> dict[str, tuple[str, ...]]:
         """`formerly` of each service that has it, paused or not."""
         services = (*self.services.values(), *self.paused_services.values())
@@ -850,6 +855,10 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     def is_public(self, channel: str) -> bool:
         """True for a channel of a status page. Customers read it, so it gets no alerts."""
         return any(channel in page.notify for page in self.status_pages.values())
+
+    def is_switch(self, channel: str) -> bool:
+        """True for a dead man's switch."""
+        return channel in self.channels and bool(self.channels[channel].dead_mans_switch)
 
     def is_pager(self, channel: str) -> bool:
         """True for a configured on-call service."""

@@ -149,6 +149,10 @@ def validate(channel: Channel) -> None:
             plugin.check()
         except DeliveryError as error:
             raise DeliveryError(f"channel {name}: {error}") from None
+    if channel.is_alertmanager and (channel.template or not isinstance(plugin, Webhook)):
+        raise DeliveryError(
+            f"channel {name}: `format: alertmanager` is for json:// and jsons:// without a `template`"
+        )
     if channel.search and not isinstance(plugin, Webhook):
         raise DeliveryError(
             f"channel {name}: `search` is for json:// and jsons:// webhooks; remove it "
@@ -204,7 +208,10 @@ def proof_of(plugin: Any) -> Proof:
 
 def build(channel: Channel) -> NotifyBase:
     """A fresh plugin object for one attempt. Raises DeliveryError when the URL is unusable."""
-    return _built(channel)[0]
+    plugin = _built(channel)[0]
+    if isinstance(plugin, Webhook):
+        plugin.channel = channel
+    return plugin
 
 
 @cache

@@ -12,7 +12,9 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core import matching
 from watchtower.core.alerting import dependencies
+from watchtower.core.alerting.groups import labels_of, route_of, still_firing
 from watchtower.core.alerting.missed import DID_NOT_WORK
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
@@ -20,7 +22,7 @@ from watchtower.core.model import Incident, Level, NoticeKind, Notification, Sta
 from watchtower.core.settings import Settings
 from watchtower.notify import wording
 from watchtower.notify.layout import ACKNOWLEDGE, WHY
-from watchtower.notify.message import LINE_MAX, Group, Link, Member, Message, Outline, Tone, clean
+from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Member, Message, Outline, Tone, clean
 from watchtower.notify.wording import NAME_MAX, NAMED_MAX, and_more, name_of, subject_line
 
 GROUPS_MAX: Final = 10
@@ -135,6 +137,31 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
         root=item.notice.page or own,
         ended=ended_keys([row.item for row in rows if row is not lead], state),
     )
+
+
+def with_rest_of_group(message: Message, item: Notification, state: State, settings: Settings) -> Message:
+    """Adds the name of the message's group, and what else fires in it."""
+    key, outline = item.notice.group or "", message.outline
+    own = {item.incident, *(member.incident for member in message.members)}
+    others = [one for one in still_firing(state, key, item.channel) if one.incident not in own]
+    rows = sorted(_rows(others, state, settings), key=lambda row: row.rank)
+    rest = (
+        (_listing(f"Still firing in this group ({len(rows)})", [_line(row) for row in rows], rows),)
+        if rows
+        else ()
+    )
+    route, incident = route_of(key, settings), state.incidents.get(max(own))
+    facts: tuple[Fact, ...] = ()
+    if route and incident and (rows or message.members):
+        labels = labels_of(
+            route, incident.alert.labels if incident.alert else matching.incident_facts(incident, settings)
+        )
+        facts = (("Group", clean(", ".join(_label(*pair) for pair in labels.items()), LINE_MAX)),) * bool(
+            labels
+        )
+    if outline is not None:
+        outline = replace(outline, facts=(*outline.facts, *facts), groups=(*outline.groups, *rest))
+    return replace(message, outline=outline, facts=(*message.facts, *facts), groups=(*message.groups, *rest))
 
 
 def _led_by(group: list[_Row], others: int, state: State, settings: Settings) -> Outline:

@@ -129,6 +129,27 @@ class Member(Struct, frozen=True, kw_only=True):
     labels: dict[str, str] = {}
 
 
+class GroupedAlert(Struct, frozen=True, kw_only=True):
+    """An alert in Alertmanager's JSON. Its texts are as they were posted; `ends_wall` is 0 while it fires."""
+
+    labels: dict[str, str]
+    annotations: dict[str, str]
+    fingerprint: str
+    starts_wall: float
+    ends_wall: float = 0.0
+    url: str = ""
+    is_expired: bool = False
+
+
+class AlertGroup(Struct, frozen=True, kw_only=True):
+    """A message in Alertmanager's JSON, with the firing alerts first. `url` leads to watchtower."""
+
+    key: str
+    labels: dict[str, str]
+    alerts: tuple[GroupedAlert, ...]
+    url: str = ""
+
+
 class Opened(Struct, frozen=True, kw_only=True):
     """The first message of an incident in the same channel, which the later ones belong to."""
 
@@ -175,6 +196,7 @@ class Message(Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     links: tuple[Link, ...] = ()
     alert: Alert | None = None
+    alert_group: AlertGroup | None = None
     footer: str = ""
     body: str = ""
     has_custom_subject: bool = False

@@ -36,7 +36,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.sent_audit import NOT_CHECKED, SentAudit
 from watchtower.core.settings import CHANNEL_PREFIX, PEER_PREFIX, Settings
-from watchtower.notify import digests, wording
+from watchtower.notify import alertmanager, digests, wording
 from watchtower.notify.layout import WHY
 from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Opened, Outline, Tone, clean
 from watchtower.notify.posts import public_message
@@ -98,6 +98,11 @@ def render(
         opened=opened(notification, state),
         is_broadcast=notice.severity is Severity.CRITICAL,
     )
+    channel = settings.channels.get(notification.channel)
+    if channel is not None and channel.is_alertmanager:
+        message = replace(message, alert_group=alertmanager.alert_group(notification, state, settings))
+    elif notice.group:
+        message = digests.with_rest_of_group(message, notification, state, settings)
     return wording.with_alert(message, state.incidents.get(notification.incident))
 
 

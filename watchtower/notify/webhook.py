@@ -15,7 +15,9 @@ from apprise.plugins.custom_json import NotifyJSON
 from msgspec import to_builtins
 
 from watchtower.core.formatting import rfc3339
+from watchtower.core.settings import Channel
 from watchtower.notify import recorder
+from watchtower.notify.alertmanager import alertmanager_body
 from watchtower.notify.message import Message
 from watchtower.notify.recorder import Found, Trace
 from watchtower.notify.text_formats import plain
@@ -91,6 +93,7 @@ class Webhook(NotifyJSON):  # type: ignore[no-untyped-call] # apprise is untyped
 
     request_rate_per_sec = 0
     message: Message | None = None
+    channel: Channel | None = None
 
     def send(self, *_args: Any, **_kwargs: Any) -> bool:
         """Make one request. True for a 2xx response; receiver failures never raise."""
@@ -141,8 +144,13 @@ class Webhook(NotifyJSON):  # type: ignore[no-untyped-call] # apprise is untyped
         return {"User-Agent": self.app_id, "Content-Type": "application/json", **self.headers, **ours}
 
     def _body(self, message: Message) -> dict[str, Any]:
-        """Version 1, with `:name=value` options of the URL: renamed, removed (empty) or added fields."""
-        body = webhook_body(message)
+        """The body, with `:name=value` options of the URL: renamed, removed (empty) or added fields."""
+        channel = self.channel
+        body = (
+            alertmanager_body(message, channel)
+            if channel and channel.is_alertmanager
+            else webhook_body(message)
+        )
         for name, value in self.payload_extras.items():
             if name not in body:
                 body[name] = value

@@ -35,6 +35,7 @@ _MUTED: Final = {
     MuteReason.SUPPRESSED: "caused by another incident",
     MuteReason.HELD: "waiting for a cause",
     MuteReason.FLAPPING: "flapping",
+    MuteReason.INHIBITED: "inhibited",
     MuteReason.UNROUTED: "without a route",
 }
 

@@ -37,7 +37,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.parts import Need
 from watchtower.core.rotations import Rotation, Swap
-from watchtower.core.routes import Route
+from watchtower.core.routes import Inhibition, Route
 from watchtower.core.settings import Alerting, EscalationStep, Flap, Settings, Window
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.view import View, listen
@@ -52,7 +52,7 @@ def named(*names: str) -> tuple[Matcher, ...]:
 
 
 def configuration(random: Random) -> Settings:
-    """Dependencies, hours, a rotation, an escalation and maintenance, all with short times."""
+    """Dependencies, hours, a rotation, escalation, groups, inhibition and maintenance, with short times."""
     chat = random.choice(("chat", "chat", "room"))
     services = [
         service("shop", needs=(Need(names=("api",)),)),
@@ -64,14 +64,17 @@ def configuration(random: Random) -> Settings:
         service("wiki", severity=Severity.INFO),
     ]
     hours = Hours(days=frozenset(range(7)), from_minute=MINUTE + 3, until_minute=MINUTE + 9, timezone="UTC")
+    grouping = random.choice(({}, {"group_by": (), "group_wait_s": 5.0, "group_interval_s": 20.0}))
     made = settings(
         *services[: random.choice((6, 7, 7))],
         channels={chat: random.choice(("", "ann", "duty")), "ann": "", "bob": "", "pager": ""},
         alerting=Alerting(suppress_s=90.0, repeat_s=100.0, flap=Flap(window=10)),
         routes=(
             Route(match=named("blog"), notify=("bob",), active=(hours,)),
-            Route(match=named("shop", "mail", "alert/*"), notify=("ladder",)),
+            Route(match=named("shop", "mail", "alert/*"), notify=("ladder",), **grouping),
         ),
+        inhibitions=(Inhibition(source=named("mail", "alert/x/*"), target=named("wiki", "db", "alert/*")),)
+        * random.randrange(2),
         escalations={
             "ladder": (
                 EscalationStep(after_s=0.0, notify=(chat,)),
@@ -232,7 +235,7 @@ def test_each_pass_equals_the_full_one(first: int) -> None:
         walk = Walk(seed)
         walk.run(400)
         proposed |= walk.proposed
-    assert proposed >= {c.Open, c.Shift, c.Close, c.Mute, c.Enqueue, c.Drop, c.Coalesce, c.Batch}
+    assert proposed >= {c.Open, c.Shift, c.Close, c.Mute, c.Enqueue, c.Drop, c.Coalesce, c.Flush, c.Batch}
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -109,6 +109,8 @@ commands: st.SearchStrategy[Command] = st.one_of(
     st.builds(
         c.Coalesce, epoch=small, draft=drafts, members=st.lists(ids, max_size=3).map(tuple), at_wall=walls
     ),
+    st.builds(c.Flush, epoch=small, members=st.lists(ids, max_size=2).map(tuple), at_wall=st.just(1.0),
+              digest=st.none() | drafts),
     st.builds(c.Split, epoch=small, id=ids, parts=st.lists(drafts, max_size=2).map(tuple)),
     st.builds(c.AddNote, incident=small, note=st.builds(Note, by=texts, text=texts, at_wall=walls)),
     st.builds(r.SetSilence, silence=silences),

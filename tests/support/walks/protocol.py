@@ -17,7 +17,7 @@ from support.core.builders import NEVER_FLAPS, WALL, instant, service, settings,
 from support.walks.driver import PEERS, Inbox, Log, Walk
 
 from watchtower.core import commands as c
-from watchtower.core.alerting import grouping, muting
+from watchtower.core.alerting import muting
 from watchtower.core.commands import Command, Entry
 from watchtower.core.decide import decide
 from watchtower.core.ledger import outbox, state_machine
@@ -278,7 +278,7 @@ class ProtocolWalk(Walk):
         first = evaluate.observe(state, config, early, instant(BOOT - 10))
         seen = view(peer.name, BOOT, heard, held_verdicts=first)
         seen = replace(seen, held_verdicts=evaluate.observe(state, config, seen, instant(BOOT)))
-        with patch.object(grouping, "WAITING_MAX", self.waiting_max):
+        with patch.object(digests, "WAITING_MAX", self.waiting_max):
             commands = decide(state, config, seen, instant(BOOT))
         for command in commands:
             self.propose(peer, command)

@@ -58,6 +58,7 @@ SAMPLES: list[Command] = [
         members=("x", "y"),
         at_wall=WALL,
     ),
+    c.Flush(epoch=1, members=("n",), at_wall=1.0),
     c.Split(epoch=1, id="d", parts=()),
     c.Batch(commands=(c.Assign(epoch=1, id="d", sender="b"),)),
     r.SetSilence(silence=QUIET),

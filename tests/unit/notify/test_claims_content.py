@@ -11,7 +11,7 @@ from support.notify.claims_bench import ACCEPTED, LOST, NOT_SENT, Bench
 
 from watchtower.core import selfcheck
 from watchtower.core.alerting import delivery
-from watchtower.core.alerting.grouping import APART_MAX
+from watchtower.core.alerting.digests import APART_MAX
 from watchtower.core.commands import Coalesce, Enqueue, Split
 from watchtower.core.ledger.digests import SPLITS_SINCE
 from watchtower.core.model import Arrival, NoticeKind, Notification, Outcome, Stage

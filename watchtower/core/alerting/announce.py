@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.alerting import muting, routing
+from watchtower.core.alerting import groups, muting, routing
 from watchtower.core.alerting.context import (
     Context,
     agreed_finding,
@@ -85,6 +85,7 @@ def mute_reason(context: Context, incident: Incident) -> Muted | None:
     """The first reason to mute `incident`, if any. It need not be in the ledger yet."""
     return (
         muting.silences(context).matching(incident)
+        or muting.inhibited(context, incident)
         or muting.suppressed(context, incident)
         or muting.held(context, incident)
         or flaps(context, incident)
@@ -187,15 +188,7 @@ def _sent_without(
     # The audience of an incident about a channel changes without a trace.
     if other is None or incident.ack is not None or incident.service.startswith(CHANNEL_PREFIX):
         return None
-    then = routing.audience(
-        incident.service,
-        other.notice.level,
-        other.notice.severity,
-        settings=context.settings,
-        at_wall=other.created_wall,
-        alert=incident.alert or None,
-        swaps=context.state.swaps,
-    )
+    then = routing.at_time_of(context, incident, other.notice, other.created_wall)
     return other if channel in then.at_once else None
 
 
@@ -271,7 +264,7 @@ def enqueued(
     id_ = outbox.notification_id(state, incident.service, kind, number, channel)
     if any(outbox.is_same(item.id, id_) for item in items):
         return
-    notice = notice_of(context, incident, step)
+    notice = groups.with_group(context, incident, channel, notice_of(context, incident, step))
     if note:
         notice = replace(notice, reason=f"{notice.reason}; {note}")
     if context.settings.is_pager(channel) and (page := _page(context, incident, channel, items)):
@@ -307,9 +300,10 @@ def follow_ups(
     """
     if incident.ack is not None:
         for item in items:
-            if item.kind.is_follow_up and outbox.never_left(context.state, item):
+            if muting.stops_when_acknowledged(item, context.settings) and outbox.never_left(
+                context.state, item
+            ):
                 yield context.drop(item, f"acknowledged by {incident.ack.by}")
-        return
     first = first_alert(context, incident, items)
     if first is None or (first.is_retracted and just_notified):
         return  # they are timed from the new alert
@@ -319,8 +313,14 @@ def follow_ups(
     steps = tuple(_steps(context, incident, audience, first=first, items=items))
     yield from steps
     skipped = just_notified | {step.draft.channel for step in steps}
-    others = tuple(call for call in audience.calls if call.channel not in skipped)
+    others = tuple(call for call in followed_up(context, incident) if call.channel not in skipped)
     yield from _reminders(context, incident, others, first=first, items=items)
+
+
+def followed_up(context: Context, incident: Incident) -> list[Recipient]:
+    """Its audience; after an acknowledgement only dead man's switches, which silence would set off."""
+    calls = routing.of(context, incident).calls
+    return [call for call in calls if incident.ack is None or context.settings.is_switch(call.channel)]
 
 
 def _is_only_seen_up(context: Context, incident: Incident) -> bool:
@@ -347,13 +347,15 @@ def first_alert(context: Context, incident: Incident, items: list[Notification])
 
     The one that was retracted last counts if only a follow-up has outlasted it: no new alert is sent then.
     """
-    severe = [item for item in items if item.notice.severity.rank <= incident.severity.rank]
+    severe = [
+        item for item in items if item.notice.severity.rank <= incident.severity.rank and not item.is_held
+    ]
     standing = [item for item in severe if outbox.announces(context.state, item)]
     alerts = [item for item in standing if not item.kind.is_follow_up]
     if standing and not alerts:
         retracted = (item for item in severe if item.is_retracted and not item.kind.is_follow_up)
         return max(retracted, key=lambda item: (item.kind is NoticeKind.FIRING, item.order), default=None)
-    return min(alerts, key=lambda item: item.order, default=None)
+    return min(alerts, key=lambda item: (item.flush or item.order, item.order), default=None)
 
 
 def due_steps(incident: Incident, audience: Audience, elapsed_s: float) -> list[tuple[Recipient, int]]:
@@ -411,6 +413,10 @@ def _reminders(
     elapsed_s = elapsed_since_s(context, first)
     reached = {call.channel: call for call in calls if call.after_s <= elapsed_s}
     for channel, call in reached.items():
+        if (due_wall := groups.reminder_wall(context, incident, call, items)) is not None:
+            if due_wall <= context.now.wall:
+                yield from _next_reminder(context, incident, channel, items)
+            continue
         step = reminders_due(elapsed_s, call.repeat_s)
         mine = [item for item in items if item.channel == channel and item.order >= first.order]
         mine += _before_handover(context, call, first, items)
@@ -420,6 +426,15 @@ def _reminders(
         number = f"{incident.number}.{first.created_wall}.{reminder_at(step, call.repeat_s):g}"
         number += _again(context, mine, NoticeKind.REMINDER, channel, step)
         yield from enqueued(context, incident, NoticeKind.REMINDER, number, channel, items=items, step=step)
+
+
+def _next_reminder(
+    context: Context, incident: Incident, channel: str, items: list[Notification]
+) -> Iterator[Enqueue]:
+    earlier = [item for item in items if item.channel == channel and item.kind is NoticeKind.REMINDER]
+    step = max((item.notice.step for item in earlier), default=0) + 1
+    number = f"{incident.number}.{max((item.order for item in earlier), default=0)}"
+    return enqueued(context, incident, NoticeKind.REMINDER, number, channel, items=items, step=step)
 
 
 def _before_handover(

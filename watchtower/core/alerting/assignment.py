@@ -121,7 +121,14 @@ def fallbacks(context: Context) -> Iterator[Command]:
         if key in drafted or is_full(context, found.channel):
             continue
         drafted.add(key)
-        copy = _copy(state, item, found, latest.get((item.channel, key), 0))
+        # Only a flush can tell when the page of a group may be closed, and a copy has none.
+        page = UNSET if pages.is_of_group(item.notice.page or "") else item.notice.page
+        copy = _copy(
+            state,
+            replace(item, notice=replace(item.notice, page=page)),
+            found,
+            latest.get((item.channel, key), 0),
+        )
         copies.setdefault(item.service, []).append(context.enqueue(item.incident, copy))
     for commands in routing.in_order(context, copies):
         yield from commands
@@ -154,6 +161,8 @@ def successors(context: Context) -> Iterator[Command]:
         for name in routing.channels(context, incident) if incident.closed_wall <= context.now.wall else ():
             key = outbox.transition_key(item, name)
             if key in known or is_full(context, name) or pages.stays_open(closed, item.incident, name):
+                continue
+            if not routing.wants_end(context, incident, name, replace(item.notice, level=incident.level)):
                 continue
             known.add(key)
             found = NextAttempt(peer=context.view.me, channel=name, at_wall=context.now.wall, reason=reason)
@@ -217,7 +226,7 @@ def _still_fails(context: Context, item: Notification) -> bool:
 def _may_fall_back(state: State, item: Notification) -> bool:
     """True if it is unfinished or dead, and still wanted: not muted, acknowledged or ended."""
     incident = state.incidents.get(item.incident)
-    if incident is None or (not incident.is_open and item.kind is not NoticeKind.RESOLVED):
+    if incident is None or item.is_held or (not incident.is_open and item.kind is not NoticeKind.RESOLVED):
         return False
     if incident.muted is not None and not muting.is_exempt(item.kind, incident.muted):
         return False

@@ -10,6 +10,7 @@ from typing import Any, TypeVar, TypeVarTuple
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from watchtower.core.alerting.inhibition import Sources
 from watchtower.core.commands import Draft, Drop, Enqueue
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.transaction import queue_lengths
@@ -39,6 +40,7 @@ class Context(Struct, frozen=True):
     """The input of one pass. `memo` holds the results of `per_pass` functions.
 
     The rules for incidents are applied only to `subjects`; None stands for all.
+    `sources` of inhibition are found anew unless they are given.
     """
 
     state: State
@@ -46,6 +48,7 @@ class Context(Struct, frozen=True):
     view: View
     now: Instant
     subjects: AbstractSet[str] | None = None
+    sources: Sources | None = None
     memo: dict[object, Any] = field(default_factory=dict)
 
     def enqueue(self, incident: int, draft: Draft) -> Enqueue:
@@ -72,7 +75,7 @@ def per_pass(function: Callable[[Context, *_Args], _T]) -> Callable[[Context, *_
 
 @per_pass
 def queued(context: Context) -> list[Notification]:
-    """The unfinished messages, oldest first."""
+    """The unfinished messages that do not wait for their group, oldest first."""
     return sorted(context.state.queued(), key=lambda item: item.order)
 
 

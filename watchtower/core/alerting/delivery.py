@@ -93,7 +93,7 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     `slowed`: why messages are spaced out, or ""; `latest_wall`: the end of the latest attempt.
     `stuck`: lanes with failures; `elsewhere`: ids already copied to the fallback.
     `dead`: ids given up, or refused for their content.
-    `is_pager`, `has_pager_fallback`: it or its fallback is an on-call service.
+    `is_pager`: it is an on-call service. `copies_ends`: its fallback is none, and does not decline ends.
     """
 
     name: str
@@ -110,7 +110,7 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     dead: frozenset[str] = frozenset()
     elsewhere: frozenset[str] = frozenset()
     is_pager: bool = False
-    has_pager_fallback: bool = False
+    copies_ends: bool = True
 
     def opens_wall(self, now_wall: float) -> float:
         """When the next message can be sent; not before `now_wall`."""
@@ -305,8 +305,8 @@ def _fallback_reason(item: Notification, channel: ChannelState, latest: Gate, no
 
 
 def can_fall_back(item: Notification, channel: ChannelState) -> bool:
-    """False for a recovery if the fallback is a pager: that gets one of its own if it has a page to close."""
-    return not (channel.has_pager_fallback and item.kind is NoticeKind.RESOLVED)
+    """False for a recovery that the fallback declines. A pager gets its own if it has a page to close."""
+    return channel.copies_ends or item.kind is not NoticeKind.RESOLVED
 
 
 def _overdue_reason(item: Notification, channel: ChannelState, gated: str, now_wall: float) -> str:
@@ -345,6 +345,7 @@ def channel_state(
     """The state of one channel without its fallback; `channel` is None if it is not configured."""
     rate = channel.rate if channel else Rate()
     used_up = _limit_reason(row, rate, now_wall)
+    is_program = channel is not None and (channel.is_alertmanager or channel.dead_mans_switch)
     next_hour_wall = (now_wall // HOUR_S + 1) * HOUR_S
     gates = [
         Gate(row.retry_at_wall, "the channel asked to wait"),
@@ -360,7 +361,7 @@ def channel_state(
         gate=max(gates, key=lambda gate: gate.at_wall),
         repair=_repair_gate(row, has_fallback=channel is not None and bool(channel.fallback)),
         ceiling=Gate(next_hour_wall, used_up) if used_up and rate.is_hard else Gate(0.0, ""),
-        slowed="" if rate.is_hard else used_up,
+        slowed="" if rate.is_hard or is_program else used_up,
         latest_wall=max(row.recent, default=0.0),
         trouble=row.trouble,
         is_pager=channel is not None and channel.is_pager,
@@ -403,10 +404,11 @@ def channel_states(
             older = (peer for peer in turns[1:] if state.row(peer).command_version < SLOWS_SINCE)
             closed = {**dict.fromkeys(older, "its release sends nothing more in this hour"), **closed}
         alone = channel_state(channel, name, row, turns=turns, closed=closed, now_wall=now_wall)
+        other = settings.channels.get(fallbacks.get(name, ""))
         found[name] = replace(
             alone,
             fallback=fallbacks.get(name, ""),
-            has_pager_fallback=settings.is_pager(fallbacks.get(name, "")),
+            copies_ends=other is None or (other.resolved and not other.is_pager),
             stuck=stuck,
             dead=dead,
             elsewhere=frozenset(elsewhere.get(name, ())),
@@ -425,7 +427,8 @@ def _notified_on_call(state: State, settings: Settings) -> dict[tuple[str, int],
 
 
 def _stuck(state: State) -> Iterator[str]:
-    """Lanes in which something fails, by itself or in a digest."""
+    """Lanes in which something fails, by itself or in a digest, or waits for its group."""
+    yield from (item.lane for item in state.held())
     for item in state.notifications.values():
         if not item.failures or not outbox.is_unfinished(state, item):
             continue
@@ -453,7 +456,7 @@ def undelivered(state: State) -> list[Notification]:
         item
         for item in state.notifications.values()
         if item.kind.is_of_incident
-        and not (item.is_retracted or item.id in replaced)
+        and not (item.is_retracted or item.is_held or item.id in replaced)
         and outbox.message_of(state, item).stage
         in (Stage.PENDING, Stage.CLAIMED, Stage.UNCERTAIN, Stage.DEAD)
         and (incident := state.incidents.get(item.incident)) is not None
@@ -511,8 +514,8 @@ def _is_refused(state: State, item: Notification) -> bool:
 def waiting(state: State) -> list[Waiting]:
     """The queued messages with alerts that no fallback has delivered; not tests, summaries or posts."""
     covered, found = outbox.fallback_deliveries(state), []
-    for item in state.notifications.values():
-        if item.stage.finished or item.kind.may_wait:
+    for item in state.queued():
+        if item.kind.may_wait:
             continue
         parts = outbox.undelivered_parts(state, item, covered)
         if parts:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
-from watchtower.core.alerting import announce, assignment, incidents, muting, routing
+from watchtower.core.alerting import announce, assignment, groups, incidents, muting
 from watchtower.core.alerting.context import Context, notifications_by_subject, notifications_of
 from watchtower.core.alerting.delivery import FALLBACK_AFTER_S
 from watchtower.core.ledger import outbox
@@ -43,7 +43,7 @@ def _deadlines_s(context: Context, subject: str) -> Iterator[float]:
             yield item.created_wall + FALLBACK_AFTER_S[item.notice.severity] - context.now.wall
     if incident := context.state.open_incident(subject):
         yield from _of_incident(context, incident)
-        if incident.muted is None and incident.ack is None and held is not None:
+        if incident.muted is None and held is not None:
             yield from _follow_ups_s(context, incident, notifications_of(context, incident))
 
 
@@ -62,9 +62,11 @@ def _follow_ups_s(context: Context, incident: Incident, items: list[Notification
         return
     elapsed_s, now_wall = announce.elapsed_since_s(context, first), context.now.wall
     yield first.created_wall - CLOCKS_DIFFER_S - now_wall
-    for call in routing.of(context, incident).calls:
+    for call in announce.followed_up(context, incident):
         yield call.after_s - elapsed_s
-        if call.repeat_s > 0:
+        if (due_wall := groups.reminder_wall(context, incident, call, items)) is not None:
+            yield due_wall - now_wall
+        elif call.repeat_s > 0:
             yield (
                 announce.reminder_at(announce.reminders_due(elapsed_s, call.repeat_s) + 1, call.repeat_s)
                 - elapsed_s

@@ -11,11 +11,12 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core.alerting import announce, routing
+from watchtower.core.alerting import announce, groups, routing
 from watchtower.core.alerting.context import Context, agreed_finding, notice, notifications_of, open_incidents
 from watchtower.core.chaos.builtin import is_catching_up
 from watchtower.core.commands import Close, Command, Draft, Open, Shift
 from watchtower.core.ledger import incidents, outbox, peers
+from watchtower.core.ledger.groups import GROUPS_SINCE
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import Incident, Instant, Level, Notice, NoticeKind, finding_of
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
@@ -37,7 +38,16 @@ def transitions(context: Context) -> Iterator[Command]:
     verdicts, subjects = context.view.held_verdicts, context.subjects
     names = verdicts if subjects is None else filter(subjects.__contains__, verdicts if subjects else ())
     found = {name: command for name in names for command in _of_subject(context, name, verdicts[name])}
-    return routing.in_order(context, found)
+    ordered = list(routing.in_order(context, found))
+    yield from (drop for one in ordered if isinstance(one, Close) for drop in _too_brief(context, one))
+    yield from ordered
+
+
+def _too_brief(context: Context, close: Close) -> Iterator[Command]:
+    """Withdraw the alerts of what ends within `group_wait`, so that they do not count as missed."""
+    for item in notifications_of(context, context.state.incidents[close.incident]):
+        if groups.is_within_wait(context, item):
+            yield context.drop(item, "it ended within the wait of its group")
 
 
 def _of_subject(context: Context, subject: str, held: HeldVerdict) -> Iterator[Command]:
@@ -210,7 +220,7 @@ def _drafts(
             channel=channel,
             kind=kind,
             sender=state.lease.holder,
-            notice=content,
+            notice=groups.with_group(context, incident, channel, content),
         )
         for channel in channels
     )
@@ -230,7 +240,15 @@ def _close(context: Context, incident: Incident, reason: str) -> Close:
         at_wall=context.now.wall,
         policy_rev=state.policy_rev,
         notice=content if context.settings.alerting.resolved else None,
+        declined=_declining(context, incident) or UNSET,
     )
+
+
+def _declining(context: Context, incident: Incident) -> tuple[str, ...]:
+    """The channels that want no end for any of the incident's alerts."""
+    items = notifications_of(context, incident) if context.state.gate >= GROUPS_SINCE else []
+    wanting = {one.channel for one in items if routing.wants_end(context, incident, one.channel, one.notice)}
+    return tuple(sorted({one.channel for one in items} - wanting))
 
 
 def orphans(context: Context) -> Iterator[Command]:

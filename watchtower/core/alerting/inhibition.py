@@ -1,12 +1,12 @@
-"""Inhibition: an alert is muted while another one fires, by the rules of Alertmanager.
+"""Which alerts inhibit which, by the rules of Alertmanager.
 
 A source counts even if it is muted or has no route. What matches both sides of a rule is not inhibited by
-another that does, or the two would mute each other.
+another that does, or the two would mute each other. Watchtower's own subjects are on neither side.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 from watchtower.core import matching
 from watchtower.core.matching import Facts
@@ -17,28 +17,70 @@ _Place = tuple[int, tuple[str, ...], bool]
 """The position of a rule, the values of its `equal` labels, and whether a source also matches its target."""
 
 
-class Sources:
-    """What can inhibit among the `firing` subjects, for any number of targets."""
+class _Subjects:
+    """Subjects by place, and the other way round."""
 
-    def __init__(self, settings: Settings, firing: Mapping[str, Facts]) -> None:
+    def __init__(self) -> None:
+        self.at: dict[_Place, dict[str, None]] = {}
+        self._places: dict[str, list[_Place]] = {}
+
+    def move(self, subject: str, places: list[_Place]) -> list[_Place]:
+        """Returns the places that this changes."""
+        before = self._places.pop(subject, [])
+        for place in before:
+            del self.at[place][subject]
+            if not self.at[place]:
+                del self.at[place]
+        for place in places:
+            self.at.setdefault(place, {})[subject] = None
+            self._places[subject] = places
+        return [] if before == places else before + places
+
+
+class Sources:
+    """What can inhibit among the `firing` subjects. The alerter keeps one up to date from pass to pass."""
+
+    def __init__(self, settings: Settings, firing: Mapping[str, Facts | None]) -> None:
         self._settings = settings
-        self._places: dict[_Place, dict[str, None]] = {}
-        for subject, facts in firing.items():
-            for number, rule in self._rules_for(subject):
-                if matching.fits(rule.source, facts):
-                    place = number, _values(rule, facts), matching.fits(rule.target, facts)
-                    self._places.setdefault(place, {})[subject] = None
+        self._sources, self._targets = _Subjects(), _Subjects()
+        self._first: dict[_Place, str] = {}
+        self.update(firing, {})
 
     def inhibiting(self, subject: str, facts: Facts) -> Iterator[str]:
-        """The sources that inhibit `subject`."""
+        """For each rule that inhibits `subject`, the first of its sources by name."""
+        return filter(None, map(self._first.get, self._as_target(subject, facts)))
+
+    def update(self, firing: Mapping[str, Facts | None], targets: Mapping[str, Facts | None]) -> list[str]:
+        """Add or replace these, or remove them (None). Returns the known targets whose answer changes."""
+        for subject, facts in targets.items():
+            self._targets.move(subject, list(self._as_target(subject, facts)) if facts else [])
+        touched, changed = list[_Place](), list[str]()
+        for subject, facts in firing.items():
+            touched += self._sources.move(subject, list(self._as_source(subject, facts)) if facts else [])
+        for place in dict.fromkeys(touched):
+            first = min(self._sources.at.get(place, ()), default="")
+            if first != self._first.pop(place, ""):
+                changed += self._targets.at.get(place, ())
+            if first:
+                self._first[place] = first
+        return changed
+
+    def _as_source(self, subject: str, facts: Facts) -> Iterator[_Place]:
+        for number, rule in self._rules_for(subject):
+            if matching.fits(rule.source, facts):
+                yield number, _values(rule, facts), matching.fits(rule.target, facts)
+
+    def _as_target(self, subject: str, facts: Facts) -> Iterator[_Place]:
         for number, rule in self._rules_for(subject):
             if matching.fits(rule.target, facts):
-                for is_target in (False,) if matching.fits(rule.source, facts) else (False, True):
-                    yield from self._places.get((number, _values(rule, facts), is_target), ())
+                yield number, _values(rule, facts), False
+                if not matching.fits(rule.source, facts):
+                    yield number, _values(rule, facts), True
 
-    def _rules_for(self, subject: str) -> Iterable[tuple[int, Inhibition]]:
-        rules = enumerate(self._settings.inhibitions)
-        return (one for one in rules if self._settings.is_monitored(subject, with_services=one[1].probes))
+    def _rules_for(self, subject: str) -> Iterator[tuple[int, Inhibition]]:
+        for number, rule in enumerate(self._settings.inhibitions):
+            if self._settings.is_monitored(subject, with_services=rule.probes):
+                yield number, rule
 
 
 def _values(rule: Inhibition, facts: Facts) -> tuple[str, ...]:

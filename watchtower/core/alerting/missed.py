@@ -8,7 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from watchtower.core.alerting.context import Context, is_full, narrowed
+from msgspec import UNSET
+
+from watchtower.core.alerting import routing
+from watchtower.core.alerting.context import Context, is_full, narrowed, per_pass
 from watchtower.core.channels import read_by_people
 from watchtower.core.commands import Command, Draft, Enqueue
 from watchtower.core.ledger import outbox
@@ -41,11 +44,10 @@ def missed_summaries(context: Context) -> Iterator[Command]:
     state = context.state
     if state.gate < NOTED_SINCE:
         return
-    for name, missed in _missed(context).items():
+    for (name, group), missed in _missed(context).items():
         if is_full(context, name):
             continue
-        summaries = outbox.summaries_of(state)
-        latest = max((one for one in summaries if one.channel == name), key=_order, default=None)
+        latest = _latest_summaries(context).get((name, group))
         before = (
             [state.notifications[key] for key in latest.members if key in state.notifications]
             if latest
@@ -59,6 +61,12 @@ def missed_summaries(context: Context) -> Iterator[Command]:
             yield _summary(context, name, missed[begin : begin + MISSED_MAX], None)
 
 
+@per_pass
+def _latest_summaries(context: Context) -> dict[tuple[str, str], Notification]:
+    summaries = sorted(outbox.summaries_of(context.state), key=_order)
+    return {(one.channel, one.notice.group or ""): one for one in summaries}
+
+
 def summary_channel(settings: Settings, channel: str, *, is_mentioned: bool) -> str:
     """Where an outage is summarized that `channel` has missed; "" if nowhere.
 
@@ -67,12 +75,16 @@ def summary_channel(settings: Settings, channel: str, *, is_mentioned: bool) -> 
     """
     channels = settings.alert_channels
     own = channels.get(channel)
+    if settings.is_switch(channel):
+        return ""
     if own is not None and own.schema in READ_LATER:
         return channel
     if is_mentioned:
         return ""
     others = (own.fallback if own else "", *read_by_people(settings))
     read_later = (name for name in others if name in channels and channels[name].schema in READ_LATER)
+    # To a receiver of Alertmanager's JSON it would be the end of another receiver's alert.
+    read_later = (name for name in read_later if not channels[name].is_alertmanager)
     return next(read_later, channel if own is not None and not own.is_pager else "")
 
 
@@ -80,8 +92,8 @@ def _order(item: Notification) -> int:
     return item.order
 
 
-def _missed(context: Context) -> dict[str, list[Notification]]:
-    """By the channel of its summary, one alert for each incident that is in none yet."""
+def _missed(context: Context) -> dict[tuple[str, str], list[Notification]]:
+    """By the channel and group of its summary, one alert for each incident that is in none yet."""
     state, settings = narrowed(context), context.settings
     since_wall = context.now.wall - outbox.MISSED_KEPT_S
     unsent = [
@@ -89,11 +101,12 @@ def _missed(context: Context) -> dict[str, list[Notification]]:
         for item in outbox.ended_unsent(state)
         if state.incidents[item.incident].closed_wall > since_wall
         and not item.service.startswith(DRILL_PREFIX)
+        and not _is_declined(context, item)
     ]
     if not unsent:
         return {}
     mentions = _mentions(state, settings)
-    missed: dict[str, list[Notification]] = {}
+    missed: dict[tuple[str, str], list[Notification]] = {}
     # Channels that are read later come first: their summaries make those for pagers needless.
     for item in sorted(
         unsent, key=lambda one: (not summary_channel(settings, one.channel, is_mentioned=True), one.order)
@@ -103,8 +116,26 @@ def _missed(context: Context) -> dict[str, list[Notification]]:
         has_waited = item.created_wall <= state.incidents[item.incident].closed_wall - WAITED_S
         if name and name not in known and (has_waited or not known):
             known.add(name)
-            missed.setdefault(name, []).append(item)
+            missed.setdefault((name, _group(settings, item, name)), []).append(item)
     return missed
+
+
+def _is_as_end(settings: Settings, item: Notification) -> bool:
+    """True if its summary stands for its end: no failure kept it back, or the format can say no more."""
+    channel = settings.channels.get(item.channel)
+    return bool(item.is_held) or (channel is not None and channel.is_alertmanager)
+
+
+def _is_declined(context: Context, item: Notification) -> bool:
+    incident = context.state.incidents[item.incident]
+    return _is_as_end(context.settings, item) and not routing.wants_end(
+        context, incident, item.channel, item.notice
+    )
+
+
+def _group(settings: Settings, item: Notification, channel: str) -> str:
+    """The group for whose next message its summary on `channel` waits, or ""."""
+    return item.notice.group or "" if item.channel == channel and _is_as_end(settings, item) else ""
 
 
 def _mentions(state: State, settings: Settings) -> dict[int, set[str]]:
@@ -140,6 +171,7 @@ def _summary(
         at_wall=now_wall,
         severity=Severity.INFO,
         step=len(new) + (replaced.notice.step if replaced else 0),
+        group=_group(context.settings, missed[-1], channel) or UNSET,
     )
     # Differs from the id of any withdrawn summary.
     identifier = outbox.notification_id(

@@ -1,4 +1,4 @@
-"""Muting by silences, maintenance and dependencies.
+"""Muting by silences, maintenance, inhibition and dependencies.
 
 Silences and ad hoc maintenance are in the ledger, planned maintenance is in the configuration. If several
 match, the one that ends last is named. The dispatcher checks them again right before it sends.
@@ -23,11 +23,14 @@ from msgspec import UNSET, Struct
 
 from watchtower.core import matching, schedules
 from watchtower.core.alerting import delivery, dependencies
-from watchtower.core.alerting.context import Context, per_pass, severity
+from watchtower.core.alerting.context import Context, per_pass, severity, severity_now
 from watchtower.core.alerting.dependencies import Causes
+from watchtower.core.alerting.inhibition import Sources
+from watchtower.core.alerts import ALERT_PREFIX, alert_title
 from watchtower.core.commands import Command, Sweep
 from watchtower.core.formatting import utc
 from watchtower.core.ledger import incidents, outbox, posts
+from watchtower.core.ledger.groups import GROUPS_SINCE
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.matching import Index
 from watchtower.core.model import (
@@ -62,6 +65,8 @@ PAUSES_SINCE: Final = 5
 """The first command version that counts for how long the limit of grouping has paused."""
 AWAITED_S: Final = 30.0
 """After a start, a cause with an open incident explains for so long without a verdict."""
+REPROBED_MAX_S: Final = 60.0
+"""The longest wait for the next probes of a service whose inhibition has ended."""
 _MENTIONED: Final = (MuteReason.MAINTENANCE, MuteReason.SILENCED)
 """Mute reasons of a cause that its dependents mention."""
 _SEVERITIES: Final = tuple(Severity)
@@ -86,7 +91,9 @@ class Silences:
     def matching(self, incident: Incident) -> Muted | None:
         """The maintenance or, failing that, silence that matches. A muted drill would count as missed."""
         for why, rules, index in () if incident.service.startswith(DRILL_PREFIX) else self._indexed:
-            fitting = (rules[place] for place in index.fitting(_facts(incident, self._settings)))
+            fitting = (
+                rules[place] for place in index.fitting(matching.incident_facts(incident, self._settings))
+            )
             if last := max(fitting, key=lambda rule: (rule.until_wall, rule.text), default=None):
                 return Muted(why=why, text=last.text, until_wall=last.until_wall)
         return None
@@ -157,12 +164,6 @@ def _planned(settings: Settings, now_wall: float) -> Iterator[_Rule]:
             yield _Rule(window.match, until_wall, text)
 
 
-def _facts(incident: Incident, settings: Settings) -> dict[str, str]:
-    return matching.facts(
-        incident.service, incident.level, incident.severity, settings, incident.alert or None
-    )
-
-
 def _silence_text(silence: Silence, timezone: str) -> str:
     until = until_text(silence.ends_wall, silence.ends_wall - silence.starts_wall, timezone)
     what = "silenced" if silence.kind is SilenceKind.SILENCE else "in maintenance"
@@ -211,7 +212,11 @@ def preview(state: State, settings: Settings, matchers: Iterable[Matcher]) -> Pr
     )
     return Preview(
         subjects=tuple(subject for subject in subjects if _could_match(wanted, subject, settings)),
-        incidents=tuple(sorted(one.number for one in opened if matching.fits(wanted, _facts(one, settings)))),
+        incidents=tuple(
+            sorted(
+                one.number for one in opened if matching.fits(wanted, matching.incident_facts(one, settings))
+            )
+        ),
     )
 
 
@@ -237,16 +242,16 @@ def unwanted(
     if item.kind is not NoticeKind.TEST and settings.is_public(item.channel):
         return "the channel now belongs to a status page"
     if item.kind is NoticeKind.DIGEST:
-        return _unwanted_digest(state, item, active)
+        return _unwanted_digest(state, settings, item, active)
     if item.kind is NoticeKind.AUDIT and state.audit and state.audit.at_wall != item.notice.at_wall:
         return "there is a newer audit"
     if item.kind is NoticeKind.CEILING:
         has_ended = now_wall // HOUR_S > item.notice.at_wall // HOUR_S
         return "the hour that it is about has ended" if has_ended else ""
-    return _unwanted_alert(state, item, active)
+    return _unwanted_alert(state, settings, item, active)
 
 
-def _unwanted_alert(state: State, item: Notification, active: Silences) -> str:
+def _unwanted_alert(state: State, settings: Settings, item: Notification, active: Silences) -> str:
     if item.kind is NoticeKind.RESOLVED or not item.kind.is_of_incident:
         return ""
     incident = state.incidents.get(item.incident)
@@ -254,13 +259,13 @@ def _unwanted_alert(state: State, item: Notification, active: Silences) -> str:
         return "the incident ended before it was sent"
     if item.is_retracted:
         return "its end was reported while there was no quorum"
-    if incident.ack is not None and item.kind.is_follow_up:
+    if incident.ack is not None and stops_when_acknowledged(item, settings):
         return f"acknowledged by {incident.ack.by}"
     why = active.matching(incident)
     return why.text if why else ""
 
 
-def _unwanted_digest(state: State, digest: Notification, active: Silences) -> str:
+def _unwanted_digest(state: State, settings: Settings, digest: Notification, active: Silences) -> str:
     """A digest waits until its unwanted members have been withdrawn.
 
     One that may have been delivered cannot change, and is retried while any member is wanted.
@@ -271,7 +276,10 @@ def _unwanted_digest(state: State, digest: Notification, active: Silences) -> st
         for one in outbox.worth_sending(state, digest)
         if not one.kind.is_alert or outbox.is_open(state, one)
     ]
-    whys = [_unwanted_alert(state, member, active) or _recorded_reason(state, member) for member in members]
+    whys = [
+        _unwanted_alert(state, settings, member, active) or _recorded_reason(state, member)
+        for member in members
+    ]
     if all(whys):
         return "all its alerts are resolved or muted"
     found = "" if digest.arrival is not Arrival.NO else next((why for why in whys if why), "")
@@ -287,6 +295,49 @@ def _recorded_reason(state: State, member: Notification) -> str:
 def is_exempt(kind: NoticeKind, why: Muted) -> bool:
     """True for what is sent despite `why`: recoveries, and the notice that an incident is flapping."""
     return kind is NoticeKind.RESOLVED or (kind is NoticeKind.FLAPPING and why.why is MuteReason.FLAPPING)
+
+
+def stops_when_acknowledged(item: Notification, settings: Settings) -> bool:
+    """True for reminders and escalations, unless they feed a dead man's switch."""
+    return item.kind.is_follow_up and not settings.is_switch(item.channel)
+
+
+# Inhibition
+
+
+def inhibited(context: Context, incident: Incident) -> Muted | None:
+    """Mute it while a source fires. A service then gets the time to recover as well."""
+    settings, before = context.settings, incident.muted
+    if not settings.inhibitions or context.state.gate < GROUPS_SINCE:
+        return None
+    found = _sources(context).inhibiting(incident.service, matching.incident_facts(incident, settings))
+    if source := next(found, ""):
+        name = alert_title(source) if source.startswith(ALERT_PREFIX) else source
+        return Muted(why=MuteReason.INHIBITED, text=f"inhibited by {name}")
+    service = settings.services.get(incident.service)
+    if service is None or before is None or before.why is not MuteReason.INHIBITED:
+        return None
+    wait_s = settings.alerting.hold_s + min(service.interval_s, REPROBED_MAX_S)
+    until_wall = min(before.until_wall or math.inf, context.now.wall + wait_s)
+    text = f"waiting up to {wait_s:g} s: its inhibition has ended"
+    return Muted(why=before.why, text=text, until_wall=until_wall) if context.now.wall < until_wall else None
+
+
+@per_pass
+def _sources(context: Context) -> Sources:
+    subjects = context.view.held_verdicts
+    return context.sources or Sources(context.settings, {one: source_facts(context, one) for one in subjects})
+
+
+def source_facts(context: Context, subject: str) -> matching.Facts | None:
+    """Those of a subject that fails. Its verdict counts, so one that opens with its target is in time."""
+    level = current.level if (current := context.view.held_verdicts.get(subject)) else Level.UP
+    incident, alert = context.state.open_incident(subject), (context.state.alerts or {}).get(subject)
+    if level is Level.UNKNOWN and incident and is_starting(context):
+        level = incident.level
+    if level not in _LEVELS:
+        return None
+    return matching.facts(subject, level, severity_now(context, subject, level), context.settings, alert)
 
 
 # Dependencies
@@ -526,10 +577,13 @@ def undeliverable_causes(context: Context) -> frozenset[int]:
 
 
 def _may_suppress(root: Incident | None, severities: tuple[Severity, ...], unknown: frozenset[int]) -> bool:
-    """True for a cause that is severe enough, has a route, and whose alert is not undeliverable."""
+    """True for a cause that is severe enough, has a route, and whose alert is not undeliverable.
+
+    One that is inhibited mutes nothing, because its source may be the very dependent.
+    """
     if root is None or root.severity not in severities or root.number in unknown:
         return False
-    return root.muted is None or root.muted.why is not MuteReason.UNROUTED
+    return root.muted is None or root.muted.why not in (MuteReason.UNROUTED, MuteReason.INHIBITED)
 
 
 def _is_safe(context: Context, need: Need) -> bool:

@@ -19,7 +19,7 @@ from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.formatting import clean
 from watchtower.core.hours import Hours
 from watchtower.core.matching import Facts
-from watchtower.core.model import DRILL_PREFIX, Incident, Level, Notification, Severity
+from watchtower.core.model import DRILL_PREFIX, Incident, Level, Notice, Notification, Severity
 from watchtower.core.priority import Priority, by_priority, causes_first, priority
 from watchtower.core.rotations import Swaps
 from watchtower.core.routes import Route
@@ -37,6 +37,8 @@ class Recipient(Struct, frozen=True, kw_only=True):
     escalation: str = ""
     rotations: tuple[str, ...] = ()
     """Those in which it is on call. Empty if the channel itself is named."""
+    route: int = 0
+    """The number of the route that names it, or 0."""
 
     @property
     def label(self) -> str:
@@ -54,6 +56,11 @@ class Audience(Struct, frozen=True, kw_only=True):
     def at_once(self) -> tuple[str, ...]:
         """The channels that get the first alert."""
         return tuple(recipient.channel for recipient in self.calls if recipient.after_s == 0)
+
+    def route_to(self, channel: str, settings: Settings) -> Route | None:
+        """The route that first leads to the channel, if one does."""
+        number = next((call.route for call in self.calls if call.channel == channel), 0)
+        return settings.routes[number - 1] if number else None
 
 
 class Possible(Struct, frozen=True):
@@ -79,6 +86,7 @@ class _Match(Struct, frozen=True, kw_only=True):
     reason: str
     notify: tuple[str, ...]
     repeat_s: float
+    route: int = 0
 
 
 def audience(
@@ -128,7 +136,7 @@ def by_routes(
     matches = []
     for number, route in fitting(found, settings, at_wall, index):
         repeat_s = settings.alerting.repeat_s if route.repeat_s is None else route.repeat_s
-        matches.append(_named(name(number, route), route.notify, repeat_s))
+        matches.append(replace(_named(name(number, route), route.notify, repeat_s), route=number))
     return _merge(tuple(matches) or (_default(settings),), settings)
 
 
@@ -235,6 +243,33 @@ def in_order(context: Context, work: Mapping[str, _T]) -> Iterator[_T]:
     """The work for some subjects, in the order of priority.py."""
     order = by_priority(work, lambda subject: priority_of(context, subject))
     return (work[name] for name in causes_first(order, work.keys(), context.settings.graph.needs))
+
+
+def at_time_of(context: Context, incident: Incident, notice: Notice, at_wall: float) -> Audience:
+    """The audience of `incident` as `notice` has it, at that time."""
+    return audience(
+        incident.service,
+        notice.level,
+        notice.severity,
+        settings=context.settings,
+        at_wall=at_wall,
+        alert=incident.alert or None,
+        swaps=context.state.swaps,
+        index=_route_index(context),
+    )
+
+
+def wants_end(context: Context, incident: Incident, channel: str, notice: Notice) -> bool:
+    """False if the channel that got the alert `notice`, or the route that led there, declines ends."""
+    settings = context.settings
+    if channel in settings.channels and not settings.channels[channel].resolved:
+        return False
+    if all(route.resolved for route in settings.routes):
+        return True
+    route = at_time_of(context, incident, notice, notice.at_wall).route_to(
+        notice.instead_of or channel, settings
+    )
+    return route is None or route.resolved
 
 
 def in_charge(context: Context, incident: Incident, item: Notification) -> tuple[str, ...]:
@@ -344,12 +379,16 @@ def _recipients(match: _Match, settings: Settings) -> Iterator[Recipient]:
     for named in match.notify:
         steps = settings.escalations.get(named)
         if steps is None:
-            yield Recipient(channel=named, after_s=0.0, repeat_s=match.repeat_s)
+            yield Recipient(channel=named, after_s=0.0, repeat_s=match.repeat_s, route=match.route)
             continue
         for step in steps:
             for channel in step.notify:
                 yield Recipient(
-                    channel=channel, after_s=step.after_s, repeat_s=match.repeat_s, escalation=named
+                    channel=channel,
+                    after_s=step.after_s,
+                    repeat_s=match.repeat_s,
+                    escalation=named,
+                    route=match.route,
                 )
 
 

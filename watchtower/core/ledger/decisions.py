@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from watchtower.core import commands as c
 from watchtower.core.commands import BATCHES_SINCE, Entry
-from watchtower.core.ledger import incidents, outbox, pruning
+from watchtower.core.ledger import groups, incidents, outbox, pruning
 from watchtower.core.ledger.peers import DONE, POLICY_CHANGED, Applied, lease_refusal, refuse
 from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import NoticeKind, State, finding_of
@@ -41,6 +41,8 @@ def _apply_one(transaction: Transaction, entry: Entry, command: c.Batched) -> st
     refusal = lease_refusal(transaction.state, entry, command.epoch)
     if isinstance(command, c.Assign):
         return refusal or outbox.assign(transaction, command)
+    if isinstance(command, c.Flush):
+        return refusal or groups.flush(transaction, command)
     if refusal or command.policy_rev != transaction.state.policy_rev:
         return refusal or POLICY_CHANGED
     if isinstance(command, c.Drop):

@@ -49,6 +49,8 @@ WORST_SINCE: Final = 5
 LATER_ACKS_SINCE: Final = 6
 """The first command version in which an acknowledgement can outlast a retraction."""
 SEEN_UP_ALONE: Final = "one peer reported it as recovered while there was no quorum"
+_MUTED: Final = "not told: "
+_UNMUTED: Final = "told from now on"
 _MILDEST_FIRST: Final = (Level.UNKNOWN, Level.UP, Level.PARTIAL, Level.DEGRADED, Level.DOWN)
 
 
@@ -102,7 +104,7 @@ def opened(transaction: Transaction, command: Open) -> None:
         alert=(state.alerts or {}).get(command.service, UNSET),
     )
     if command.muted is not None:
-        incident = noted(incident, command.at_wall, f"not told: {command.muted.text}")
+        incident = noted(incident, command.at_wall, _MUTED + command.muted.text)
     row = replace(_turned(state.service(command.service), command.at_wall), incident=number, open=True)
     transaction.state = replace(state, last_incident=number)
     transaction.put_incident(incident)
@@ -163,8 +165,14 @@ def alternated_wall(incident: Incident) -> float | None:
 
 def muted(incident: Incident, command: Mute) -> Incident:
     """Mute or unmute an incident and note that in its timeline."""
-    line = f"not told: {command.muted.text}" if command.muted else "told from now on"
+    line = _MUTED + command.muted.text if command.muted else _UNMUTED
     return noted(with_muting(incident, command.muted, command.at_wall), command.at_wall, line)
+
+
+def was_muted(incident: Incident, at_wall: float) -> bool:
+    """Whether it was muted at that time, by its timeline."""
+    lines = (step.reason for step in reversed(incident.timeline) if step.at_wall <= at_wall)
+    return next((one for one in lines if one.startswith((_MUTED, _UNMUTED))), _UNMUTED) != _UNMUTED
 
 
 def with_muting(incident: Incident, why: Muted | None, at_wall: float) -> Incident:
@@ -281,14 +289,17 @@ def _resolved_drafts(transaction: Transaction, incident: Incident, command: Clos
     if notice is None:
         return ()
     state, items = transaction.state, transaction.notifications_of(incident.number)
+    grouped = (item for item in items if item.notice.group and outbox.has_left(state, item))
+    groups = {item.channel: item.notice.group for item in sorted(grouped, key=lambda item: item.order)}
     return tuple(
         Draft(
             id=outbox.notification_id(state, incident.service, kind, number, channel),
             channel=channel,
             kind=kind,
             sender=state.lease.holder,
-            notice=notice,
+            notice=replace(notice, group=groups.get(channel, UNSET)),
         )
         for channel in outbox.notified_channels(state, items)
-        if not pages.stays_open(transaction, incident.number, channel)
+        if channel not in (command.declined or ())
+        and not pages.stays_open(transaction, incident.number, channel)
     )

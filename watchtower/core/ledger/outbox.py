@@ -23,6 +23,7 @@ from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import (
     AUTHOR_MAX,
     DRILL_PREFIX,
+    UNFINISHED,
     Arrival,
     Attempt,
     ChannelRow,
@@ -100,13 +101,19 @@ def add(
             service=service,
             kind=draft.kind,
             channel=draft.channel,
-            lane=lane_of(service, draft.channel),
+            lane=lane_of(service or draft.notice.group or "", draft.channel),
             sender=draft.sender,
             notice=draft.notice,
             created_wall=at_wall,
             members=draft.members,
+            is_held=_waits_for_group(draft) or UNSET,
         )
         transaction.put_notification(item)
+
+
+def _waits_for_group(draft: Draft) -> bool:
+    """The digest of a group and the copy for a fallback have waited already."""
+    return bool(draft.notice.group) and draft.kind is not NoticeKind.DIGEST and not draft.notice.instead_of
 
 
 def assign(transaction: Transaction, command: c.Assign) -> str:
@@ -141,8 +148,8 @@ def claim(state: State, entry: Entry, command: c.Claim) -> Applied:
 
 
 def _claim_refusal(state: State, entry: Entry, command: c.Claim, item: Notification | None) -> str:
-    if item is None:
-        return "no such notification"
+    if item is None or item.is_held:
+        return "it waits for its group" if item else "no such notification"
     if item.stage.finished:
         return f"already {item.stage.value}"
     if item.attempt != command.attempt:
@@ -300,7 +307,7 @@ def is_unfinished(state: State, item: Notification) -> bool:
 
 def unfinished(state: State) -> list[Notification]:
     """All for which `is_unfinished` holds."""
-    return with_members(state, state.queued())
+    return with_members(state, [item for item in state.notifications.values() if item.stage in UNFINISHED])
 
 
 def with_members(state: State, messages: list[Notification]) -> list[Notification]:

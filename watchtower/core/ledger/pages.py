@@ -77,9 +77,22 @@ def is_shared(key: str) -> bool:
     return key.startswith(outbox.digest_page(""))
 
 
+def group_page(first_id: str) -> str:
+    """The key of the page that a route's group opens with this alert. Later ones may join it."""
+    return outbox.digest_page(f"group-{first_id}")
+
+
+def is_of_group(key: str) -> bool:
+    """True for a `group_page`."""
+    return key.startswith(group_page(""))
+
+
 def _sharing(state: State, key: str) -> list[Notification]:
     messages = [item for item in state.notifications.values() if item.notice.page == key]
     items = outbox.with_members(state, messages)
+    if is_of_group(key):
+        # One that is joining may never arrive, and then gets no recovery. The flush waits for its outcome.
+        items = [item for item in items if not outbox.is_unfinished(state, item)]
     return [item for item in items if outbox.is_open(state, item) and shared_key(state, item) == key]
 
 

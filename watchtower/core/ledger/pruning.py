@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.ledger import outbox
+from watchtower.core.ledger import groups, outbox
 from watchtower.core.model import (
     UNFINISHED,
     Incident,
@@ -54,7 +54,7 @@ def tidy(state: State) -> State:
 
 
 def _obsolete(state: State) -> list[Notification]:
-    waiting = [item for item in state.queued() if outbox.is_waiting(item)]
+    waiting = [item for item in (*state.queued(), *state.held()) if outbox.is_waiting(item)]
     unsent = [item for item in outbox.with_members(state, waiting) if item.kind.is_of_incident]
     ended = {item.incident for item in unsent if item.kind is NoticeKind.RESOLVED}
     notified = {
@@ -95,7 +95,7 @@ def _pruned(state: State) -> State:
     if state.gate >= outbox.STORMS_SINCE:  # and so is a summary, or they would be summarized again
         summaries = (item for item in general if item.kind is NoticeKind.MISSED and not item.dropped)
         drop -= {item.id for item in summaries if (state.notifications.keys() & item.members) - drop}
-    return _without(state, drop)
+    return groups.without_old(_without(state, drop)) if drop else state
 
 
 def _without(state: State, ids: set[str]) -> State:

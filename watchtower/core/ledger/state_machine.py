@@ -325,6 +325,7 @@ _EFFECTS: Final[dict[type, _Effect]] = {
     c.Retract: _by_any_peer(retract),
     c.Coalesce: _by_alerter(digests.coalesce),
     c.Split: _by_alerter(digests.split),
+    c.Flush: decisions.apply,
     c.Assign: decisions.apply,
     c.Batch: decisions.apply,
     c.Claim: outbox.claim,

@@ -60,8 +60,8 @@ class Transaction:
         if old is None and item.incident in self._ids:
             self._ids[item.incident].append(item.id)
         if self._queued is not None and item.kind is not NoticeKind.TEST:
-            was_queued = old is not None and old.stage in UNFINISHED
-            self._queued[item.channel] += (item.stage in UNFINISHED) - was_queued
+            was_queued = old is not None and old.stage in UNFINISHED and not old.is_held
+            self._queued[item.channel] += (item.stage in UNFINISHED and not item.is_held) - was_queued
 
 
 def queue_lengths(queued: Iterable[Notification]) -> Counter[str]:

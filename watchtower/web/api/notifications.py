@@ -17,6 +17,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
 from watchtower.core import oncall, selfcheck
+from watchtower.core.alerting import groups
 from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.delivery import ChannelState, next_attempt
@@ -26,6 +27,7 @@ from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.commands import StartDrill, TryChannels
 from watchtower.core.formatting import plural, shown_key, stage_called, stage_word, suggestion, to_datetime
 from watchtower.core.ledger import outbox
+from watchtower.core.ledger.groups import row_of
 from watchtower.core.ledger.outbox import TESTS_MAX
 from watchtower.core.model import (
     DRILL_PREFIX,
@@ -466,6 +468,7 @@ class _Gates(Struct, frozen=True):
 
     channels: Mapping[str, ChannelState] = {}
     heads: Mapping[str, int] = {}
+    groups: Mapping[str, float] = {}
 
 
 def _gates(snap: Snapshot) -> _Gates:
@@ -473,13 +476,16 @@ def _gates(snap: Snapshot) -> _Gates:
     state, lease = snap.state, snap.state.lease
     alerter = snap.view.me if lease.released else lease.holder or snap.view.me
     context = Context(state, snap.settings, replace(snap.view, me=alerter), snap.now)
-    return _Gates(channels(context), outbox.lane_heads(state))
+    due = {row: groups.due_wall(context, row) for row in groups.held(context)}
+    return _Gates(channels(context), outbox.lane_heads(state), due)
 
 
 def _waits(snap: Snapshot, item: Notification, gates: _Gates) -> tuple[str, float]:
     """Why a notification has not been sent yet, and until when (0.0 if unknown)."""
     if item.stage.finished:
         return "", 0.0
+    if item.is_held:
+        return "it waits for the next message of its group", gates.groups[row_of(item)]
     if item.stage is Stage.CLAIMED:
         return f"peer {item.owner} is sending it", 0.0
     if not outbox.is_next(snap.state, item, gates.heads):
@@ -518,11 +524,7 @@ def _channel_named(text: str, known: Iterable[str]) -> tuple[str, str]:
 def _channel_doc(snap: Snapshot, channel: Channel) -> ChannelDoc:
     state, now_wall = snap.state, snap.now.wall
     row = state.channels.get(channel.name, ChannelRow())
-    waiting = [
-        item
-        for item in state.notifications.values()
-        if item.channel == channel.name and not item.stage.finished
-    ]
+    waiting = [item for item in state.queued() if item.channel == channel.name]
     rate, hour = channel.rate, int(now_wall // HOUR_S)
     next_hour = to_datetime((hour + 1) * HOUR_S) if row.hour == hour and row.hour_sent >= rate.hour else None
     incident = state.open_incident(f"{CHANNEL_PREFIX}{channel.name}")

@@ -41,7 +41,9 @@ def _counts(label: str, values: Iterable[str], occurrences: Iterable[str]) -> It
 
 def _pending_ages_s(snap: Snapshot) -> list[float]:
     items, unfinished = snap.state.notifications.values(), {one for one in Stage if not one.finished}
-    return [snap.now.wall - item.created_wall for item in items if item.stage in unfinished]
+    return [
+        snap.now.wall - item.created_wall for item in items if item.stage in unfinished and not item.is_held
+    ]
 
 
 def _per_channel(read: Callable[[ChannelRow], float]) -> Callable[[Snapshot], Iterable[Sample]]:
@@ -306,7 +308,7 @@ ALERTS: Final[list[Family[Snapshot]]] = [
             "why", MuteReason, (one.muted.why for one in open_incidents(snap.state) if one.muted)
         ),
         labels="why",
-        note="Reasons: maintenance, silenced, suppressed, held, flapping, unrouted.",
+        note="Reasons: maintenance, silenced, inhibited, suppressed, held, flapping, unrouted.",
     ),
     Family(
         "watchtower_incidents_acknowledged",

@@ -2,6 +2,7 @@
 
 An alert for an idle channel is sent at once. Only alerts queued for a busy channel are grouped, in lane
 order, into its latest unsent digest or a new one. A digest that is refused for its content is halved.
+The groups of routes are kept apart, unless there are too many.
 """
 
 from __future__ import annotations
@@ -11,13 +12,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.alerting import muting, queue
+from watchtower.core.alerting import muting, queue, routing
 from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import (
     Context,
     is_full,
     narrowed,
     notifications_by_subject,
+    per_pass,
     queued,
 )
 from watchtower.core.alerting.delivery import FAILURES_MAX, ChannelState, is_filtered
@@ -42,6 +44,8 @@ WAITING_MAX: Final = 3
 """More queued alerts than this become a digest; on a slowed channel, more than one."""
 APART_MAX: Final = 10
 """Messages refused for their content that are kept apart. With more, the channel seems to refuse all."""
+GROUPS_MAX: Final = 30
+"""With more messages queued, the last would be late at the usual rate of one a second."""
 _LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL, Level.UNKNOWN, Level.UP)
 
 
@@ -69,7 +73,7 @@ def _digest(context: Context, channel: ChannelState, items: list[Notification]) 
         held = _held(context.state, apart)
         items = [item for item in items if item.lane not in held and item not in apart]
         known = None if known is None or held & lanes(context.state, known) else known
-    joining = _joining(items)
+    joining = _joining(context, channel, items)
     refused = [item.id for item in items if item.kind is NoticeKind.DIGEST and item.failures >= FAILURES_MAX]
     if refused and (channel.trouble or len(apart) > APART_MAX):
         # The digest itself may be what is rejected, so a few alerts are tried singly. The rest is still
@@ -94,17 +98,26 @@ def _coalesced(
     state, before = context.state, known.members if known else ()
     room = MEMBERS_MAX - len(before)
     members = joining if len(joining) <= room else queue.most_urgent(joining, room)
-    # One that was left out of a digest may be the first of the next as well.
-    number = f"{members[0].id}.{state.last_order}"
-    identifier = outbox.notification_id(state, DIGEST_SUBJECT, NoticeKind.DIGEST, number, channel.name)
-    identifier = known.id if known else identifier
-    alerts = [state.notifications[name] for name in before if name in state.notifications] + members
+    if known:
+        alerts = [state.notifications[name] for name in before if name in state.notifications] + members
+        draft = _draft(state, channel, known.id, _notice(context, channel, alerts), page)
+    else:
+        draft = new_digest(context, channel, members, page)
     return Coalesce(
         epoch=state.lease.epoch,
-        draft=_draft(state, channel, identifier, _notice(context, channel, alerts), page),
+        draft=draft,
         members=tuple(item.id for item in members),
         at_wall=context.now.wall,
     )
+
+
+def new_digest(context: Context, channel: ChannelState, members: list[Notification], page: str) -> Draft:
+    """The draft of a digest of these. `page` as in `_by_page`."""
+    state = context.state
+    # One that was left out of a digest may be the first of the next as well.
+    number = f"{members[0].id}.{state.last_order}"
+    identifier = outbox.notification_id(state, DIGEST_SUBJECT, NoticeKind.DIGEST, number, channel.name)
+    return _draft(state, channel, identifier, _notice(context, channel, members), page)
 
 
 def _draft(state: State, channel: ChannelState, identifier: str, notice: Notice, page: str) -> Draft:
@@ -200,16 +213,48 @@ def _opens(digest: Notification) -> str:
     return "" if page == outbox.digest_page(digest.id) else page
 
 
-def _joining(items: list[Notification]) -> list[Notification]:
+def merges_groups(context: Context, channel: ChannelState, count: int) -> bool:
+    """Whether a channel with so many messages to send gets digests that mix groups.
+
+    A receiver of Alertmanager's JSON tracks groups. It does only if it fails, and a full outbox would keep
+    alerts from its fallback.
+    """
+    if _tracks_groups(context, channel):
+        is_failing = channel.name in routing.broken_channels(context)
+        return is_failing and bool(channel.fallback) and count > outbox.UNFINISHED_MAX // 2
+    return bool(channel.slowed) or count > GROUPS_MAX
+
+
+def _tracks_groups(context: Context, channel: ChannelState) -> bool:
+    configured = context.settings.channels.get(channel.name)
+    return configured is not None and configured.is_alertmanager
+
+
+def _joining(context: Context, channel: ChannelState, items: list[Notification]) -> list[Notification]:
     """The unsent alerts that can join a digest without overtaking anything in their lane."""
-    barred: set[str] = set()
+    is_merging = merges_groups(context, channel, len(items))
+    if not is_merging and _tracks_groups(context, channel):
+        return []
+    barred, held = set[str](), _first_held(context)
     joining = []
     for item in items:
-        if item.lane in barred or not outbox.is_waiting(item) or item.service.startswith(DRILL_PREFIX):
+        stays = (item.flush and not is_merging) or held.get(item.lane, item.order) < item.order
+        if (
+            stays
+            or item.lane in barred
+            or not outbox.is_waiting(item)
+            or item.service.startswith(DRILL_PREFIX)
+        ):
             barred.add(item.lane)
         elif item.kind.is_of_incident:
             joining.append(item)
     return joining
+
+
+@per_pass
+def _first_held(context: Context) -> dict[str, int]:
+    """By lane, the `order` of the oldest notification that waits for its group."""
+    return {item.lane: item.order for item in sorted(context.state.held(), key=lambda one: -one.order)}
 
 
 def _behind(joining: list[Notification], count: int) -> list[Notification]:
@@ -224,7 +269,9 @@ def _unsent_digest(context: Context, channel: str) -> Notification | None:
         one for one in notifications_by_subject(context).get(DIGEST_SUBJECT, ()) if one.channel == channel
     ]
     latest = max(digests, key=lambda item: item.order, default=None)
-    return latest if latest is not None and outbox.is_waiting(latest) and not is_part(latest) else None
+    if latest is None or is_part(latest) or latest.notice.group:
+        return None
+    return latest if outbox.is_waiting(latest) else None
 
 
 def _is_storm(
@@ -260,6 +307,8 @@ def _notice(context: Context, channel: ChannelState, alerts: list[Notification])
 def _limit_notice(context: Context, channel: ChannelState) -> Iterator[Command]:
     """The notice that the channel has reached its hourly limit, once per hour."""
     state, now_wall = context.state, context.now.wall
+    if context.settings.is_switch(channel.name):
+        return
     if channel.ceiling.at_wall > now_wall:
         reason = f"{channel.ceiling.reason}; waiting alerts are sent when the next hour begins"
     elif channel.slowed and not channel.is_pager:  # it needs no action, and its page would stay open

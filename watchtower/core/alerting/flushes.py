@@ -1,0 +1,178 @@
+"""Sends on what has waited for its group: as one digest, or as it is if it is alone.
+
+On a pager the group keeps one page. An alert gets a new one if joining would hide it: when it is more severe
+than all on that page, or somebody has acknowledged one of them.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from watchtower.core.alerting import digests, groups, muting
+from watchtower.core.alerting.assignment import channels
+from watchtower.core.alerting.context import Context, per_pass, queued
+from watchtower.core.commands import Command, Flush
+from watchtower.core.ledger import outbox, pages
+from watchtower.core.ledger.digests import MEMBERS_MAX
+from watchtower.core.ledger.groups import flushed_wall, row_of
+from watchtower.core.model import NoticeKind, Notification
+
+SINGLE_MAX: Final = 500
+"""Messages that one pass adds to a channel's queue. By the next, digests have made room."""
+
+
+def flushes(context: Context) -> Iterator[Command]:
+    """Flush the groups that are due, the most severe first."""
+    due = [items for row, items in groups.held(context).items() if _is_due(context, row, items)]
+    due.sort(key=lambda items: min(item.notice.severity.rank for item in items))
+    lengths = Counter(item.channel for item in queued(context))
+    expected, added = lengths + Counter(items[0].channel for items in due), Counter[str]()
+    for items in due:
+        name = items[0].channel
+        if added[name] >= SINGLE_MAX or outbox.is_full(lengths + added, name, context.state.gate):
+            continue
+        is_crowded = digests.merges_groups(context, channels(context)[name], expected[name])
+        for command in _of_group(context, items, is_crowded=is_crowded):
+            if isinstance(command, Flush):
+                added[name] += 1 if command.digest else len(command.members)
+            yield command
+
+
+def _is_due(context: Context, row: str, items: list[Notification]) -> bool:
+    """Also if it holds up a later message of one of its lanes, which another route has chosen."""
+    if groups.due_wall(context, row) <= context.now.wall:
+        return True
+    lanes = _lanes(context)
+    return any(
+        lanes[item.lane][-1].notice.group != item.notice.group or not lanes[item.lane][-1].is_held
+        for item in items
+    )
+
+
+@per_pass
+def _lanes(context: Context) -> dict[str, list[Notification]]:
+    """All that is unfinished in each, oldest first."""
+    found: dict[str, list[Notification]] = {}
+    for item in sorted(outbox.unfinished(context.state), key=lambda one: one.order):
+        found.setdefault(item.lane, []).append(item)
+    return found
+
+
+def _of_group(context: Context, items: list[Notification], *, is_crowded: bool) -> Iterator[Command]:
+    wanted = []
+    for item in items:
+        if reason := _needless(context, item):
+            yield context.drop(item, reason)
+        elif not _page_sharers(context, item):
+            wanted.append(item)
+    if not wanted:
+        return
+    if is_crowded:
+        yield _flush(context, wanted[:SINGLE_MAX])
+    elif context.settings.is_pager(wanted[0].channel):
+        for page, some in _by_page(context, wanted[:MEMBERS_MAX]).items():
+            yield from _combined(context, some, page) if page else (_flush(context, some),)
+    else:
+        yield from _combined(context, wanted[:MEMBERS_MAX])
+
+
+def _needless(context: Context, item: Notification) -> str:
+    """Why it is withdrawn instead, or "". The rules for its incident may not have had their turn yet."""
+    state = context.state
+    if not item.kind.is_alert:
+        is_shared = any(not outbox.is_unfinished(state, one) for one in _page_sharers(context, item))
+        return "another alert of its group keeps the page open" if is_shared else ""
+    channel = context.settings.channels.get(item.channel)
+    if item.kind is NoticeKind.REMINDER and channel and not (channel.is_pager or channel.dead_mans_switch):
+        sent_wall = flushed_wall(state, item.notice.group or "", item.channel, context.now.wall)
+        if item.created_wall <= sent_wall:
+            return "a message about its group has just been sent"
+    incident = state.incidents[item.incident]
+    why = muting.silences(context).matching(incident) or muting.inhibited(context, incident)
+    return why.text if why else ""
+
+
+def _combined(context: Context, items: list[Notification], page: str = "") -> Iterator[Flush]:
+    """One digest, without what has to wait for an older message of its lane: that would hold up the rest."""
+    ids, lanes = {item.id for item in items}, _lanes(context)
+    free, alone = list[Notification](), list[Notification]()
+    for item in items:
+        older = (one for one in lanes[item.lane] if one.order < item.order and not one.digest)
+        (free if item.kind.is_of_incident and all(one.id in ids for one in older) else alone).append(item)
+    if len(free) < 2:
+        yield _flush(context, items, page)
+        return
+    draft = digests.new_digest(context, channels(context)[free[0].channel], free, page)
+    notice = replace(draft.notice, reason="grouped by its route", group=free[0].notice.group)
+    yield replace(_flush(context, free, page), digest=replace(draft, notice=notice))
+    if alone:
+        yield _flush(context, alone, page)
+
+
+def _flush(context: Context, items: list[Notification], page: str = "") -> Flush:
+    members = tuple(item.id for item in items)
+    return Flush(epoch=context.state.lease.epoch, members=members, page=page, at_wall=context.now.wall)
+
+
+# Pages
+
+
+def _by_page(context: Context, items: list[Notification]) -> dict[str, list[Notification]]:
+    """The items by the shared page that they go to; under "" those that have their own way to a page."""
+    found, new = dict[str, list[Notification]](), []
+    for item in items:
+        opened = _pages(context).opened(item.incident, item.channel)
+        follows = any(one.incident == item.incident and not one.is_held for one in _lanes(context)[item.lane])
+        if not item.kind.is_alert or item.notice.page or follows:
+            found.setdefault("", []).append(item)
+        elif opened:
+            found.setdefault(opened if pages.is_shared(opened) else "", []).append(item)
+        else:
+            new.append(item)
+    if new:
+        found.setdefault(_page_to_join(context, new) or pages.group_page(new[0].id), []).extend(new)
+    return found
+
+
+def _page_to_join(context: Context, new: list[Notification]) -> str:
+    state, first, rank = context.state, new[0], min(item.notice.severity.rank for item in new)
+    earlier = sorted(groups.flushed(context).get(row_of(first), ()), key=lambda one: -one.order)
+    for page in dict.fromkeys(item.notice.page or "" for item in earlier):
+        alerts = _on_pages(context).get((first.channel, page), ())
+        is_as_severe = any(
+            outbox.has_arrived(state, one) and one.notice.severity.rank <= rank for one in alerts
+        )
+        if is_as_severe and not any(state.incidents[one.incident].ack for one in alerts):
+            return page
+    return ""
+
+
+def _page_sharers(context: Context, item: Notification) -> list[Notification]:
+    """For a recovery, the alerts whose page it would close. It waits to see whether they arrive."""
+    if item.kind is not NoticeKind.RESOLVED or not context.settings.is_pager(item.channel):
+        return []
+    return _on_pages(context).get((item.channel, _pages(context).key(item)), [])
+
+
+@per_pass
+def _pages(context: Context) -> pages.Pages:
+    return pages.Pages(context.state)
+
+
+@per_pass
+def _on_pages(context: Context) -> dict[tuple[str, str], list[Notification]]:
+    """By channel and page of a group, the alerts of open incidents that are on it or on their way there."""
+    state, found = context.state, dict[tuple[str, str], list[Notification]]()
+    for item in state.notifications.values():
+        page = item.notice.page or ""
+        if (
+            pages.is_of_group(page)
+            and outbox.is_open(state, item)
+            and pages.standing_key(state, [item]) == page
+        ):
+            found.setdefault((item.channel, page), []).append(item)
+    return found

@@ -1,0 +1,196 @@
+"""The groups of a route with `group_by`: who belongs to one, and when its next message is due.
+
+A notification that names a group is held in the outbox until flushes.py sends it on. The times are those of
+Alertmanager: the first message after `group_wait`, and changes at each `group_interval` from then on.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+import msgspec
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from watchtower.core import matching
+from watchtower.core.alerting import routing
+from watchtower.core.alerting.context import Context, per_pass
+from watchtower.core.ledger import incidents, outbox
+from watchtower.core.ledger.groups import GROUPS_SINCE, flushed_wall, row_of
+from watchtower.core.matching import Facts
+from watchtower.core.model import Incident, Notice, NoticeKind, Notification, State, unless_ahead
+from watchtower.core.routes import ALL_LABELS, Route
+from watchtower.core.settings import Settings
+
+GATHER_S: Final = 1.0
+GATHER_MAX_S: Final = 10.0
+"""What is due at once waits for a pause between new members, because a pass queues only so many."""
+BEHIND_S: Final = 2.0
+"""An alert that was posted this long before a message is missing from it only because of a storm."""
+
+
+def key_of(route: Route | None, subject: str, facts: Facts, settings: Settings) -> str:
+    """The group into which `route` puts an incident, or "". Trouble with watchtower itself never waits."""
+    if route is None or route.group_by is None:
+        return ""
+    if not settings.is_monitored(subject, with_services=route.group_probes):
+        return ""
+    values = [
+        subject if one == ALL_LABELS else matching.value_of(one, facts) for one in sorted(route.group_by)
+    ]
+    return f"{route.group_id}-{hashlib.sha256(msgspec.json.encode(values)).hexdigest()[:16]}"
+
+
+def route_of(key: str, settings: Settings) -> Route | None:
+    """The route of a group, unless a reload has removed it."""
+    return settings.grouping_routes.get(key.partition("-")[0])
+
+
+def labels_of(route: Route, labels: Mapping[str, str]) -> dict[str, str]:
+    """Those of a member's labels that make its group."""
+    names = route.group_by or ()
+    return {name: value for name, value in labels.items() if name in names or ALL_LABELS in names}
+
+
+def of(context: Context, incident: Incident, channel: str) -> str:
+    """The current group of an incident on a channel, or ""."""
+    settings = context.settings
+    if not settings.grouping_routes or context.state.gate < GROUPS_SINCE:
+        return ""
+    route = routing.of(context, incident).route_to(channel, settings)
+    return key_of(route, incident.service, matching.incident_facts(incident, settings), settings)
+
+
+def with_group(context: Context, incident: Incident, channel: str, notice: Notice) -> Notice:
+    """The notice, for the group of its incident if there is one."""
+    return replace(notice, group=of(context, incident, channel) or UNSET)
+
+
+def shared_by(items: Iterable[Notification]) -> str:
+    """The group to which all of these belong, or ""."""
+    keys = {item.notice.group or "" for item in items}
+    return keys.pop() if len(keys) == 1 else ""
+
+
+def still_firing(state: State, key: str, channel: str) -> list[Notification]:
+    """For each open and unmuted incident that the channel knows as part of the group, its latest alert."""
+    mine = (one for one in state.notifications.values() if one.notice.group == key and one.channel == channel)
+    sent = (one for one in mine if outbox.is_open(state, one) and outbox.has_left(state, one))
+    latest = {one.incident: one for one in sorted(sent, key=lambda one: one.order)}
+    return [
+        item
+        for number, item in latest.items()
+        if (incident := state.incidents[number]).muted is None or incident.is_flapping
+    ]
+
+
+# When a message is due
+
+
+@per_pass
+def held(context: Context) -> dict[str, list[Notification]]:
+    """By `row_of`, what waits for each group, oldest first."""
+    found: dict[str, list[Notification]] = {}
+    for item in sorted(context.state.held(), key=lambda one: one.order):
+        found.setdefault(row_of(item), []).append(item)
+    return found
+
+
+@per_pass
+def flushed(context: Context) -> dict[str, list[Notification]]:
+    """By `row_of`, the alerts of each group that no longer wait for it."""
+    found: dict[str, list[Notification]] = {}
+    for item in context.state.notifications.values():
+        if item.flush and item.kind.is_alert:
+            found.setdefault(row_of(item), []).append(item)
+    return found
+
+
+@per_pass
+def due_wall(context: Context, row: str) -> float:
+    """When what is `held` for a group is sent. A time from a clock that was ahead delays nothing."""
+    state, now_wall, items = context.state, context.now.wall, held(context)[row]
+    key, channel = items[0].notice.group or "", items[0].channel
+    route = route_of(key, context.settings)
+    if route is None or channel not in context.settings.channels:
+        return now_wall
+    if not context.settings.is_pager(channel) and any(item.kind is NoticeKind.REMINDER for item in items):
+        return now_wall  # its message names the whole group
+    walls = [unless_ahead(item.created_wall, now_wall) for item in items]
+    sent_wall = flushed_wall(state, key, channel, now_wall)
+    tick_wall = _next_tick_wall(sent_wall, min(walls), route.group_interval_s)
+    if _has_fired_since(context, row, tick_wall - route.group_interval_s):
+        regular_wall, is_late = tick_wall, any(_was_left_out(state, item, sent_wall) for item in items)
+    else:
+        regular_wall, is_late = min(walls) + route.group_wait_s, _has_waited(state, items[0], route)
+    if is_late or any(item.kind.is_follow_up for item in items):
+        return min(regular_wall, max(walls) + GATHER_S, min(walls) + GATHER_MAX_S)
+    return regular_wall
+
+
+def _next_tick_wall(sent_wall: float, after_wall: float, interval_s: float) -> float:
+    if not interval_s or not sent_wall or after_wall < sent_wall:
+        return after_wall
+    return sent_wall + ((after_wall - sent_wall) // interval_s + 1) * interval_s
+
+
+def _has_fired_since(context: Context, row: str, since_wall: float) -> bool:
+    """False for a group that was empty at that time, and so begins anew."""
+    if row not in (context.state.groups or {}):
+        return False
+    members = (context.state.incidents.get(item.incident) for item in flushed(context).get(row, ()))
+    return any(one.is_open or one.closed_wall >= since_wall for one in members if one)
+
+
+def _just_posted(state: State, item: Notification) -> Incident | None:
+    """The incident of a posted alert, if `item` was queued when it opened."""
+    incident = state.incidents.get(item.incident)
+    return incident if incident and incident.alert and incident.opened_wall == item.created_wall else None
+
+
+def _was_left_out(state: State, item: Notification, sent_wall: float) -> bool:
+    incident = _just_posted(state, item)
+    return bool(incident and incident.alert and incident.alert.received_wall < sent_wall - BEHIND_S)
+
+
+def _has_waited(state: State, item: Notification, route: Route) -> bool:
+    """True for an alert that was older than the wait when it was posted."""
+    incident = _just_posted(state, item)
+    alert = incident.alert if incident else None
+    return bool(alert and alert.starts_wall + route.group_wait_s < alert.received_wall)
+
+
+def is_within_wait(context: Context, item: Notification) -> bool:
+    """True for a held alert that is younger than `group_wait`. If it ends now, nobody wants to know."""
+    route = route_of(item.notice.group or "", context.settings)
+    is_young = route is not None and 0 <= context.now.wall - item.created_wall < route.group_wait_s
+    return is_young and bool(item.is_held) and outbox.is_waiting(item)
+
+
+def reminder_wall(
+    context: Context, incident: Incident, call: routing.Recipient, items: list[Notification]
+) -> float | None:
+    """When a group or a dead man's switch is reminded: `repeat` after its last message. None for others."""
+    state, now_wall = context.state, context.now.wall
+    channel, key = context.settings.channels.get(call.channel), of(context, incident, call.channel)
+    if channel is None or not (key or channel.dead_mans_switch):
+        return None
+    sent = [item for item in items if outbox.announces(state, item)]
+    mine = [item for item in sent if item.channel == channel.name]
+    if not sent or any(outbox.is_unfinished(state, item) for item in mine):
+        return math.inf
+    latest = max(mine or sent, key=lambda item: item.order)
+    own_wall, repeat_s = unless_ahead(latest.created_wall, now_wall), call.repeat_s or math.inf
+    route = route_of(key, context.settings)
+    if route is None or channel.dead_mans_switch:
+        return own_wall + repeat_s
+    if call.repeat_s and route.group_interval_s:
+        repeat_s = math.ceil(repeat_s / route.group_interval_s) * route.group_interval_s
+    # A message to a pager is about one page, and says nothing of the group's others.
+    sent_wall = max(own_wall, 0.0 if channel.is_pager else flushed_wall(state, key, channel.name, now_wall))
+    if channel.is_alertmanager and sent_wall > own_wall and incidents.was_muted(incident, sent_wall):
+        return sent_wall + route.group_interval_s  # the receiver last saw the group without it
+    return sent_wall + repeat_s

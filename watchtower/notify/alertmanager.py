@@ -1,0 +1,151 @@
+"""The body of Alertmanager's webhook, version 4. docs/reference/messages.md documents it.
+
+A message is the state of a group: all that fires in it, and what has ended since the previous one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime
+from typing import Any, Final
+
+from watchtower.core import matching
+from watchtower.core.alerting import groups
+from watchtower.core.alerts import fingerprint
+from watchtower.core.ledger import incidents, outbox
+from watchtower.core.model import Incident, NoticeKind, Notification, State
+from watchtower.core.settings import Channel, Settings
+from watchtower.core.verdicts.alerts import EXPIRED
+from watchtower.notify import wording
+from watchtower.notify.message import AlertGroup, GroupedAlert, Message, Tone
+from watchtower.notify.text_formats import plain
+
+_NO_END: Final = "0001-01-01T00:00:00Z"
+
+
+def alert_group(item: Notification, state: State, settings: Settings) -> AlertGroup | None:
+    """The group that a notification is about; None if it is about no incident."""
+    parts = list(
+        outbox.worth_sending(state, item) or filter(None, map(state.notifications.get, item.members))
+    ) or [item]
+    key = groups.shared_by(parts)
+    parts += groups.still_firing(state, key, item.channel) if key else ()
+    numbers = sorted({part.incident for part in parts} & state.incidents.keys())
+    latest = {state.incidents[number].service: state.incidents[number] for number in numbers}
+    return (
+        group_of(key, [alert_of(one, state, settings) for one in latest.values()], settings)
+        if latest
+        else None
+    )
+
+
+def group_of(key: str, alerts: list[GroupedAlert], settings: Settings) -> AlertGroup:
+    """Without a `key`, the alerts are a group by the labels that they share."""
+    alerts = sorted(alerts, key=lambda one: (bool(one.ends_wall), sorted(one.labels.items())))
+    route, links = groups.route_of(key, settings), wording.overview(settings, page="")
+    return AlertGroup(
+        key=key or fingerprint({one.fingerprint: "" for one in alerts}),
+        labels=groups.labels_of(route, alerts[0].labels) if route else _common(one.labels for one in alerts),
+        alerts=tuple(alerts),
+        url=links[0].url.rstrip("/") if links else "",
+    )
+
+
+def alert_of(incident: Incident, state: State, settings: Settings) -> GroupedAlert:
+    """A posted alert as it was sent; any other incident with labels and annotations of our own."""
+    if not incident.alert:
+        return _of_probe(incident, settings)
+    alert = (state.alerts or {}).get(incident.service, incident.alert)
+    return GroupedAlert(
+        labels=alert.labels,
+        annotations=alert.annotations,
+        starts_wall=incident.since_wall,
+        ends_wall=min(incident.closed_wall, alert.ends_wall),
+        url=alert.url,
+        fingerprint=incident.service.rpartition("/")[2],
+        is_expired=any(step.reason == EXPIRED for step in incident.timeline[-1:]),
+    )
+
+
+def _of_probe(incident: Incident, settings: Settings) -> GroupedAlert:
+    subject, worst = incident.service, incidents.worst_of(incident)
+    service, links = settings.services.get(subject), wording.links(subject, settings)
+    annotations = {
+        "summary": f"{wording.name_of(subject, settings)} {wording.phrase(subject, incident.level)}",
+        "description": wording.cause_or_reason(subject, incident.evidence, incident.reason),
+        "runbook_url": service.runbook if service else "",
+        "dashboard_url": service.dashboard if service else "",
+    }
+    return GroupedAlert(
+        labels={
+            "alertname": "ServiceFailing"
+            if service and settings.is_monitored(subject)
+            else "WatchtowerFailing",
+            **matching.facts(subject, worst.level, worst.severity, settings),
+        },
+        annotations={name: text for name, text in annotations.items() if text},
+        starts_wall=incident.since_wall,
+        ends_wall=incident.closed_wall,
+        url=next((link.url for link in links if link.name == "Status"), ""),
+        # Not of its labels: it stays the same alert when it worsens.
+        fingerprint=fingerprint({"cluster": settings.cluster.name, "service": subject}),
+    )
+
+
+def _of_notice(message: Message) -> AlertGroup:
+    """A message about no incident as one alert. What nothing would end later is sent as ended."""
+    labels = {"alertname": "WatchtowerNotice", "kind": message.kind, "severity": message.severity or "info"}
+    has_ended = (
+        message.tone is Tone.SUCCESS or message.thread in message.ended or message.kind == NoticeKind.MISSED
+    )
+    alert = GroupedAlert(
+        labels=labels,
+        annotations={"summary": message.subject, "description": plain(message)},
+        starts_wall=message.since_wall or message.at_wall,
+        ends_wall=message.at_wall if has_ended else 0.0,
+        fingerprint=fingerprint({"cluster": message.cluster, "thread": message.thread}),
+    )
+    return AlertGroup(key=alert.fingerprint, labels=labels, alerts=(alert,))
+
+
+def alertmanager_body(message: Message, channel: Channel) -> dict[str, Any]:
+    """The JSON object. Firing alerts come first, so that `max_alerts` never hides that one fires."""
+    group = message.alert_group or _of_notice(message)
+    alerts = group.alerts[: channel.max_alerts or None]
+    return {
+        "version": "4",
+        "groupKey": group.key,
+        "truncatedAlerts": len(group.alerts) - len(alerts),
+        "status": _status(alerts[0]),
+        "receiver": channel.receiver or channel.name,
+        "groupLabels": group.labels,
+        "commonLabels": _common(one.labels for one in alerts),
+        "commonAnnotations": _common(one.annotations for one in alerts),
+        "externalURL": group.url,
+        "alerts": [
+            {
+                "status": _status(one),
+                "labels": one.labels,
+                "annotations": one.annotations,
+                "startsAt": _time(one.starts_wall),
+                "endsAt": _time(one.ends_wall) if one.ends_wall else _NO_END,
+                "generatorURL": one.url,
+                "fingerprint": one.fingerprint,
+                **({"expired": True} if one.is_expired else {}),
+            }
+            for one in alerts
+        ],
+    }
+
+
+def _status(alert: GroupedAlert) -> str:
+    return "resolved" if alert.ends_wall else "firing"
+
+
+def _time(wall: float) -> str:
+    return datetime.fromtimestamp(wall, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def _common(mappings: Iterable[Mapping[str, str]]) -> dict[str, str]:
+    first, *others = mappings
+    return {name: text for name, text in first.items() if all(one.get(name) == text for one in others)}
