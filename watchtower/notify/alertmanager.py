@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from watchtower.core import matching
 from watchtower.core.alerting import groups
-from watchtower.core.alerts import fingerprint
+from watchtower.core.alerts import api_fingerprint, fingerprint
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.model import Incident, NoticeKind, Notification, State
 from watchtower.core.settings import Channel, Settings
@@ -53,16 +53,16 @@ def group_of(key: str, alerts: list[GroupedAlert], settings: Settings) -> AlertG
 
 def alert_of(incident: Incident, state: State, settings: Settings) -> GroupedAlert:
     """A posted alert as it was sent; any other incident with labels and annotations of our own."""
-    if not incident.alert:
+    alert = state.alert_of(incident)
+    if alert is None:
         return _of_probe(incident, settings)
-    alert = (state.alerts or {}).get(incident.service, incident.alert)
     return GroupedAlert(
         labels=alert.labels,
         annotations=alert.annotations,
         starts_wall=incident.since_wall,
         ends_wall=min(incident.closed_wall, alert.ends_wall),
         url=alert.url,
-        fingerprint=incident.service.rpartition("/")[2],
+        fingerprint=api_fingerprint(incident.service),
         is_expired=any(step.reason == EXPIRED for step in incident.timeline[-1:]),
     )
 

@@ -17,7 +17,7 @@ from support.core.builders import NEVER_FLAPS, WALL, instant, service, settings,
 from support.walks.driver import PEERS, Inbox, Log, Walk
 
 from watchtower.core import commands as c
-from watchtower.core.alerting import muting
+from watchtower.core.alerting import digests, muting
 from watchtower.core.commands import Command, Entry
 from watchtower.core.decide import decide
 from watchtower.core.ledger import outbox, state_machine

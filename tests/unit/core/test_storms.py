@@ -10,7 +10,7 @@ from support.core.builders import Book, instant, service, settings, view
 from support.core.storms import Storm
 
 from watchtower.core import commands as c
-from watchtower.core.alerting import announce, grouping, queue
+from watchtower.core.alerting import announce, digests, queue
 from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import outbox
 from watchtower.core.model import COMMAND_VERSION, NoticeKind, Outcome, Severity
@@ -134,7 +134,7 @@ def test_an_alert_that_a_digest_has_left_out_can_lead_the_next() -> None:
     for more in (names(9)[5:], ()):
         book.claim(first)
         book.settle(first, Outcome.REJECTED)
-        (command,) = grouping.digests(Context(book.state, config, view(), instant(100.0)))
+        (command,) = digests.digests(Context(book.state, config, view(), instant(100.0)))
         book.claim(first)
         book.must("a", command)
         digest = book.state.notifications[command.draft.id]

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from support.core.builders import WALL, Book, instant, notice, service, settings, view
 
 from watchtower.core import commands as c
-from watchtower.core.alerting import announce, assignment, delivery, grouping, queue
+from watchtower.core.alerting import announce, assignment, delivery, digests, queue
 from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import outbox, pruning
 from watchtower.core.ledger.pages import PAGES_SINCE
@@ -34,7 +34,7 @@ def group(book: Book) -> list[Notification]:
     """Let the alerter group what waits while another message is sent; the digests that wait then."""
     (busy,) = book.opened("first")
     book.must("a", c.Claim(id=busy.id, attempt=0, hold_ms=1, claim_id="x", policy_rev=book.state.policy_rev))
-    while commands := list(grouping.digests(Context(book.state, PAGER, view(), instant(100.0)))):
+    while commands := list(digests.digests(Context(book.state, PAGER, view(), instant(100.0)))):
         book.must("a", *commands)
     book.settle(busy, Outcome.ACCEPTED)
     deliver(book, book.closed("first")[-1])
@@ -113,7 +113,7 @@ def test_a_digest_does_not_wait_for_that_of_other_services(gate: int, *, is_free
     book.claim(older)
     for name in ("n1", "n2", "n3", "n4"):
         book.opened(name)
-    book.must("a", *grouping.digests(Context(book.state, PAGER, view(), instant(100.0))))
+    book.must("a", *digests.digests(Context(book.state, PAGER, view(), instant(100.0))))
     newer = max(book.state.notifications.values(), key=lambda one: one.order)
     assert (newer.kind, book.claim(newer).ok) == (NoticeKind.DIGEST, is_free)
 

@@ -1,0 +1,130 @@
+"""One alerter with a configuration file, an ideal log and channels that answer at once, in virtual time."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from msgspec.structs import replace
+from support.core.builders import HASH, PEERS, WALL, Book
+from support.core.checked_passes import CheckedAgenda, CheckedObserver
+
+from watchtower.config.loader import load
+from watchtower.core import commands as c
+from watchtower.core.alerting import muting, queue
+from watchtower.core.alerts import Alert, alert_subject, fingerprint
+from watchtower.core.batches import rounds
+from watchtower.core.model import COMMAND_VERSION, Acknowledgement, Incident, Instant, Opinion, Outcome, Vote
+from watchtower.core.view import View, listen
+from watchtower.notify.alertmanager import alertmanager_body
+from watchtower.notify.message import Message
+from watchtower.notify.render import render
+
+STEP_S = 0.5
+HEAD = """
+cluster:
+  name: test
+  secret: only-for-tests-7f3c91e05ab2d846c1f09e
+  peers:
+    a: {raft: "a.test:4321", http: "http://a.test"}
+    b: {raft: "b.test:4321", http: "http://b.test"}
+    c: {raft: "c.test:4321", http: "http://c.test"}
+prometheus: {labels: [team]}
+"""
+
+
+class Alerter:
+    """`got`: each delivery with its time and channel. Nothing reaches the channels in `broken`."""
+
+    def __init__(self, folder: Path, text: str) -> None:
+        self.path, self.book, self.now_s = folder / "watchtower.yaml", Book(), 0.0
+        self.book.state = replace(self.book.state, gate=COMMAND_VERSION)
+        self.got: list[tuple[float, str, Message]] = []
+        self.broken: set[str] = set()
+        self.down: set[str] = set()
+        self.view, self.observer, self.agenda = (
+            View(me="a", started_boot=0.0),
+            CheckedObserver(),
+            CheckedAgenda(),
+        )
+        self.load(text)
+
+    def load(self, text: str) -> None:
+        """Run this configuration from now on."""
+        self.path.write_text(HEAD + text)
+        self.settings = replace(load(self.path, peer="a", environ={}), config_hash=HASH, file_hash="")
+
+    def post(self, *names: str, lasts_s: float = 9_999, age_s: float = 0, **labels: str) -> None:
+        """Prometheus sends an alert of each name. It ends one with `lasts_s=0`."""
+        wall = WALL + self.now_s
+        times = {"starts_wall": wall - age_s, "ends_wall": wall + lasts_s, "received_wall": wall}
+        for alert in (Alert(labels={"alertname": name, **labels}, **times) for name in names):
+            self.book.must("a", c.PutAlerts(alerts={alert_subject(alert, fingerprint(alert.labels)): alert}))
+
+    def incident(self, name: str) -> Incident:
+        """The latest of an alert or a service."""
+        known = self.book.state.incidents.values()
+        return [one for one in known if one.service == name or f"/{name}/" in one.service][-1]
+
+    def acknowledge(self, name: str) -> None:
+        """Somebody takes care of it."""
+        ack = Acknowledgement(by="ops", note="", at_wall=WALL + self.now_s)
+        self.book.must(
+            "a", c.Acknowledge(incident=self.incident(name).number, ack=ack, by="ops", at_wall=ack.at_wall)
+        )
+
+    def until(self, end_s: float) -> Alerter:
+        """Let time pass."""
+        book = self.book
+        while self.now_s < end_s:
+            now = Instant(wall=WALL + self.now_s, boot=self.now_s)
+            votes = dict.fromkeys(sorted(self.down), Vote(opinion=Opinion.DOWN, text="refused"))
+            for peer in PEERS:
+                book.report(peer, votes, at_wall=now.wall)
+            view = listen(self.view, book.state, now)
+            self.view = replace(
+                view, held_verdicts=self.observer.observe(book.state, self.settings, view, now)
+            )
+            for some in rounds(
+                self.agenda.decide(book.state, self.settings, self.view, now), book.state.gate
+            ):
+                for command in some:
+                    book.do("a", command)
+            self._send(now.wall)
+            self.now_s += STEP_S
+        return self
+
+    def _send(self, wall: float) -> None:
+        """One message on each channel."""
+        book, settings = self.book, self.settings
+        wanted = [
+            one
+            for one in queue.sendable(book.state, settings)
+            if not muting.unwanted(book.state, settings, one, wall)
+        ]
+        for item in {one.channel: one for one in wanted[::-1]}.values():
+            assert book.claim(item, item.sender, policy_rev=book.state.policy_rev).ok
+            if works := item.channel not in self.broken:
+                self.got.append((self.now_s, item.channel, render(book.item(item), book.state, settings)))
+            book.settle(item, Outcome.ACCEPTED if works else Outcome.NOT_SENT, item.sender, at_wall=wall)
+
+    def messages(self, channel: str) -> list[Message]:
+        """What the channel has got."""
+        return [message for _, name, message in self.got if name == channel]
+
+    def bodies(self, channel: str = "hook") -> list[dict]:
+        """The same as Alertmanager's JSON."""
+        return [alertmanager_body(one, self.settings.channels[channel]) for one in self.messages(channel)]
+
+    def received(self, channel: str = "hook") -> list[str]:
+        """The same in short: `30 A -B` says that after 30 to 35 s A fires and B has ended."""
+
+        def short(alert: dict) -> str:
+            return "-" * (alert["status"] == "resolved") + alert["labels"].get(
+                "service", alert["labels"]["alertname"]
+            )
+
+        times = (f"{at_s // 5 * 5:g}" for at_s, name, _ in self.got if name == channel)
+        return [
+            " ".join((at, *map(short, one["alerts"])))
+            for at, one in zip(times, self.bodies(channel), strict=True)
+        ]

@@ -1,0 +1,150 @@
+"""Groups as their receivers see them: times, members, pages, fallbacks, and dead man's switches."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from support.core.alerter import Alerter
+
+from watchtower.core.alerting import delivery
+from watchtower.notify.text_formats import plain
+
+FILE = """
+notify:
+  chat: json://chat.test
+  hook: {url: "json://hook.test", format: alertmanager}
+  weak: {url: "json://weak.test", fallback: chat}
+  pager: pagerduty://key@token
+  ping: {url: "json://ping.test", format: alertmanager}
+services: {web: "http://web.test"}
+escalation: {ladder: [{notify: chat}, {after: 40s, notify: hook}]}
+routes:
+  - {match: {alertname: Watchdog}, notify: ping, repeat: 20s}
+  - {group_by: [team], group_wait: 10s, group_interval: 60s, %s}
+"""
+
+
+def test_wait_interval_and_reminder(tmp_path: Path) -> None:
+    """Each message has the whole group. One that has been empty begins with the wait again."""
+    it = Alerter(tmp_path, FILE % "notify: hook, repeat: 100s")
+    it.post("A", team="db")
+    it.until(5).post("B", team="db")
+    it.post("X", lasts_s=30, team="web")
+    it.until(20).post("C", team="db")
+    it.post("A", lasts_s=0, team="db")
+    it.until(100).post("Y", team="web")
+    assert it.until(200).received() == ["10 A B", "15 X", "70 B C -A", "75 -X", "110 Y", "190 B C"]
+    db, web, later, expired, *_ = it.bodies()
+    assert db["groupKey"] == later["groupKey"] != web["groupKey"] == expired["groupKey"]
+    assert (later["status"], later["groupLabels"], later["commonLabels"]) == ("firing", *[{"team": "db"}] * 2)
+    assert (expired["status"], expired["alerts"][0]["expired"]) == ("resolved", True)
+
+
+@pytest.mark.parametrize(
+    ("route", "expected"),
+    [("", ["10 A", "70 A -Long", "130 -A"]), (", resolved: false", ["10 A"])],
+)
+def test_what_ends_while_it_waits(tmp_path: Path, route: str, expected: list[str]) -> None:
+    """Only what has outlasted the wait is mentioned, and only where ends are wanted."""
+    it = Alerter(tmp_path, FILE % f"notify: hook{route}")
+    it.post("A", lasts_s=100)
+    it.post("Brief", lasts_s=5)
+    it.until(20).post("Long", lasts_s=30)
+    assert it.until(140).received() == expected
+    assert not it.messages("chat")
+
+
+@pytest.mark.parametrize(("keys", "expected"), [("", "10 web"), (", group_probes: false", "0 web")])
+def test_who_waits(tmp_path: Path, keys: str, expected: str) -> None:
+    """Neither a peer nor an alert that is older than the wait."""
+    it = Alerter(tmp_path, FILE % f"notify: hook{keys}")
+    it.down = {"web", "peer/c"}
+    it.post("Old", age_s=11, team="db")
+    assert set(it.until(15).received()) == {"0 peer/c", "0 Old", expected}
+
+
+def test_escalation_counts_from_the_message(tmp_path: Path) -> None:
+    """A step is one message for the group, and does not wait again. People see what else fires."""
+    it = Alerter(tmp_path, FILE % "notify: ladder")
+    it.post("A", "B", team="db")
+    it.until(20).post("C", team="db")
+    assert it.until(80).received() == ["50 A B"]
+    first, second = it.messages("chat")
+    assert (len(first.members), second.title, dict(second.facts)["Group"]) == (2, "C", "team=db")
+    assert "Still firing in this group (2)" in plain(second)
+
+
+def test_the_wait_is_no_delay(tmp_path: Path) -> None:
+    """Nothing is overdue during it, and the time until the fallback begins after it."""
+    it = Alerter(tmp_path, FILE.replace("10s", "100s") % "notify: weak")
+    it.broken = {"weak"}
+    it.post("A")
+    assert (it.until(100).got, delivery.waiting(it.book.state)) == ([], [])
+    assert [at_s // 5 * 5 for at_s, _, one in it.until(170).got if one.title == "A"] == [155]
+
+
+def test_a_removed_route_holds_nothing_back(tmp_path: Path) -> None:
+    """What was waiting leaves at once."""
+    it = Alerter(tmp_path, FILE % "notify: hook")
+    it.post("A")
+    it.until(2).load(FILE.partition("routes:")[0] + "routes: [{notify: hook}]")
+    assert it.until(15).received() == ["0 A"]
+
+
+@pytest.mark.parametrize(
+    ("channel", "count", "is_merged"), [("chat", 20, False), ("chat", 60, True), ("hook", 60, False)]
+)
+def test_many_groups(tmp_path: Path, channel: str, count: int, *, is_merged: bool) -> None:
+    """They share a digest only in a storm, and never in Alertmanager's JSON."""
+    it = Alerter(tmp_path, FILE % f"notify: {channel}")
+    for team in range(count):
+        it.post("A", team=str(team))
+    got = it.until(45).messages(channel)
+    assert (sum(len(one.members) or 1 for one in got), len(got) < count) == (count, is_merged)
+
+
+def _events(it: Alerter) -> list[str]:
+    got = it.messages("pager")
+    pages = list(dict.fromkeys(one.thread for one in got))
+    return [f"{'close' if one.kind == 'resolved' else 'open'} {pages.index(one.thread)}" for one in got]
+
+
+@pytest.mark.parametrize(
+    ("severity", "is_acknowledged", "expected"),
+    [
+        ("warning", False, ["open 0", "open 0", "close 0"]),
+        ("critical", False, ["open 0", "open 1", "close 0", "close 1"]),
+        ("warning", True, ["open 0", "open 1", "close 0", "close 1"]),
+    ],
+)
+def test_pages(tmp_path: Path, severity: str, expected: list[str], *, is_acknowledged: bool) -> None:
+    """A later alert joins the page unless that would hide it, and the last to end closes it."""
+    it = Alerter(tmp_path, FILE % "notify: pager")
+    it.post("A", "B", lasts_s=100, severity="warning")
+    it.until(20).post("C", lasts_s=130, severity=severity)
+    if is_acknowledged:
+        it.acknowledge("A")
+    assert _events(it.until(180)) == expected[:-1]
+    assert _events(it.until(200)) == expected
+
+
+@pytest.mark.parametrize(("lasts_s", "last"), [(999, "open 0"), (120, "close 0")])
+def test_an_end_waits_for_the_alert_that_joins_its_page(tmp_path: Path, lasts_s: float, last: str) -> None:
+    """The page is closed only if that alert never arrives."""
+    it = Alerter(tmp_path, FILE % "notify: pager")
+    it.post("A", lasts_s=100)
+    it.until(20).post("B", lasts_s=lasts_s)
+    it.broken = {"pager"}
+    it.until(150).broken = set()
+    assert _events(it.until(200)) == ["open 0", last]
+
+
+@pytest.mark.parametrize("keys", ["", ", group_by: [], group_interval: 5m"])
+def test_dead_mans_switch(tmp_path: Path, keys: str) -> None:
+    """It is fed at `repeat` even if acknowledged, and learns neither of the end nor of a broken channel."""
+    it = Alerter(tmp_path, FILE.replace("20s", f"20s{keys}") % "notify: chat")
+    it.broken, it.down = {"chat", "hook", "weak", "pager"}, {"web"}
+    it.post("Watchdog", lasts_s=70)
+    it.until(5).acknowledge("Watchdog")
+    assert it.until(320).received("ping") == [f"{at_s} Watchdog" for at_s in (0, 20, 40, 60)]

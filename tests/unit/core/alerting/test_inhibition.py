@@ -1,0 +1,66 @@
+"""Inhibition of posted alerts and of services."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from support.core.alerter import Alerter
+
+FILE = """
+notify: {hook: {url: "json://hook.test", format: alertmanager}}
+services:
+  db: {url: "http://db.test", interval: 10s}
+  web: {url: "http://web.test", needs: db}
+routes:
+  - {match: {alertname: Source}, notify: []}
+  - {notify: hook, group_by: [team]}
+inhibitions: [%s]
+"""
+BY_TEAM = "{source: {alertname: Source}, target: {severity: critical}, equal: team%s}"
+
+
+def test_while_the_source_fires(tmp_path: Path) -> None:
+    """The source needs no route, and may come in the same request. The end of what was sent is sent."""
+    it = Alerter(tmp_path, FILE % (BY_TEAM % ""))
+    it.post("Early", lasts_s=15, team="db")
+    it.until(5).post("Target", team="db")
+    it.post("Source", "Along", lasts_s=20, team="db")
+    it.post("Other", team="web")
+    muted = it.until(10).incident("Target").muted
+    assert (muted.why, muted.text) == ("inhibited", "inhibited by Source")
+    assert it.until(30).received() == ["0 Early", "5 Other", "15 -Early", "25 Target"]
+
+
+def test_sent_again_if_the_group_was_sent_without_it(tmp_path: Path) -> None:
+    """The receiver would go on believing that the group is resolved."""
+    it = Alerter(tmp_path, FILE % (BY_TEAM % ""))
+    it.post("A", lasts_s=15)
+    it.post("B")
+    it.until(5).post("Source", lasts_s=20)
+    assert it.until(40).received() == ["0 A B", "15 -A", "25 B"]
+
+
+def test_both_sides(tmp_path: Path) -> None:
+    """Two alerts that match source and target do not mute each other."""
+    it = Alerter(tmp_path, FILE % "{source: {alertname: [A, B]}, target: {alertname: '*'}}")
+    it.post("A", "B", "C")
+    assert it.until(5).received() == ["0 A B"]
+
+
+@pytest.mark.parametrize(("keys", "expected"), [("", "35 db"), (", probes: false", "0 db")])
+def test_services_and_peers(tmp_path: Path, keys: str, expected: str) -> None:
+    """A service gets one interval and the hold to recover after its source. A peer is never inhibited."""
+    it = Alerter(
+        tmp_path, FILE % f"{{source: {{alertname: Source}}, target: {{service: '*'}}, equal: team{keys}}}"
+    )
+    it.post("Source", lasts_s=20)
+    it.down = {"db", "peer/c"}
+    assert set(it.until(45).received()) == {"0 peer/c", expected}
+
+
+def test_a_dependent_that_inhibits_its_cause_is_sent(tmp_path: Path) -> None:
+    """Each would be muted because of the other."""
+    it = Alerter(tmp_path, FILE % "{source: {service: web}, target: {service: db}}")
+    it.down = {"db", "web"}
+    assert it.until(20).received() == ["5 web"]
