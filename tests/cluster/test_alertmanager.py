@@ -148,3 +148,18 @@ def test_invalid_large_and_repeated_requests(tmp_path: Path, hook: HttpSink) -> 
         many = [{"labels": {"n": str(n)}, "annotations": {"text": "x " * 20_000}} for n in range(100)]
         assert [_post(cluster, many).json()["written"] for _ in range(3)] == [100, 100, 0]
         assert _post(cluster, many + many[:5]).status_code == 413
+
+
+def test_a_placeholder_swallows_no_alert(tmp_path: Path, hook: HttpSink) -> None:
+    """Its fallback gets the alert, and hears that the channel does not work."""
+    notify = f"{{hook: {{url: 'todo://sns', fallback: chat}}, chat: 'json://127.0.0.1:{hook.port}/'}}"
+    with running(
+        Cluster(tmp_path, services="{}", notify=notify, extra=ROUTES, names=("a",)), timeout_s=90
+    ) as cluster:
+        assert _post(cluster, [{"labels": {"alertname": "DiskFull", "team": "db", "severity": "warning"}}]).ok
+        wanted = ("DiskFull", "channel/hook", "still a placeholder")
+        wait_for(
+            lambda: all(text in str([one.json for one in hook.log.items]) for text in wanted),
+            60,
+            "both messages",
+        )

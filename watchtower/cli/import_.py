@@ -9,6 +9,7 @@ from typing import Final
 import click
 
 from watchtower.importers import gatus, kuma
+from watchtower.importers.http_differences import note_http_differences
 from watchtower.importers.prometheus import alertmanager, blackbox
 from watchtower.importers.result import Result
 from watchtower.importers.validation import remove_invalid
@@ -34,6 +35,7 @@ def import_(*, source: str, files: tuple[Path, ...]) -> None:
     """
     result = SOURCES[source](files)
     remove_invalid(result)
+    note_http_differences(result)
     if result.services or result.channels:
         result.note("Passwords and tokens are copied as they are: keep the file private, or use ${VAR}.")
     # As bytes: the file is UTF-8 whatever the locale is.

@@ -20,7 +20,7 @@ from watchtower.config.parts import COMPONENT, PARTS_MAX, alerting_needs, build_
 from watchtower.config.rotations import ROTATIONS
 from watchtower.config.services import DEFAULTS, ServiceType, build_service, kind_of_url
 from watchtower.config.sources import FILES_MAX, Faults
-from watchtower.config.urls import parse_channel_url
+from watchtower.config.urls import as_webhook, parse_channel_url
 from watchtower.config.values import (
     read_hours,
     read_local_time,
@@ -177,6 +177,8 @@ _TEMPLATES: Final = Section(
 
 
 def _channel(url: tuple[str, Secret], **fields: Any) -> Channel:
+    if fields.get("format") == "alertmanager":
+        url = as_webhook(*url)
     channel = Channel(name="", schema=url[0], url=url[1], **fields)
     # Its groups cannot share a digest, so the usual rate would make a storm late.
     return (

@@ -7,8 +7,9 @@ escapes a letter, so `50%41off` is a password that contains `%`.
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import Final
-from urllib.parse import quote, unquote, urlsplit
+from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 from watchtower.core.keys import InvalidValue
 from watchtower.core.secret import Secret
@@ -58,6 +59,20 @@ def parse_channel_url(text: str) -> tuple[str, Secret]:
         name, _, value = option.partition("=")
         _check_channel_option(unquote(name).strip().lower(), unquote(value).strip().lower())
     return match["scheme"].lower(), Secret(text)
+
+
+def webhook_url(url: str, headers: Mapping[str, object]) -> str:
+    """The json(s):// URL that posts to an http(s) URL. apprise marks headers with +, and the query with -."""
+    parts = urlsplit(url)
+    options = [("+", name, str(value)) for name, value in headers.items()]
+    options += [("-", *pair) for pair in parse_qsl(parts.query, keep_blank_values=True)]
+    query = "&".join(f"{sign}{quote(name)}={quote(value, safe='')}" for sign, name, value in options)
+    return f"{parts.scheme.replace('http', 'json')}://{parts.netloc}{parts.path}" + f"?{query}" * bool(query)
+
+
+def as_webhook(schema: str, url: Secret) -> tuple[str, Secret]:
+    """The scheme and URL of a channel that is known to be a webhook, so that it may be written as http(s)."""
+    return parse_channel_url(webhook_url(url.reveal(), {})) if schema in ("http", "https") else (schema, url)
 
 
 def _check_channel_option(name: str, value: str) -> None:

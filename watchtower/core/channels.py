@@ -16,9 +16,7 @@ from watchtower.core.routes import Route
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Settings
 
-_ALWAYS_FIRING: Final = re.compile(
-    r"\*?(watchdog|dead_?m[ae]n\w*|heartbeat|always_?firing)\*?", re.IGNORECASE
-)
+ALWAYS_FIRING: Final = re.compile(r"\*?(watchdog|dead_?m[ae]n\w*|heartbeat|always_?firing)\*?", re.IGNORECASE)
 _SWITCH_HOSTS: Final = ("hc-ping.com", "nosnch.in", "cronitor.link")
 _ADDRESS: Final = re.compile(r"[^/]*//(?:[^/?#]*@)?([^?#]*)")
 _WEBHOOKS: Final = ("json", "jsons", "form", "forms", "xml", "xmls")
@@ -73,7 +71,7 @@ def _is_always_firing(route: Route) -> bool:
     ]
     # kube-prometheus routes InfoInhibitor together with Watchdog.
     names = [name for name in names if name != "InfoInhibitor"]
-    return bool(names) and all(map(_ALWAYS_FIRING.fullmatch, names))
+    return bool(names) and all(map(ALWAYS_FIRING.fullmatch, names))
 
 
 def _may_ping(route: Route) -> bool:

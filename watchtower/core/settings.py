@@ -293,6 +293,8 @@ class ChannelTemplate(Struct, frozen=True, kw_only=True):
     body: str = ""
 
 
+PLACEHOLDER_SCHEMA: Final = "todo"
+"""Of a channel that an import could not convert."""
 PAGERS: Final = frozenset(
     ("pagerduty", "opsgenie", "jira", "splunk", "victorops", "ilert", "pagertree", "squadcast", "incidentio",
      "firehydrant", "signl4", "goalert", "goalerts", "opsimate", "opsimates")

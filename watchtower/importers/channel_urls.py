@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import re
 from typing import Final
-from urllib.parse import parse_qsl, quote, urlencode, urlsplit
+from urllib.parse import quote, urlencode
 
-from watchtower.importers.text import host_port, user_info
+from watchtower.core.settings import PLACEHOLDER_SCHEMA
+from watchtower.importers.text import host_port, slug, user_info
 
 NTFY_PRIORITIES: Final = {1: "min", 2: "low", 4: "high", 5: "max"}
 PUSHOVER_PRIORITIES: Final = {-2: "low", -1: "moderate", 1: "high", 2: "emergency"}
@@ -18,13 +19,22 @@ def with_options(url: str, /, **options: object) -> str:
     return f"{url}{'&' if '?' in url else '?'}{query}" if query else url
 
 
-def webhook_url(url: str, headers: Mapping[str, object]) -> str:
-    """The json(s):// URL that posts to an http(s) URL. apprise marks headers with +, and the query with -."""
-    parts = urlsplit(url)
-    options = [("+", name, str(value)) for name, value in headers.items()]
-    options += [("-", *pair) for pair in parse_qsl(parts.query, keep_blank_values=True)]
-    query = "&".join(f"{sign}{quote(name)}={quote(value, safe='')}" for sign, name, value in options)
-    return f"{parts.scheme.replace('http', 'json')}://{parts.netloc}{parts.path}" + f"?{query}" * bool(query)
+def placeholder(kind: str) -> str:
+    """The URL that keeps the place of a channel that was not converted."""
+    return f"{PLACEHOLDER_SCHEMA}://{slug(kind) or 'channel'}"
+
+
+def slack_compatible(url: str, channel: str = "") -> str:
+    """The URL for a webhook of Discord, Mattermost or Rocket.Chat that took Slack's messages, or ""."""
+    if found := re.fullmatch(
+        r"https://(?:\w+\.)?discord(?:app)?\.com/api/webhooks/(\w+/[\w-]+)/slack/?", url
+    ):
+        return f"discord://{found[1]}"
+    if found := re.fullmatch(r"http(s?://[^?#]+)/hooks/(\w+)/?", url):
+        return with_options(f"mmost{found[1]}/{found[2]}", channel=channel.removeprefix("#"))
+    if found := re.fullmatch(r"http(s?://)([^/?#@]+)/hooks/(\w+/\w+)/?", url):
+        return with_options(f"rocket{found[1]}{found[2]}/", webhook=found[3], to=channel)
+    return ""
 
 
 def mail_url(

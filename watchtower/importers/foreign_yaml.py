@@ -1,4 +1,4 @@
-"""Reads the YAML of other programs: anchors, merge keys, several documents, Kubernetes ConfigMaps.
+"""Reads the YAML of other programs: anchors, merge keys, several documents.
 
 Every scalar stays the text that was written, so `23:00` and `0123` keep their meaning; null is None.
 Errors name a line and never quote it, because it may hold a secret.
@@ -35,24 +35,21 @@ _TOO_LONG: Final = f"a list or mapping has more than {ENTRIES_MAX:,} entries"
 
 
 def documents(path: Path, prepare: Callable[[str], str] = str) -> list[dict[str, Any]]:
-    """The mappings in a file; a ConfigMap gives those of its YAML files. `prepare` edits the text first."""
-    found = []
-    for document in _parse(prepare(_read(path)), str(path)):
-        for one in map(
-            mapping, items(document.get("items")) if document.get("kind") == "List" else [document]
-        ):
-            if one.get("kind") != "ConfigMap":
-                found.append(one)
-                continue
-            for name, text in mapping(one.get("data")).items():
-                if name.endswith(SUFFIXES):
-                    found += _parse(string(text), f"a ConfigMap in {path}")
-    return found
+    """The mappings in a file; a list of them is read as Kubernetes' List. `prepare` edits the text first."""
+
+    def shape(value: object) -> dict[str, Any]:
+        return (
+            {"apiVersion": "v1", "items": list(map(mapping, value))}
+            if isinstance(value, list)
+            else mapping(value)
+        )
+
+    return parse(prepare(_read(path)), str(path), shape)
 
 
 def lists(path: Path, prepare: Callable[[str], str] = str) -> list[list[Any]]:
     """The documents of a file that has a list at its top level."""
-    return _parse(prepare(_read(path)), str(path), items)
+    return parse(prepare(_read(path)), str(path), items)
 
 
 def mapping(value: object) -> dict[str, Any]:
@@ -107,7 +104,8 @@ def _read(path: Path) -> str:
         raise CannotImport(f"{path} is not text in UTF-8 or UTF-16") from None
 
 
-def _parse(text: str, where: str, shape: Callable[[object], Any] = mapping) -> list[Any]:
+def parse(text: str, where: str, shape: Callable[[object], Any] = lambda one: one) -> list[Any]:
+    """The documents of a text, which errors call `where`."""
     try:
         return [shape(one) for one in syntax.read(text, lambda events: _Builder(events).documents()) if one]
     except (CannotImport, BeyondLimit, _InvalidKey) as error:

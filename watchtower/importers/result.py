@@ -7,9 +7,11 @@ from itertools import count
 from typing import Any, Final, NamedTuple
 
 from watchtower.core.formatting import plural, redact
+from watchtower.core.settings import PLACEHOLDER_SCHEMA
 from watchtower.core.values import NAME
 from watchtower.errors import WatchtowerError
 from watchtower.importers.text import line, slug
+from watchtower.importers.variables import Variables, shown
 
 TITLE_MAX: Final = 120
 REMARK_MAX: Final = 2000
@@ -49,6 +51,7 @@ class Result:
         self.skipped: list[Remark] = []
         self.lost: list[Remark] = []
         self.notes: list[str] = []
+        self.variables = Variables()
         self._noted: set[str] = set()
         self._numbers: dict[str, Iterator[int]] = {}
 
@@ -73,6 +76,22 @@ class Result:
         self.channels[key] = channel
         return key
 
+    def channel(self, key: str) -> dict[str, Any]:
+        """A copy of a channel, as a mapping even if it is only a URL."""
+        given = self.channels[key]
+        return dict(given) if isinstance(given, Mapping) else {"url": given}
+
+    def is_placeholder(self, key: str) -> bool:
+        """True for a channel that was not converted."""
+        return str(self.channel(key)["url"]).startswith(f"{PLACEHOLDER_SCHEMA}:")
+
+    def note_variables(self) -> None:
+        """List the variables that the configuration uses."""
+        if names := ", ".join(sorted(self.variables.required)):
+            self.note(f"set these environment variables: {names}")
+        if names := ", ".join(sorted(self.variables.optional)):
+            self.note(f"these environment variables have a default: {names}")
+
     def skip(self, kind: str, name: str, reason: str) -> None:
         """Record that an entry was not converted."""
         self.skipped.append(Remark(kind, name, reason))
@@ -90,13 +109,14 @@ class Result:
     def report(self) -> list[str]:
         """A summary, then every remark and note; each is one line that is safe to print."""
         pages = len(self.sections.get("status_pages", ()))
-        counts = {"monitor": len(self.services), "channel": len(self.channels), "status page": pages}
+        channels = sum(not self.is_placeholder(key) for key in self.channels)
+        counts = {"monitor": len(self.services), "channel": channels, "status page": pages}
         lines = [", ".join(plural(number, noun) for noun, number in counts.items())]
         for heading, remarks in (("not converted", self.skipped), ("converted in part", self.lost)):
             if remarks:
                 lines[0] += f"; {heading}: {_counted(remarks)}"
                 lines += ["", f"{heading.capitalize()}:"]
-                lines += (_item(f'{one.kind} "{one.name}": {one.text}') for one in remarks)
+                lines += (_item(f'{one.kind} "{one.name}": {one.text}') for one in dict.fromkeys(remarks))
         if self.notes:
             lines += ["", "Notes:", *map(_item, self.notes)]
         return lines
@@ -125,4 +145,4 @@ def _counted(remarks: list[Remark]) -> str:
 
 
 def _item(text: str) -> str:
-    return f"- {line(redact(text), REMARK_MAX)}"
+    return f"- {line(redact(shown(text)), REMARK_MAX)}"

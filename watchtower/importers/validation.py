@@ -6,6 +6,7 @@ spoil the file for all others.
 
 from __future__ import annotations
 
+import re
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path
@@ -16,6 +17,7 @@ from watchtower.config.masking import InvalidConfig
 from watchtower.config.schema import SERVICES_MAX
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError, DeliveryError
+from watchtower.importers.channel_urls import placeholder
 from watchtower.importers.result import Result
 from watchtower.importers.text import Expanded
 from watchtower.importers.writer import Place, document, placed_lines
@@ -23,7 +25,7 @@ from watchtower.notify import channels
 
 _KINDS: Final = {
     "services": "monitor",
-    "notify": "channel",
+    "inhibitions": "inhibition",
     "routes": "route",
     "maintenance": "maintenance window",
     "status_pages": "status page",
@@ -31,7 +33,10 @@ _KINDS: Final = {
 
 
 def remove_invalid(result: Result) -> None:
-    """Remove invalid entries and the references to them. Entries with variables stay, with a note."""
+    """Remove invalid entries and the references to them. Entries with variables stay, with a note.
+
+    An invalid channel becomes a placeholder.
+    """
     for name, channel in list(result.channels.items()):
         if reason := channel_error(name, channel):
             _remove(result, ("notify", name), reason)
@@ -39,6 +44,7 @@ def remove_invalid(result: Result) -> None:
         # From the end, so that the indexes of the others stay valid.
         for place, reason in reversed(refused.items()):
             _remove(result, place, reason)
+    _cover_placeholders(result)
 
 
 def _load(result: Result) -> Settings:
@@ -78,8 +84,10 @@ def _refused(result: Result) -> dict[Place, str]:
     for problem in problems:
         section, key = places[min(problem.line, len(places)) - 1]
         reason = f"{problem.path}: {problem.what}" + f" ({problem.fix})" * bool(problem.fix)
-        if key is None or problem.path == section or _has_variables(sections[section][key]):
-            kept.append(reason)
+        is_final = section == "notify" and result.channels.get(str(key)) == placeholder("channel")
+        if key is None or is_final or problem.path == section or _has_variables(sections[section][key]):
+            # Variables have a note of their own.
+            kept += [reason] * result.variables.required.isdisjoint(re.findall(r"\w+", problem.what))
         else:
             refused.setdefault((section, key), reason)
     for reason in () if refused else kept:
@@ -98,20 +106,30 @@ def _has_variables(value: Any) -> bool:
 
 def _remove(result: Result, place: Place, reason: str) -> None:
     section, key = place
+    if section == "notify":
+        result.channels[str(key)] = placeholder("channel")
+        result.skip("channel", str(key), reason)
+        return
     entry = document(result)[section].pop(key)
+    if section in ("routes", "inhibitions"):
+        key = str(entry.get("match") or entry.get("target") or "without matchers")
     name = entry.get("title") or entry.get("reason") if isinstance(entry, Mapping) else None
     result.skip(_KINDS.get(section, "setting"), str(name or key), reason)
-    if section == "notify":
-        _forget_channel(result, str(key))
-    elif section == "services":
+    if section == "services":
         _forget_service(result, str(key))
 
 
-def _forget_channel(result: Result, name: str) -> None:
-    for entry in (*result.services.values(), result.sections.get("defaults", {})):
-        _discard(entry, "alert", name)
-    for route in result.sections.get("routes", ()):
-        _discard(route, "notify", name)
+def _cover_placeholders(result: Result) -> None:
+    """Give each placeholder a fallback, and put it last, because the first channel is the default."""
+    people = [name for name in result.channels if "dead_mans_switch" not in result.channel(name)]
+    working = next((name for name in people if not result.is_placeholder(name)), "")
+    for name in list(filter(result.is_placeholder, result.channels)):
+        meanwhile = "its alerts reach nobody"
+        if working and name in people:
+            channel = result.channel(name) | {"fallback": working}
+            del result.channels[name]
+            result.channels[name], meanwhile = channel, f"its alerts go to {working}"
+        result.note(f"To do: replace the todo:// URL of `notify.{name}`. Until then {meanwhile}.")
 
 
 def _forget_service(result: Result, name: str) -> None:

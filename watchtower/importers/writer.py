@@ -10,7 +10,7 @@ from watchtower.importers.result import REMARK_MAX, Result
 from watchtower.importers.text import escape, line
 
 WIDTH: Final = 100
-_FIRST: Final = ("notify", "defaults", "alerting", "routes", "services")
+_FIRST: Final = ("notify", "defaults", "alerting", "prometheus", "routes", "inhibitions", "services")
 _PLAIN: Final = re.compile(r"[\w/](?:[\w/.=<>~@%&+()!*; -]|:(?=\S))*(?<! )")
 _TYPED: Final = re.compile(r"null|true|false|yes|no|on|off|[\d_.:e+-]+|0[xob]\w+|\d{4}-.*", re.IGNORECASE)
 

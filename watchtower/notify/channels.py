@@ -25,13 +25,14 @@ from apprise.manager_plugins import NotificationManager
 from apprise.plugins.base import NotifyBase
 
 from watchtower.core.secret import secrets_in
-from watchtower.core.settings import Channel, Settings
+from watchtower.core.settings import PLACEHOLDER_SCHEMA, Channel, Settings
 from watchtower.errors import DeliveryError
 from watchtower.notify import pagers, recipients, recorder
 from watchtower.notify.claims import BUDGET_S, CONNECT_TIMEOUT_S, answer_s
 from watchtower.notify.email import Mail
 from watchtower.notify.graph import Graph
 from watchtower.notify.pagers import Opsgenie, ServiceManagement
+from watchtower.notify.placeholder import Placeholder
 from watchtower.notify.plugin import Plugin
 from watchtower.notify.recorder import Proof
 from watchtower.notify.slack import Slack
@@ -149,7 +150,7 @@ def validate(channel: Channel) -> None:
             plugin.check()
         except DeliveryError as error:
             raise DeliveryError(f"channel {name}: {error}") from None
-    if channel.is_alertmanager and (channel.template or not isinstance(plugin, Webhook)):
+    if channel.is_alertmanager and (channel.template or not isinstance(plugin, Webhook | Placeholder)):
         raise DeliveryError(
             f"channel {name}: `format: alertmanager` is for json:// and jsons:// without a `template`"
         )
@@ -185,7 +186,7 @@ def cautions(channel: Channel) -> Iterator[str]:
     yield from pagers.cautions(plugin)
     if pagers.is_joined(plugin) and "action" in arguments["qsd"]:
         yield "the option action= has no effect: an incident opens an alert, and its end closes it"
-    if proof_of(plugin) is Proof.NONE and not isinstance(plugin, Mail):
+    if proof_of(plugin) is Proof.NONE and not isinstance(plugin, Mail | Placeholder):
         name = plugin.service_name
         yield f"{name} gives no answer that proves a delivery; what has left counts as accepted"
 
@@ -294,6 +295,8 @@ def parsed(url: str) -> tuple[type[NotifyBase], dict[str, Any]] | None:
     split = urlsplit(url)
     native = _NATIVE_HOSTS.get(split.hostname or "") if split.scheme in ("http", "https") else None
     scheme = native or split.scheme.lower()
+    if scheme == PLACEHOLDER_SCHEMA:
+        return Placeholder, {"qsd": {}}
     if scheme not in MODULES:
         return _parsed_by_any_plugin(url, scheme)
     plugin = _ours(_plugin(*MODULES[scheme]))

@@ -1,4 +1,4 @@
-"""Debian's Prometheus and Alertmanager on loopback."""
+"""Debian's Prometheus, Alertmanager and blackbox_exporter on loopback."""
 
 from __future__ import annotations
 
@@ -40,13 +40,13 @@ class Server:
 
 @contextlib.contextmanager
 def serving(program: str, folder: Path, config: str) -> Iterator[Server]:
-    """`prometheus` or `prometheus-alertmanager`, ready, with the text of its configuration."""
+    """One of these programs, ready, with the text of its configuration."""
     address, file, data = f"127.0.0.1:{free_port()}", folder / f"{program}.yml", folder / program
     file.write_text(config)
     command = [program, f"--config.file={file}", f"--web.listen-address={address}"]
     if program == "prometheus":
         command += [f"--storage.tsdb.path={data}"]
-    else:
+    elif program == "prometheus-alertmanager":
         command += [f"--storage.path={data}", "--cluster.listen-address="]
     with (
         file.with_suffix(".log").open("wb") as log,

@@ -63,6 +63,9 @@ def holds(condition: str, answer: str | int) -> bool:
         ("[BODY].a != []", '{"a": [1]}', '{"a": []}'),
         ("[BODY]['a.b'] != 1", '{"a.b": 2}', '{"a.b": 1}'),
         ('[BODY].a["b.c"] == 1', '{"a": {"b.c": 1}}', '{"a": {"b": {"c": 1}}}'),
+        ("has([BODY].error) == false", '{"error": null}', '{"error": false}'),
+        ("has([BODY].leader) == true", '{"leader": 0}', '{"leader": null}'),
+        ("has([BODY].leader) == true", '{"leader": {}}', "{}"),
         ("has([BODY].errors) == false", "{}", '{"errors": []}'),
         ("len([BODY].a) > 0", '{"a": [""]}', '{"a": null}'),
     ],
@@ -205,7 +208,7 @@ def test_who_is_notified_and_when(tmp_path: Path) -> None:
     assert result.services["both"]["confirm"] == {"failures": 3, "recheck": "1m"}
     [name] = result.services["both"]["alert"]
     assert result.sections["escalation"][name] == [
-        {"notify": ["slack"]},
+        {"notify": ["slack", "telegram"]},
         {"after": "2m", "notify": ["pagerduty"]},
     ]
     assert result.sections["routes"] == [
@@ -287,3 +290,14 @@ def test_the_expiry_of_a_domain_becomes_one_service(tmp_path: Path) -> None:
     assert result.services["alone"] == {"domain": "example.org", "expect": ["domain.expires > 30d"]}
     assert result.services["shop"]["expect"] == ["status == 200"]
     assert not result.lost + result.skipped
+
+
+def test_the_dashboard_becomes_a_status_page(tmp_path: Path) -> None:
+    """Also within the values of a chart, but not if it had a login."""
+    endpoints = f"endpoints: [{{name: Shop, {WEB}}}, {{name: old, enabled: false, {WEB}}}]"
+    config = f"ui: {{header: Ours, link: 'https://a.test/', logo: a.png}}, {endpoints}"
+    result = imported(tmp_path, f"gatus: {{config: {{{config}}}}}")
+    page = {"title": "Ours", "website": "https://a.test/", "services": {"shop": "Shop"}}
+    assert result.sections["status_pages"] == {"main": page}
+    assert "`ui.logo`" in result.lost[0].text
+    assert "status_pages" not in imported(tmp_path, f"{{{config}, security: {{basic: x}}}}").sections

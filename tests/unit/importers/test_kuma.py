@@ -253,7 +253,8 @@ def test_notifications_become_usable_channels(tmp_path: Path, config: Any, count
         notification=[{"name": "ops", "config": json.dumps(config)}],
         monitor_notification=[{"monitor_id": 1, "notification_id": 1}],
     )
-    assert len(written["services"]["shop"].get("alert", [])) == count, report
+    urls = [written["notify"][name] for name in written["services"]["shop"]["alert"]]
+    assert [url.startswith("todo://") for url in urls] == ([False] * count or [True]), report
     assert ("not converted: 1 channel" in report) == (count == 0)
 
 

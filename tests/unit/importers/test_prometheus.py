@@ -15,11 +15,11 @@ from watchtower.config.loader import load
 from watchtower.core import matching
 from watchtower.core.alerting import routing
 from watchtower.core.alerts import Alert
-from watchtower.core.model import Level, Severity
+from watchtower.core.model import Level
+from watchtower.core.prometheus import alert_severity
 from watchtower.core.settings import Settings
 from watchtower.importers.prometheus import alertmanager, blackbox
-from watchtower.importers.prometheus.patterns import globs
-from watchtower.importers.result import CannotImport, Result
+from watchtower.importers.result import Result
 from watchtower.importers.validation import remove_invalid
 from watchtower.importers.writer import write
 
@@ -50,6 +50,7 @@ def probes(folder: Path, module: str, *targets: str) -> Result:
 def alerts(folder: Path, route: dict[str, Any], **rest: object) -> Result:
     """Import a tree of routes, with the receivers p to u."""
     receivers = [{"name": name, "email_configs": [{"to": f"{name}@mail.test"}]} for name in "pqrstu"]
+    receivers.append({"name": "null"})
     content = {"global": MAIL, "receivers": receivers, "route": {"receiver": "p", **route}, **rest}
     (folder / "alertmanager.yml").write_text(json.dumps(content))
     return alertmanager.convert([folder / "alertmanager.yml"])
@@ -63,13 +64,16 @@ def loaded(folder: Path, result: Result) -> Settings:
 
 def notified(settings: Settings, labels: dict[str, str], at_wall: float = 0) -> set[str]:
     """The channels of an alert; an empty label is a missing one."""
-    return set(routing.by_routes({key: one for key, one in labels.items() if one}, settings, at_wall).at_once)
+    sent = {key: one for key, one in labels.items() if one}
+    alert = Alert(labels=sent, starts_wall=0, ends_wall=1, received_wall=0)
+    facts = matching.facts("alert/a/1", Level.DOWN, alert_severity(alert), settings, alert)
+    return set(routing.by_routes(facts, settings, at_wall).at_once)
 
 
 @pytest.mark.parametrize(
     ("module", "keys"),
     [
-        ("http: {headers: {host: b.test}}", {"url": "http://b.test:81", "address": "a.test:81"}),
+        ("http: {headers: {host: b.test}}", {"url": "http://b.test", "address": "a.test:81"}),
         ("http: {no_follow_redirects: yes, body: '${X}'}", {"follow_redirects": False, "body": "${X}"}),
         (
             "http: {fail_if_matches_regexp: [it's a or b]}",
@@ -123,14 +127,6 @@ def test_a_service_without_its_file_is_a_comment(tmp_path: Path) -> None:
     assert "#   body: '${file:/nowhere/body}'" in write(result)
 
 
-def test_patterns_become_wildcards() -> None:
-    """A pattern without an exact equivalent is refused."""
-    assert globs(r"^(?:db[1-2]|webs?)\..*$") == ("db1.*", "db2.*", "web.*", "webs.*")
-    for pattern in (r"db\d+", "(?i)a", "[^a]", "a{2}", "(a", r"\*"):
-        with pytest.raises(CannotImport):
-            globs(pattern)
-
-
 @pytest.mark.parametrize(
     ("kind", "keys", "start"),
     [
@@ -155,6 +151,13 @@ def test_patterns_become_wildcards() -> None:
             {"routing_key": "a" * 32, "url": "https://events.eu.pagerduty.com/"},
             f"pagerduty://{'a' * 32}?region=eu",
         ),
+        (
+            "slack",
+            {"api_url": "https://a.test/hooks/key", "channel": "#ops"},
+            "mmosts://a.test/key?channel=ops",
+        ),
+        ("slack", {"api_url": "https://a.test/hooks/id/key"}, "rockets://a.test/?webhook=id%2Fkey"),
+        ("slack", {"api_url": "https://discord.com/api/webhooks/1/a-b/slack"}, "discord://1/a-b"),
         ("opsgenie", {"api_key": "key"}, "opsgenie://key/"),
         ("victorops", {"api_key": "key", "routing_key": "ops"}, "victorops://ops@key"),
         ("telegram", {"bot_token": "123:abc", "chat_id": -5}, "tgram://123:abc/-5/"),
@@ -181,7 +184,7 @@ def test_an_integration_becomes_a_channel(tmp_path: Path, kind: str, keys: objec
     result = alerts(tmp_path, {}, receivers=[{"name": "p", f"{kind}_configs": [keys]}])
     remove_invalid(result)
     assert [one for one in result.skipped if one.kind == "channel"] == []
-    assert result.channels["p"].startswith(start)
+    assert result.channel("p")["url"].startswith(start)
 
 
 def random_route(random: Random, depth: int) -> dict[str, Any]:
@@ -190,7 +193,7 @@ def random_route(random: Random, depth: int) -> dict[str, Any]:
     value = random.choice(("a.*", ".+", ".*", "a|b", "b|") if "~" in op else VALUES)
     return {
         "matchers": [f'{random.choice("xz")}{op}"{value}"'],
-        "receiver": random.choice(["", *"qrstu"]),
+        "receiver": random.choice(["", "null", *"qrstu"]),
         "continue": random.choice((True, False)),
         "routes": [random_route(random, depth - 1) for _ in range(random.randrange(3) if depth else 0)],
     }
@@ -215,7 +218,7 @@ def test_the_list_notifies_whom_the_tree_did(tmp_path: Path, seed: int) -> None:
     routes = [random_route(random, 2) for _ in range(3)]
     settings = loaded(tmp_path, alerts(tmp_path, {"routes": routes}))
     for x, z in product(VALUES, repeat=2):
-        assert notified(settings, {"x": x, "z": z}) == receivers_of(routes, "p", {"x": x, "z": z})
+        assert notified(settings, {"x": x, "z": z}) == receivers_of(routes, "p", {"x": x, "z": z}) - {"null"}
 
 
 def test_a_muted_route_keeps_its_alerts(tmp_path: Path) -> None:
@@ -230,29 +233,7 @@ def test_other_severities_keep_their_own_routes(tmp_path: Path) -> None:
     """`error` is critical here, but must not take the route of `critical`."""
     routes = [{"receiver": to, "match": {"severity": one}} for to, one in (("q", "critical"), ("r", "error"))]
     settings = loaded(tmp_path, alerts(tmp_path, {"routes": routes}))
-    alert = Alert(labels={"severity": "error"}, starts_wall=0, ends_wall=1, received_wall=0)
-    assert notified(
-        settings, matching.facts("alert/a/1", Level.DOWN, Severity.CRITICAL, settings, alert)
-    ) == {"r"}
-
-
-@pytest.mark.parametrize(
-    ("integrations", "channels"),
-    [
-        ({"sns_configs": [{}]}, {"p"}),
-        ({"discord_configs": [{"webhook_url": "https://discord.com/"}]}, {"p"}),
-        ({"email_configs": []}, set()),
-        ({}, set()),
-    ],
-)
-def test_alerts_of_a_lost_receiver_go_to_the_outer_one(
-    tmp_path: Path, integrations: dict[str, object], channels: set[str]
-) -> None:
-    """A receiver that was silent stays silent."""
-    receivers = [{"name": "p", "email_configs": [{"to": "p@mail.test"}]}, {"name": "q", **integrations}]
-    result = alerts(tmp_path, {"routes": [{"receiver": "q", "match": {"x": "a"}}]}, receivers=receivers)
-    assert notified(loaded(tmp_path, result), {"x": "a"}) == channels
-    assert len(result.lost) == len(channels)
+    assert [notified(settings, {"severity": one}) for one in ("error", "page", "")] == [{"r"}, {"p"}, {"p"}]
 
 
 def test_a_runaway_pattern_ends_its_job(tmp_path: Path) -> None:
@@ -262,3 +243,17 @@ def test_a_runaway_pattern_ends_its_job(tmp_path: Path) -> None:
     result = blackbox.convert([tmp_path])
     assert list(result.services) == ["b-test"]
     assert ["simplify its `regex`" in one.text for one in result.skipped] == [True]
+
+
+def test_a_release_of_the_exporter_with_a_probe(tmp_path: Path) -> None:
+    """The chart has a module and targets of its own, and a variable stays one."""
+    monitor = {"enabled": True, "targets": [{"name": "shop", "url": "https://shop.${DOMAIN}"}]}
+    values = {"config": {"modules": {"port": {"prober": "tcp"}}}, "serviceMonitor": monitor}
+    spec = {"module": "port", "targets": {"staticConfig": {"static": ["a.test:1"]}}, "sampleLimit": 1}
+    objects = [{"kind": "HelmRelease", "spec": {"values": values}}, {"kind": "Probe", "spec": spec}]
+    (tmp_path / "all.yaml").write_text("\n---\n".join(map(json.dumps, objects)))
+    result = blackbox.convert([tmp_path])
+    assert list(result.services) == ["shop-domain", "a-test-1"]
+    assert result.services["shop-domain"]["timeout"] == "5s"
+    assert "url: 'https://shop.${DOMAIN}'" in write(result)
+    assert ["`spec.sampleLimit`" in one.text for one in result.lost] == [True]

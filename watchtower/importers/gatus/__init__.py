@@ -16,16 +16,16 @@ from watchtower.core.values import read_timezone
 from watchtower.importers.foreign_yaml import items, mapping
 from watchtower.importers.gatus.alerts import Alerts
 from watchtower.importers.gatus.endpoints import Endpoint
-from watchtower.importers.gatus.source import MARKER, Section, Variables, read, shown
-from watchtower.importers.result import CannotImport, Result
-from watchtower.importers.text import duration
+from watchtower.importers.gatus.source import Section, read
+from watchtower.importers.result import TITLE_MAX, CannotImport, Result
+from watchtower.importers.text import duration, line
+from watchtower.importers.variables import MARKER, shown
 
 _MATCHED_MAX: Final = 20
 _DAYS: Final = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _SETTINGS: Final = {
     "storage": "each peer has its own storage; the history is not imported",
     "web": "set `http.listen`",
-    "ui": "see `status_pages`",
     "announcements": "post them on a status page",
     "security": "the pages are open to all until you set `http.tokens` and `http.anonymous_read: false`",
     "connectivity": "set `cluster.reference`",
@@ -37,15 +37,17 @@ _SETTINGS: Final = {
 
 def convert(paths: Sequence[Path]) -> Result:
     """The configuration in these files and folders. Raises CannotImport."""
-    return _Conversion(Section(read(paths))).run()
+    result = Result(source="Gatus")
+    return _Conversion(Section(read(paths, result)), result).run()
 
 
 class _Conversion:
-    def __init__(self, root: Section) -> None:
+    def __init__(self, root: Section, result: Result) -> None:
         self._root = root
-        self._result = Result(source="Gatus")
-        self._variables = Variables()
-        self._alerts = Alerts(root.take("alerting"), self._result, self._variables)
+        self._result = result
+        self._variables = result.variables
+        self._alerts = Alerts(root.take("alerting"), result)
+        self._rows: dict[str, str] = {}
         self._domains: set[str] = set()
         # Each of these has the services to which one entry applies.
         self._notes: dict[str, list[str]] = defaultdict(list)
@@ -78,6 +80,7 @@ class _Conversion:
             )
         self._window(root.take("maintenance"), "*")
         self._sections()
+        self._status_page()
         self._report()
         return self._result
 
@@ -104,6 +107,7 @@ class _Conversion:
         if self._result.channels and not is_routed:
             settings["alert"] = recipients
         keys = self._services(name, settings, endpoint, (recipients, repeat_s))
+        self._rows[keys[0]] = line(shown(name), TITLE_MAX)
         if is_routed:
             self._reminders[tuple(recipients), repeat_s] += keys
         for window, key in product(windows, keys):
@@ -167,6 +171,30 @@ class _Conversion:
             {key: self._variables.restore(one) for key, one in sections.items() if one}
         )
 
+    def _status_page(self) -> None:
+        if not (ui := Section(self._root.take("ui"), "ui.")).values:
+            return
+        self._rows = {
+            key: name for key, name in self._rows.items() if "enabled" not in self._result.services[key]
+        }
+        if self._root.values.get("security") or not self._rows:
+            why = (
+                "`security` protects the dashboard, and a status page is public"
+                if self._rows
+                else "it has no rows"
+            )
+            self._result.skip("status page", "ui", f"{why}; see `status_pages`")
+            return
+        title = ui.text("header") or ui.text("title") or ui.text("dashboard-heading") or "Health Dashboard"
+        page: dict[str, Any] = {"title": title if MARKER.search(title) else line(title, TITLE_MAX)}
+        if re.match(r"https?://", str(ui.values.get("link"))):
+            page["website"] = ui.text("link")
+        self._result.sections["status_pages"] = {
+            "main": self._variables.restore(page | {"services": self._rows})
+        }
+        missing = ["headings of groups", "response times", *(f"`{key}`" for key in ui.unread())]
+        self._result.lose("status page", "main", f"it is at /status/main; left out: {', '.join(missing)}")
+
     def _report(self) -> None:
         result, variables = self._result, self._variables
         if self._root.flag("metrics"):
@@ -180,12 +208,7 @@ class _Conversion:
                 )
         for note, services in self._notes.items():
             result.note(f"{listed(services, 10)}: {shown(note)}")
-        if variables.required:
-            result.note(f"set these environment variables: {', '.join(sorted(variables.required))}")
-        if variables.optional:
-            result.note(
-                f"these environment variables have a default: {', '.join(sorted(variables.optional))}"
-            )
+        result.note_variables()
         if variables.has_invalid:
             result.note(
                 "text like $1 or ${a.b} was removed from values: Gatus takes it for an unset variable"

@@ -6,13 +6,15 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from watchtower.importers.channel_urls import placeholder
 from watchtower.importers.foreign_yaml import items, mapping, string
 from watchtower.importers.gatus.endpoints import Endpoint
 from watchtower.importers.gatus.providers import Provider
-from watchtower.importers.gatus.source import Section, Variables, shown
+from watchtower.importers.gatus.source import Section
 from watchtower.importers.result import CannotImport, Result
 from watchtower.importers.text import duration
 from watchtower.importers.validation import channel_error
+from watchtower.importers.variables import shown
 
 _FAILURES: Final = 3
 _PROBES_MAX: Final = 100
@@ -30,10 +32,9 @@ class _Alert(Struct, frozen=True, kw_only=True):
 class Alerts:
     """The providers of a configuration, and the channels and escalations that were made of them."""
 
-    def __init__(self, providers: object, result: Result, variables: Variables) -> None:
+    def __init__(self, providers: object, result: Result) -> None:
         self._providers = {kind: mapping(one) for kind, one in mapping(providers).items()}
         self._result = result
-        self._variables = variables
         self._by_settings: dict[str, list[str]] = {}
         self._by_url: dict[str, str] = {}
         for kind, provider in self._providers.items():
@@ -65,11 +66,10 @@ class Alerts:
             return None
         channels = self._channels(kind, group, mapping(source.take("provider-override")))
         if not channels:
-            why = "was not converted" if kind in self._providers else "is not configured"
-            endpoint.lost.append(f"its alert of type {kind}: the provider {why}")
+            endpoint.lost.append(f"its alert of type {kind}: the provider is not configured")
         if not source.flag("send-on-resolved") and channels:
             endpoint.notes.append(
-                "the end of an outage is now notified too, unless you set `alerting.resolved: false`"
+                "the end of an outage is now notified too, unless its channel gets `resolved: false`"
             )
         if source.text("description"):
             endpoint.notes.append(
@@ -106,17 +106,17 @@ class Alerts:
             urls = provider.urls(kind)
         except CannotImport as error:
             self._result.skip("channel", name, str(error))
-            return []
+            return [self._result.add_channel(name, placeholder(kind))]
         for what in [*provider.lost, *(f"`{key}` is left out" for key in source.unread())]:
             self._result.lose("channel", name, shown(what))
         for url in urls:
-            written = self._variables.restore(url)
-            # Checked now, because thresholds and escalations depend on which channels there are.
+            written = self._result.variables.restore(url)
             if reason := channel_error("channel", written):
                 self._result.skip("channel", name, reason)
-            elif url not in self._by_url:
+                written = placeholder(kind)
+            if url not in self._by_url:
                 self._by_url[url] = self._result.add_channel(name, written)
-        return [self._by_url[url] for url in urls if url in self._by_url]
+        return [self._by_url[url] for url in urls]
 
     def _recipients(self, alerts: list[_Alert], endpoint: Endpoint) -> list[str]:
         """The channels, or an escalation if their thresholds differ."""

@@ -8,9 +8,9 @@ from typing import Final
 
 from watchtower.config.conditions import parse_condition
 from watchtower.core.keys import InvalidValue
-from watchtower.importers.gatus.source import MARKER
 from watchtower.importers.result import CannotImport
 from watchtower.importers.text import duration, go_duration
+from watchtower.importers.variables import MARKER
 
 _MIRRORED: Final = {"==": "==", "!=": "!=", "<=": ">=", ">=": "<=", ">": "<", "<": ">"}
 """In the order in which Gatus looks for them."""
@@ -73,7 +73,7 @@ def status_lines(conditions: Sequence[str], kind: str) -> list[str]:
 
 def _lines(field: str, function: str, op: str, value: str) -> list[str]:
     if function == "has":
-        lines = ["not " * (not _is_true(op, value)) + f"{field} exists"]
+        lines = _has(field, is_wanted=_is_true(op, value))
     elif function == "len":
         lines = _length(field, op, value)
     elif field in ("time", "cert.expires", "domain.expires"):
@@ -91,6 +91,17 @@ def _lines(field: str, function: str, op: str, value: str) -> list[str]:
     else:
         lines = [f"{'json' if field in ('body', 'message') else field} {op} {_value(value)}"]
     return lines
+
+
+def _has(field: str, *, is_wanted: bool) -> list[str]:
+    """To Gatus a JSON null is absent."""
+    if not field.startswith("json"):
+        return ["not " * (not is_wanted) + f"{field} exists"]
+    return (
+        [f"{field} exists", f"not {field} == null"]
+        if is_wanted
+        else [f"not {field} exists or {field} == null"]
+    )
 
 
 def _parts(condition: str) -> tuple[re.Match[str], str, str]:

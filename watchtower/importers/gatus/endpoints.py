@@ -8,9 +8,11 @@ from typing import Any, Final
 
 from watchtower.importers.foreign_yaml import mapping
 from watchtower.importers.gatus.conditions import Inverted, status_lines, translate
-from watchtower.importers.gatus.source import MARKER, Section
+from watchtower.importers.gatus.source import Section
+from watchtower.importers.http_differences import REDIRECTS
 from watchtower.importers.result import CannotImport
 from watchtower.importers.text import duration
+from watchtower.importers.variables import MARKER
 from watchtower.probes.kinds.domain import registered_domain
 
 _KINDS: Final = {"https": "http", "wss": "ws", "grpcs": "grpc", "starttls": "smtp"} | {
@@ -167,8 +169,7 @@ class Endpoint:
             self.settings["auth"] = {"oauth2": login}
 
     def _connection(self) -> None:
-        if self._client.flag("ignore-redirect"):
-            self.settings["follow_redirects"] = False
+        self.settings["follow_redirects"] = not self._client.flag("ignore-redirect") and REDIRECTS
         if proxy := self._client.text("proxy-url"):
             self.settings["proxy"] = proxy
             return

@@ -7,15 +7,17 @@ from collections.abc import Callable
 from typing import Final
 from urllib.parse import quote
 
+from watchtower.config.urls import webhook_url
 from watchtower.importers.channel_urls import (
     NTFY_PRIORITIES,
     PUSHOVER_PRIORITIES,
     mail_url,
-    webhook_url,
+    slack_compatible,
     with_options,
 )
-from watchtower.importers.gatus.source import MARKER, Section, marker
+from watchtower.importers.gatus.source import Section
 from watchtower.importers.result import CannotImport
+from watchtower.importers.variables import MARKER, marker
 
 _SLACK: Final = "https://hooks.slack.com/services/"
 _WITHOUT_TLS: Final = ("gotify:", "json:", "mailto:", "matrix:", "mmost:", "ntfy:", "signal:")
@@ -54,7 +56,9 @@ class Provider:
             "zapier": lambda: self._json("webhook-url", {}),
         }
         if kind not in builders:
-            raise CannotImport("this provider is not converted; add a channel for it to `notify:`")
+            raise CannotImport(
+                "this provider is not converted; find its URL at https://appriseit.com/services/"
+            )
         try:
             built = builders[kind]()
         except ValueError:
@@ -97,6 +101,8 @@ class Provider:
     def _slack(self, url: str) -> str:
         if MARKER.match(url):
             return url
+        if other := slack_compatible(url):
+            return other
         if not url.startswith(_SLACK):
             raise CannotImport("its webhook is not one of hooks.slack.com/services")
         sample = "T00000000/B00000000/" + "X" * 24

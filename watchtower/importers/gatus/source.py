@@ -1,8 +1,4 @@
-"""Reads a configuration as Gatus does: merged files and environment variables.
-
-Gatus replaces variables before it parses the YAML. Here each becomes a marker of letters and digits, which
-survives YAML, URL escaping and regular expressions, and becomes `${VAR}` in the result.
-"""
+"""Reads a configuration as Gatus does: merged files and environment variables."""
 
 from __future__ import annotations
 
@@ -11,14 +7,14 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from watchtower.importers.foreign_yaml import SUFFIXES, documents, flag, items, mapping, string
-from watchtower.importers.result import CannotImport, check_monitor_count
-from watchtower.importers.text import Expanded, escape, go_duration
+from watchtower.importers.foreign_yaml import SUFFIXES, flag, items, mapping, string
+from watchtower.importers.kubernetes import Found, Search
+from watchtower.importers.result import CannotImport, Result, check_monitor_count
+from watchtower.importers.text import go_duration
+from watchtower.importers.variables import marker
 
-FILES_MAX: Final = 10_000
-MARKER: Final = re.compile(r"gatusvar((?:[0-9a-f]{2})*)x")
 _REFERENCE: Final = re.compile(r"\$\$|\$\{([^}\n]{0,500})\}|\$([A-Za-z_]\w*|[*#@!?0-9-])", re.ASCII)
-_VARIABLE: Final = re.compile(r"([A-Za-z_]\w*)(:-[^{}]*)?", re.ASCII)
+_SECTIONS: Final = ("alerting", "ui", "maintenance", "security", "storage", "web", "connectivity")
 
 
 class Section:
@@ -92,74 +88,37 @@ class Section:
             yield from child.unread()
 
 
-class Variables:
-    """Turns markers into `${VAR}`, and collects what the user must know about them."""
-
-    def __init__(self) -> None:
-        self.required: set[str] = set()
-        self.optional: set[str] = set()
-        self.has_invalid = False
-
-    def restore(self, value: Any) -> Any:
-        """`value` with the markers in all of its texts replaced."""
-        if isinstance(value, dict):
-            return {shown(key): self.restore(item) for key, item in value.items()}
-        if isinstance(value, list):
-            return [self.restore(item) for item in value]
-        if not isinstance(value, str) or not MARKER.search(value):
-            return value
-        text, *rest = MARKER.split(value)
-        done = ""
-        for code, after in zip(rest[::2], rest[1::2], strict=True):
-            if match := _VARIABLE.fullmatch(_decoded(code)):
-                (self.optional if match[2] else self.required).add(match[1])
-                # A `$` right before the variable would escape it.
-                done += re.sub(r"\$+\Z", r"${WATCHTOWER_UNSET:-\g<0>}", escape(text)) + f"${{{match[0]}}}"
-                text = ""
-            else:
-                self.has_invalid = True
-            text += after
-        return Expanded(done + escape(text)) if done else text
-
-
-def marker(reference: str) -> str:
-    """What stands for `${reference}` until the result is written."""
-    return f"gatusvar{reference.encode().hex()}x"
-
-
-def shown(text: str) -> str:
-    """`text` with its variables as `$NAME`, for people to read."""
-    return MARKER.sub(lambda match: "$" + _decoded(match[1]).partition(":")[0], text)
-
-
-def read(paths: Sequence[Path]) -> dict[str, Any]:
+def read(paths: Sequence[Path], result: Result) -> dict[str, Any]:
     """All files and folders as one configuration: lists are joined, mappings merged."""
-    # A mounted ConfigMap has each file twice, once as a link.
-    files = {file.resolve(): file for path in paths for file in _files(path)}
-    if len(files) > FILES_MAX:
-        raise CannotImport(f"more than {FILES_MAX} files")
     merged: dict[str, Any] = {}
-    for file in files.values():
-        for document in documents(file, _marked):
-            _merge(merged, _configuration(document), file)
+    for found in Search(_is_configuration, _marked, result).run(paths):
+        _merge(merged, found.content, found.path)
         lists = (merged.get(key) for key in ("endpoints", "external-endpoints", "services"))
         check_monitor_count(sum(len(one) for one in lists if isinstance(one, list)))
     return merged
 
 
-def _configuration(document: dict[str, Any]) -> dict[str, Any]:
-    """The Helm chart has it below `config`; other Kubernetes objects have none."""
-    if "apiVersion" in document:
-        return mapping(mapping(mapping(document.get("spec")).get("values")).get("config"))
-    if "endpoints" not in document and isinstance(document.get("config"), dict):
-        return mapping(document["config"])
-    return document
+def _is_configuration(found: Found) -> bool:
+    """A configuration may be split, so a file without endpoints counts too, unless it is a wrapper."""
+    content = found.content
+    if found.keys and not found.keys[-1].endswith((*SUFFIXES, "config")):
+        return False
+    if any(
+        isinstance(content.get(key), list)
+        for key in ("endpoints", "external-endpoints", "suites", "services")
+    ):
+        return True
+    if "apiVersion" in content or (
+        _has_config(content) and not content.keys() & {"alerting", "maintenance", "ui"}
+    ):
+        return False
+    return not found.keys or any(key in content for key in _SECTIONS)
 
 
-def _files(path: Path) -> list[Path]:
-    if not path.is_dir():
-        return [path]
-    return sorted(file for file in path.rglob("*") if file.suffix in SUFFIXES and file.is_file())
+def _has_config(value: object) -> bool:
+    return isinstance(value, dict) and any(
+        key.endswith((*SUFFIXES, "config")) or _has_config(inner) for key, inner in value.items()
+    )
 
 
 def _merge(into: dict[str, Any], other: dict[str, Any], file: Path) -> None:
@@ -176,8 +135,9 @@ def _merge(into: dict[str, Any], other: dict[str, Any], file: Path) -> None:
 
 
 def _marked(text: str) -> str:
-    return _REFERENCE.sub(lambda match: "$" if match[0] == "$$" else marker(match[1] or match[2] or ""), text)
+    def replaced(found: re.Match[str]) -> str:
+        reference = found[1] or found[2] or ""
+        # Gatus reads no files this way.
+        return "$" if found[0] == "$$" else marker("" if reference.startswith("file:") else reference)
 
-
-def _decoded(code: str) -> str:
-    return bytes.fromhex(code).decode(errors="replace")
+    return _REFERENCE.sub(replaced, text)

@@ -8,11 +8,12 @@ from email.utils import getaddresses
 from typing import Final
 from urllib.parse import parse_qsl, quote, urlsplit
 
+from watchtower.config.urls import webhook_url
 from watchtower.importers.channel_urls import (
     NTFY_PRIORITIES,
     PUSHOVER_PRIORITIES,
     mail_url,
-    webhook_url,
+    placeholder,
     with_options,
 )
 from watchtower.importers.kuma.database import Database, Row, converting
@@ -34,6 +35,8 @@ def add_channels(database: Database, result: Result) -> dict[int, list[str]]:
             if ignored := [key for key, value in config.items() if value and _WORDING.search(key)]:
                 lost.append(f"left out: {', '.join(ignored)}")
             names[row["id"]] = [result.add_channel(name, url) for url in urls]
+        if row["id"] not in names:
+            names[row["id"]] = [result.add_channel(name, placeholder(name))]
     return names
 
 

@@ -15,16 +15,18 @@ from typing import Any, Final
 
 from watchtower.core.matching import BUILT_IN
 from watchtower.core.model import Severity
-from watchtower.importers.foreign_yaml import SUFFIXES, documents, lists
+from watchtower.importers.foreign_yaml import documents, lists
+from watchtower.importers.kubernetes import Search
 from watchtower.importers.prometheus.modules import convert_module
+from watchtower.importers.prometheus.probe_objects import is_wanted, plain
 from watchtower.importers.prometheus.relabeling import relabel
 from watchtower.importers.prometheus.section import Section
 from watchtower.importers.result import MONITORS_MAX, CannotImport, Result, check_monitor_count
 from watchtower.importers.text import Expanded, duration, host_port, slug
+from watchtower.importers.variables import marked, shown
 from watchtower.probes.probe import ConditionTimeoutError
 
 _INTERVAL_S: Final = 60.0
-_OPERATOR_INTERVAL: Final = "30s"
 _TIMEOUT_S: Final = 10.0
 _USAGE: Final = "name both files, as in `watchtower import prometheus blackbox.yml prometheus.yml`"
 
@@ -40,7 +42,9 @@ class _Monitor:
 def convert(paths: Sequence[Path]) -> Result:
     """Convert files of modules and of targets, or folders of them, in any order."""
     result = Result("Prometheus")
-    files = [(path, Section(one)) for path in _files(paths) for one in documents(path, _prepared)]
+    files = [
+        (one.path, Section(plain(one, result))) for one in Search(is_wanted, _prepared, result).run(paths)
+    ]
     modules: dict[str, object] = {}
     defaults = Section({})
     for _, file in files:
@@ -56,20 +60,17 @@ def convert(paths: Sequence[Path]) -> Result:
     for job, targets in _probing_jobs(jobs, defaults, result):
         try:
             monitors += _monitors(job, targets, modules, result)
+            if unread := ", ".join(key for key in job.unread() if not key.endswith("_sd_configs`")):
+                result.lose("job", job.text("job_name"), f"no equivalent of {unread}")
         except CannotImport as error:
             result.skip("job", job.text("job_name"), str(error))
     _add(monitors, result)
     if unused := sorted(modules.keys() - {monitor.module for monitor in monitors}):
         result.note(f"Modules without a service: {', '.join(unused)}.")
     result.note("Alerting rules are not read: every failure alerts. For channels see `import alertmanager`.")
+    result.note("Whichever IP version answers is used, unless a module has `ip_protocol_fallback: false`.")
+    result.note_variables()
     return result
-
-
-def _files(paths: Sequence[Path]) -> Iterator[Path]:
-    for path in paths:
-        yield from (
-            sorted(one for one in path.glob("*") if one.suffix in SUFFIXES) if path.is_dir() else [path]
-        )
 
 
 def _prepared(text: str) -> str:
@@ -81,18 +82,10 @@ def _prepared(text: str) -> str:
 
     text = re.sub(r"(?m)^( *- +)(\[[0-9a-fA-F:.]+\]:\d+)(?!\S)", r'\1"\2"', text)
     binary = r"(?:[a-z0-9+/]{4})*(?:[a-z0-9+/]{4}|[a-z0-9+/]{3}=|[a-z0-9+/]{2}==)"
-    return re.sub(rf"""(?ai)(?<=: )!!binary +(?:[|>]-?\s+)?["']?({binary})["']?""", spelled, text)
+    return re.sub(rf"""(?ai)(?<=: )!!binary +(?:[|>]-?\s+)?["']?({binary})["']?""", spelled, marked(text))
 
 
 def _jobs(path: Path, file: Section, result: Result) -> Iterator[Section]:
-    if file.text("kind") == "Probe":
-        yield _operator_job(file)
-        return
-    if not file.content.keys() & {"modules", "scrape_configs", "scrape_config_files", "global"}:
-        result.skip(
-            "file", str(path), "a document in it has neither modules nor scrape jobs, and is no Probe"
-        )
-        return
     yield from file.sections("scrape_configs")
     for other in _named_files(file.texts("scrape_config_files"), path.parent, result):
         for document in documents(other, _prepared):
@@ -100,25 +93,6 @@ def _jobs(path: Path, file: Section, result: Result) -> Iterator[Section]:
     file.section("global").ignore("scrape_interval", "scrape_timeout")
     if unread := ", ".join(file.unread()):
         result.note(f"Settings of Prometheus itself are not converted: {unread}.")
-
-
-def _operator_job(probe: Section) -> Section:
-    """The scrape job that the Prometheus operator makes of a Probe."""
-    spec = probe.section("spec")
-    static = spec.section("targets").section("staticConfig")
-    params = {one.text("name"): one.texts("values") for one in spec.sections("params")}
-    first = {"source_labels": ["__address__"], "target_label": "__param_target"}
-    job = {
-        "job_name": spec.text("jobName") or probe.section("metadata").text("name"),
-        "metrics_path": spec.section("prober").text("path", "/probe"),
-        "scrape_interval": spec.text("interval", _OPERATOR_INTERVAL),
-        "scrape_timeout": spec.text("scrapeTimeout"),
-        "params": params | ({"module": spec.text("module")} if spec.text("module") else {}),
-        "static_configs": [{"targets": static.texts("static"), "labels": static.pairs("labels")}],
-        "relabel_configs": [first, *static.entries("relabelingConfigs")],
-    }
-    is_discovered = "ingress" in spec.section("targets").content
-    return Section(job | ({"kubernetes_sd_configs": "ingress"} if is_discovered else {}))
 
 
 def _named_files(patterns: list[str], folder: Path, result: Result) -> Iterator[Path]:
@@ -210,7 +184,7 @@ def _monitors(
 
 def _shown(target: str) -> str:
     """Without the login and the query, which may be secret."""
-    address, _, query = target.partition("?")
+    address, _, query = shown(target).partition("?")
     if "@" in query and re.search(r"@|:(?!//|\d+/)", address):
         address += "@***"  # the ? may be part of a password
     return re.sub(r"(?s)^(\w+://)?.*@", r"\1", address)
@@ -250,9 +224,9 @@ def _monitor(labels: dict[str, str], modules: dict[str, object]) -> _Monitor:
 def _stem(monitor: _Monitor) -> tuple[str, str]:
     """What is probed, and how."""
     if "dns" in monitor.keys:
-        return slug(f"dns {monitor.keys['dns']}"), f"{monitor.keys['type']} {monitor.name}"
+        return slug(f"dns {shown(monitor.keys['dns'])}"), f"{monitor.keys['type']} {monitor.name}"
     scheme, _, rest = _shown(monitor.keys["url"]).partition("://")
-    return slug(rest), scheme
+    return slug(rest or scheme), scheme
 
 
 def _missing_files(value: object) -> list[str]:
@@ -267,7 +241,9 @@ def _add(monitors: list[_Monitor], result: Result) -> None:
     for monitor in monitors:
         stem, kind = _stem(monitor)
         name = stem if stems[stem] == 1 else slug(f"{stem} {kind}")
-        key = result.add_service(name, monitor.keys, comment=f"{monitor.module}: {monitor.name}")
+        key = result.add_service(
+            name, result.variables.restore(monitor.keys), comment=f"{monitor.module}: {monitor.name}"
+        )
         if monitor.lost:
             result.lose("monitor", key, "; ".join(dict.fromkeys(monitor.lost)))
     for key, service in list(result.services.items()):

@@ -8,10 +8,12 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 from urllib.parse import urlsplit
 
+from watchtower.importers.http_differences import REDIRECTS
 from watchtower.importers.prometheus.patterns import python_pattern
-from watchtower.importers.prometheus.section import Section, authorization, from_file
+from watchtower.importers.prometheus.section import Section, authorization, header_values
 from watchtower.importers.result import CannotImport
-from watchtower.importers.text import Expanded, host_port, operand
+from watchtower.importers.text import operand
+from watchtower.importers.variables import MARKER
 
 _STARTTLS: Final = {
     r"^STARTTLS": "smtp",
@@ -63,6 +65,8 @@ def convert_module(module: Section, target: str, hostname: str) -> Probe:
 def _matches(name: str, pattern: str) -> str:
     """A condition. What its syntax would read as a quote, an `or` or padding is written as an escape."""
     pattern = python_pattern(pattern) or "^"
+    if re.search(r"\\[dDwWbBsS]", pattern) and (pattern.isascii() or "(?i" not in pattern):
+        pattern = f"(?a){pattern}"  # In Go these classes have only ASCII.
     if re.fullmatch(r"[^'\",/&|]*", pattern) and not re.search(r"(?i)^\s|\s$|\s(or|and)\b", pattern):
         return f"{name} ~ {pattern}"
     quoted = re.sub(r"\\.|'", lambda found: r"\x27" if found[0][-1] == "'" else found[0], pattern)
@@ -88,12 +92,8 @@ def _tls(probe: Probe, client: Section) -> Section:
 def _headers(probe: Probe, options: Section, client: Section) -> dict[str, str]:
     headers = {}
     for given in (options.section("headers"), client.section("http_headers")):
-        for name, value in given.content.items():
-            if isinstance(value, dict):
-                sources = given.section(name)
-                values = [*sources.texts("values", "secrets"), *map(from_file, sources.texts("files"))]
-            else:
-                values = given.texts(name)
+        for name in given.content:
+            values = header_values(given, name)
             if values:
                 headers[name] = values[0]
             if values[1:]:
@@ -104,19 +104,16 @@ def _headers(probe: Probe, options: Section, client: Section) -> dict[str, str]:
 
 
 def _http(probe: Probe, http: Section) -> None:
-    url = probe.target if re.match(r"(?i)https?://", probe.target) else f"http://{probe.target}"
+    if is_variable := MARKER.fullmatch(probe.target):
+        probe.lost.append(f"{probe.target} must begin with http:// or https://")
+    url = (
+        probe.target if is_variable or re.match(r"(?i)https?://", probe.target) else f"http://{probe.target}"
+    )
     if http.flag("enable_http3"):
         url = re.sub(r"(?i)^http:", "https:", url)  # as the exporter does
     probe.keys["url"] = url
-    headers, parts = _headers(probe, http, http), urlsplit(url)
-    hosts = [headers.pop(name) for name in list(headers) if name.lower() == "host"]
-    host = urlsplit("//" + (probe.hostname or "".join(hosts[:1]))).hostname
-    if host and host != parts.hostname:
-        login, at, address = parts.netloc.rpartition("@")
-        netloc = login + at + (host_port(host, parts.port) if parts.port else host)
-        probe.keys.update(url=parts._replace(netloc=netloc).geturl(), address=address)
-    if _tls(probe, http).text("server_name") not in {"", host or parts.hostname}:
-        probe.lost.append("the certificate must be valid for the host of the URL, not for `server_name`")
+    headers = _headers(probe, http, http)
+    _host(probe, http, headers)
     method = http.text("method").upper()
     probe.keys.update(
         method=None if method in {"", "GET"} else method,
@@ -126,8 +123,7 @@ def _http(probe: Probe, http: Section) -> None:
         auth=_login(probe, http),
     )
     is_followed = http.flag("follow_redirects", default=True)
-    if http.flag("no_follow_redirects") or not is_followed:
-        probe.keys["follow_redirects"] = False
+    probe.keys["follow_redirects"] = not http.flag("no_follow_redirects") and is_followed and REDIRECTS
     http.ignore("skip_resolve_phase_with_proxy", "enable_http2")
     if http.text("compression") not in {"", "identity", "gzip", "deflate"}:
         probe.lost.append("only gzip and deflate are decompressed")
@@ -139,6 +135,22 @@ def _http(probe: Probe, http: Section) -> None:
     elif versions and "HTTP/1.1" not in versions:
         probe.lost.append("`valid_http_versions` is not checked")
     _http_conditions(probe, http)
+
+
+def _host(probe: Probe, http: Section, headers: dict[str, str]) -> None:
+    """The header Host becomes the host of the URL, with or without a port as it is written."""
+    parts = urlsplit(probe.keys["url"])
+    hosts = [headers.pop(name) for name in list(headers) if name.lower() == "host"]
+    named = probe.hostname or "".join(hosts[:1])
+    host, (login, at, address) = urlsplit(f"//{named}").hostname, parts.netloc.rpartition("@")
+    if named and http.text("proxy_url"):
+        headers["Host"] = named
+    elif named and named != address:
+        if not parts.port and urlsplit(f"//{named}").port:
+            address += ":443" if parts.scheme == "https" else ":80"
+        probe.keys.update(url=parts._replace(netloc=login + at + named).geturl(), address=address)
+    if _tls(probe, http).text("server_name") not in {"", host or parts.hostname}:
+        probe.lost.append("the certificate must be valid for the host of the URL, not for `server_name`")
 
 
 def _login(probe: Probe, http: Section) -> dict[str, Any] | None:
@@ -158,10 +170,9 @@ def _login(probe: Probe, http: Section) -> dict[str, Any] | None:
 def _http_conditions(probe: Probe, http: Section) -> None:
     codes, expect = http.texts("valid_status_codes") or ["2xx"], probe.expect
     expect.append(f"status {'in' if codes[1:] else '=='} {' '.join(codes)}")
-    unwanted = http.texts("fail_if_body_matches_regexp", "fail_if_matches_regexp")
-    wanted = http.texts("fail_if_body_not_matches_regexp", "fail_if_not_matches_regexp")
-    expect += [_matches("not body", pattern) for pattern in unwanted]
-    expect += [_matches("body", pattern) for pattern in wanted]
+    if probe.keys["follow_redirects"] and any(code.startswith("30") for code in codes):
+        probe.lost.append(f"more than {REDIRECTS} redirects are a failure, even with a valid status")
+    _body_conditions(probe, http)
     for rule in http.sections("fail_if_header_matches"):
         name, pattern = f"header.{rule.text('header').lower()}", rule.text("regexp")
         if not rule.flag("allow_missing"):
@@ -178,10 +189,19 @@ def _http_conditions(probe: Probe, http: Section) -> None:
             expect.append("cert.issuer exists")
         if probe.keys.get("follow_redirects", True):
             probe.lost.append("`fail_if_not_ssl`: a redirect from https to http is not a failure")
+
+
+def _body_conditions(probe: Probe, http: Section) -> None:
+    unwanted = http.texts("fail_if_body_matches_regexp", "fail_if_matches_regexp")
+    wanted = http.texts("fail_if_body_not_matches_regexp", "fail_if_not_matches_regexp")
+    probe.expect += [_matches("not body", pattern) for pattern in unwanted]
+    probe.expect += [_matches("body", pattern) for pattern in wanted]
+    if any(re.search(r"(?<!\\)\$|\\z", one) and not one.startswith("(?m)") for one in (*unwanted, *wanted)):
+        probe.lost.append("`$` also matches before line breaks at the end of the body")
     if expression := http.text("fail_if_body_json_not_matches_cel"):
         terms = [_cel_term(term.strip()) for term in expression.split("&&")]
         if all(terms):
-            expect += terms
+            probe.expect += terms
         else:
             probe.lost.append("the CEL expression is not checked: it is more than comparisons with `&&`")
 
@@ -232,6 +252,8 @@ def _exchange(probe: Probe, steps: list[Section], name: str) -> list[str]:
         if pattern:
             if step.text("send") or step.flag("starttls") or steps[position + 1 :]:
                 probe.lost.append("`query_response` ends after the first answer")
+            if name == "banner" and re.search(r"\(\?\w*s|\\[sDWnrAz]|\[\^|\^\$", pattern):
+                probe.lost.append("`expect` is matched against the whole answer, not against each line")
             if name == "banner" and re.search(r"\^|\$", pattern):
                 # The exporter matches each line, without its line break.
                 pattern = "(?m)" + re.sub(r"(?<!\\)\$$", r"\\r?$", python_pattern(pattern))
@@ -304,8 +326,8 @@ def _websocket(probe: Probe, websocket: Section) -> None:
     headers, basic = _headers(probe, websocket, client), client.section("basic_auth")
     if basic.content:
         login = (basic.secret("username"), basic.secret("password"))
-        if any(isinstance(part, Expanded) for part in login):
-            raise CannotImport("its login is in a file; write it into the URL with `${file:...}`")
+        if any(MARKER.search(part) for part in login):
+            raise CannotImport("its login is in a file or variable; write it into the URL with `${...}`")
         headers["Authorization"] = "Basic " + b64encode(":".join(login).encode()).decode()
     if probe.target.startswith("wss:"):
         _tls(probe, client)

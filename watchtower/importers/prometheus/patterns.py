@@ -1,14 +1,10 @@
-"""Go's regular expressions as those of Python, and as the wildcards of routes."""
+"""Go's regular expressions as those of Python."""
 
 from __future__ import annotations
 
 import re
 from typing import Final
 
-from watchtower.core.globs import NoGlobsError, globs_of
-from watchtower.importers.result import CannotImport
-
-_GLOBS_MAX: Final = 1000
 _CLASSES: Final = {
     "[:alnum:]": "0-9A-Za-z",
     "[:alpha:]": "A-Za-z",
@@ -21,7 +17,6 @@ _CLASSES: Final = {
     "[:xdigit:]": "0-9A-Fa-f",
 }
 _SPELLINGS: Final = {**_CLASSES, r"\z": r"\Z", "(?<": "(?P<", "\t": r"\t", "\n": r"\n", "\r": r"\r"}
-_NO_GLOB: Final = "its regular expression cannot be written with `*` and `?`"
 
 
 def python_pattern(pattern: str) -> str:
@@ -32,11 +27,3 @@ def python_pattern(pattern: str) -> str:
 
     pattern = re.sub(r"^\^(\(\?[ims]+\))", r"\1^", re.sub(r"^\^\+", "^", pattern))
     return re.sub(r"\\Q(.*?)(?:\\E|$)|\\.|\[:\w+:\]|\(\?<|[\t\n\r]", spelled, pattern)
-
-
-def globs(pattern: str) -> tuple[str, ...]:
-    """Wildcards that together match the same whole texts as `pattern`."""
-    try:
-        return globs_of(pattern, _GLOBS_MAX)
-    except NoGlobsError:
-        raise CannotImport(_NO_GLOB) from None

@@ -6,24 +6,33 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from email.utils import getaddresses
-from typing import Final
+from typing import Any, Final
 from urllib.parse import quote, urlsplit
 
+from watchtower.config.urls import webhook_url
 from watchtower.importers.channel_urls import (
     mail_url,
-    webhook_url,
+    placeholder,
+    slack_compatible,
     with_options,
 )
-from watchtower.importers.prometheus.section import Section, authorization, joined
+from watchtower.importers.prometheus.section import Section, authorization, header_values, time_within
 from watchtower.importers.result import CannotImport, Result
-from watchtower.importers.text import Expanded, slug
+from watchtower.importers.text import slug, user_info
 from watchtower.importers.validation import channel_error
+from watchtower.importers.variables import MARKER, marker, shown
+
+_WITHOUT_ENDS: Final = ("email", "slack", "wechat", "rocketchat")
+"""The integrations for which `send_resolved` is off by default."""
 
 
 @dataclass
 class _Integration:
     own: Section
     shared: Section
+    receiver: str
+    keys: dict[str, Any] = field(default_factory=dict)
+    """Those of the channel, beside its URL."""
     lost: list[str] = field(default_factory=list)
 
     def get(self, key: str, global_key: str = "") -> str:
@@ -40,86 +49,112 @@ class _Integration:
 
     def token(self, value: str) -> str:
         """A part of a URL. A placeholder like `<team-key>` becomes a variable."""
-        if not re.fullmatch(r"<[\w -]+>|\$\{[A-Z_][A-Z0-9_]*\}|\$[A-Z_][A-Z0-9_]*", value):
+        if not re.fullmatch(r"<[A-Za-z][\w -]*>", value):
             return _quoted(value, ":")
         variable = slug(value).upper().replace("-", "_")
         self.lost.append(f"its key is a placeholder: nothing is delivered until {variable} is set")
-        return Expanded(f"${{{variable}:-{slug(value).replace('-', ''):0>32}}}")
+        return marker(f"{variable}:-{slug(value).replace('-', ''):0>32}")
 
     def client(self) -> Section:
         return (self.own if "http_config" in self.own.content else self.shared).section("http_config")
 
 
-def add_receiver(receiver: Section, shared: Section, result: Result) -> tuple[str, ...] | None:
-    """Add a channel for each integration and recipient, and return their keys. `shared` is `global`.
+class Receivers:
+    """Makes the channels. Receivers share those that are equal. `shared` is the section `global`."""
 
-    None if it has integrations and none of them is converted, unlike a receiver that is meant to be silent.
-    """
-    name, keys = receiver.text("name"), list[str]()
-    kinds = [key.removesuffix("_configs") for key in receiver.content if key.endswith("_configs")]
-    for kind in kinds:
-        for own in receiver.sections(f"{kind}_configs"):
-            one = _Integration(own, shared)
-            try:
-                urls = _KINDS.get(kind, _unknown)(one)
-            except (CannotImport, ValueError) as error:
-                reason = str(error) if isinstance(error, CannotImport) else "its address is not valid"
-                result.skip("channel", f"{name} ({kind})", reason)
-                continue
-            if not own.flag("send_resolved", default=kind not in {"email", "slack"}):
-                result.note(
-                    "Ends are sent to every channel, whatever `send_resolved` was: see `alerting.resolved`."
-                )
-            if unread := ", ".join(own.unread()):
-                one.lost.append(f"not carried over: {unread}")
-            for url in urls:
-                if reason := channel_error("imported", url):
-                    result.skip("channel", f"{name} ({kind})", reason)
-                    continue
-                keys.append(result.add_channel(f"{name}-{kind}" if kinds[1:] else name, url))
-                if one.lost:
-                    result.lose("channel", keys[-1], "; ".join(one.lost))
-    if not keys and any(receiver.entries(f"{kind}_configs") for kind in kinds):
-        return None
-    return tuple(keys)
+    def __init__(self, shared: Section, result: Result) -> None:
+        self._shared = shared
+        self._result = result
+        self._known: dict[str, str] = {}
+
+    def add(self, receiver: Section) -> tuple[str, ...]:
+        """Add a channel for each integration and recipient, and return their keys."""
+        name, keys = receiver.text("name"), list[str]()
+        # The operator puts the namespace and the object in front.
+        short = shown(name).rpartition("/")[2]
+        kinds = [key.removesuffix("_configs") for key in receiver.content if key.endswith("_configs")]
+        for kind in kinds:
+            for own in receiver.sections(f"{kind}_configs"):
+                one = _Integration(own, self._shared, name)
+                for url in self._urls(kind, one):
+                    keys.append(self._channel(f"{short}-{kind}" if kinds[1:] else short, kind, url, one))
+        if unread := ", ".join(receiver.unread()):
+            self._result.lose("receiver", name, f"no equivalent of {unread}")
+        return tuple(dict.fromkeys(keys))
+
+    def _urls(self, kind: str, one: _Integration) -> list[str]:
+        try:
+            if not one.own.flag("send_resolved", default=kind not in _WITHOUT_ENDS):
+                one.keys["resolved"] = False
+            urls = _KINDS.get(kind, _unknown)(one)
+            if one.own.seconds("timeout"):
+                one.keys["timeout"] = time_within(one.own, "timeout", (1, 300), self._result)
+        except (CannotImport, ValueError) as error:
+            reason = str(error) if isinstance(error, CannotImport) else "its address is not valid"
+            self._result.skip("channel", f"{one.receiver} ({kind})", reason)
+            return [""]
+        unread = [key.replace(f"{kind}_configs.", "", 1) for key in one.own.unread()]
+        templates = [key for key in unread if "{{" in str(one.own.content.get(key.strip("`")))]
+        if templates:
+            one.lost.append(f"Go templates are not converted: {', '.join(templates)}")
+        if others := [key for key in unread if key not in templates]:
+            one.lost.append(f"not carried over: {', '.join(others)}")
+        return urls
+
+    def _channel(self, name: str, kind: str, url: str, one: _Integration) -> str:
+        result, identity = self._result, repr((url or (kind, one.own.content), one.keys))
+        if identity not in self._known:
+            if url and (reason := channel_error("imported", result.variables.restore(url))):
+                result.skip("channel", f"{one.receiver} ({kind})", reason)
+                url = ""
+            url = url or placeholder(kind)
+            channel = result.variables.restore({"url": url, **one.keys} if one.keys else url)
+            self._known[identity] = result.add_channel(name, channel)
+        else:
+            result.note("Receivers with the same address share a channel, named after the first of them.")
+        if one.lost:
+            result.lose("channel", self._known[identity], "; ".join(one.lost))
+        return self._known[identity]
 
 
 def _quoted(value: str, safe: str = "") -> str:
-    return value if isinstance(value, Expanded) else quote(value, safe=safe)
-
-
-def _login(user: str, password: str) -> str:
-    return joined(_quoted(user), ":", _quoted(password), "@") if user else ""
+    return quote(value, safe=safe)
 
 
 def _unknown(_: _Integration) -> list[str]:
-    raise CannotImport("this integration is not converted; write its apprise URL under `notify:`")
+    raise CannotImport("this integration is not converted; find its URL at https://appriseit.com/services/")
 
 
 def _email(one: _Integration) -> list[str]:
     host, _, port = one.need("smarthost", "smtp_smarthost").rpartition(":")
+    if not host:
+        host, port = port, ""
+    if MARKER.search(port or host):
+        one.lost.append("its port is in a variable; for port 465 add `mode=ssl` to the URL")
+    if MARKER.search(one.need("to")):
+        one.lost.append("a variable in `to` must hold one address")
     is_required = one.own.flag("require_tls", default=one.shared.flag("smtp_require_tls", default=True))
     is_implicit = one.shared.flag("smtp_force_implicit_tls", default=port == "465")
     is_implicit = one.own.flag("force_implicit_tls", default=is_implicit)
     security = "tls" if is_implicit else "starttls" if is_required else "none"
     password = one.get("auth_password", "smtp_auth_password") or one.get("auth_secret", "smtp_auth_secret")
-    login, sender = (
-        _login(one.get("auth_username", "smtp_auth_username"), password),
-        one.need("from", "smtp_from"),
-    )
+    user, sender = one.get("auth_username", "smtp_auth_username"), one.need("from", "smtp_from")
     urls = []
     for _, to in getaddresses([one.need("to").strip(", ")]):
         if not to:
             raise CannotImport("`to` is not a list of addresses")
-        url = mail_url(host, port, security=security, user="", password="", sender=sender, to=to)
-        scheme, slashes, rest = with_options(url, ehlo=one.get("hello", "smtp_hello")).partition("://")
-        urls.append(joined(scheme, slashes, login, rest))
+        url = mail_url(
+            host, port, security=security, user=user, password=user and password, sender=sender, to=to
+        )
+        if not port:
+            url = url.replace(f"smtp={host}&", "")  # This option takes no port.
+        urls.append(with_options(url, ehlo=one.get("hello", "smtp_hello")))
     return urls
 
 
 def _pagerduty(one: _Integration) -> list[str]:
     key = one.token(one.get("routing_key") or one.need("service_key"))
-    return [joined("pagerduty://", key, _region(one.get("url", "pagerduty_url"), "pagerduty.com"))]
+    return [f"pagerduty://{key}" + _region(one.get("url", "pagerduty_url"), "pagerduty.com")]
 
 
 def _region(url: str, domain: str) -> str:
@@ -131,77 +166,109 @@ def _region(url: str, domain: str) -> str:
 
 def _opsgenie(one: _Integration) -> list[str]:
     key = one.token(one.need("api_key", "opsgenie_api_key"))
-    return [joined("opsgenie://", key, "/", _region(one.get("api_url", "opsgenie_api_url"), "opsgenie.com"))]
+    return [f"opsgenie://{key}/" + _region(one.get("api_url", "opsgenie_api_url"), "opsgenie.com")]
 
 
 def _slack(one: _Integration) -> list[str]:
     url = one.get("api_url", "slack_api_url")
     token = one.get("app_token", "" if one.get("api_url") else "slack_app_token")
     if not token and url == "https://slack.com/api/chat.postMessage":
-        header = authorization(one.client())
-        token = type(header)(header.removeprefix("Bearer "))
+        token = authorization(one.client()).removeprefix("Bearer ")
     if token:
         channel = one.need("channel")
         mark = "+" if re.fullmatch(r"[CGD][A-Z0-9]{7,}", channel) else ""
-        return [joined("slack://", _quoted(token), "/", _quoted(mark + channel))]
-    if isinstance(url, Expanded):
+        return [f"slack://{_quoted(token)}/{_quoted(mark + channel)}"]
+    return _chat_webhook(one, url)
+
+
+def _chat_webhook(one: _Integration, url: str) -> list[str]:
+    if MARKER.fullmatch(url):
         return [url]
-    found = re.fullmatch(r"(https?://.+)/services/(\w+/\w+/\w+)/?", url)
-    if not found:
-        raise CannotImport("`api_url` is not the address of a Slack webhook")
-    server = "" if found[1] == "https://hooks.slack.com" else f"?server={_quoted(found[1])}"
     channel = one.own.text("channel")
     if "{{" in channel:
         one.lost.append("`channel` is a template: messages go to the webhook's own channel")
         channel = ""
-    return [f"slack://{found[2]}/{_quoted(channel)}{server}"]
+    if found := re.fullmatch(rf"(https?://.+)/services/(\w+/\w+/\w+|{MARKER.pattern})/?", url):
+        server = "" if found[1] == "https://hooks.slack.com" else f"?server={_quoted(found[1])}"
+        return [f"slack://{found[2]}/{_quoted(channel)}{server}"]
+    if other := slack_compatible(url, channel):
+        return [other]
+    raise CannotImport("its address is not that of a webhook of Slack, Mattermost, Rocket.Chat or Discord")
+
+
+def _mattermost(one: _Integration) -> list[str]:
+    if MARKER.fullmatch(url := one.need("webhook_url", "mattermost_webhook_url")):
+        one.lost.append("its variable or file must now hold mmosts://HOST/KEY")
+    return _chat_webhook(one, url)
 
 
 def _webhook(one: _Integration) -> list[str]:
+    one.keys |= {"format": "alertmanager", "receiver": one.receiver}
+    if (most := one.own.text("max_alerts", "0")) != "0":
+        one.keys["max_alerts"] = int(most) if most.isdecimal() else most
     url, client = one.need("url"), one.client()
+    if one.own.content.get("payload") or client.content.get("oauth2"):
+        raise CannotImport("a channel has no equivalent of `payload` and `oauth2`")
+    token, basic, given = (
+        one.get("alert_source_token"),
+        client.section("basic_auth"),
+        client.section("http_headers"),
+    )
+    headers = {name: ", ".join(header_values(given, name)) for name in given.content}
+    if header := f"Bearer {token}" if token else authorization(client):
+        headers["Authorization"] = header
+    login, tls = user_info(basic.secret("username"), basic.secret("password")), client.section("tls_config")
+    if tls.flag("insecure_skip_verify") and not url.startswith("http:"):
+        one.lost.append("certificates of channels are always verified: name the authority in `ca`")
+    if MARKER.match(url):
+        if login or headers:
+            raise CannotImport(
+                "a login cannot be added to a URL in a variable or file; write "
+                "jsons://HOST/PATH?+Authorization=Bearer%20TOKEN, or the user and password before the host"
+            )
+        return [url]
     if urlsplit(url).scheme not in {"http", "https"}:
-        raise CannotImport("its URL is in a file or is not http(s); write it as json:// or jsons://")
-    scheme, slashes, rest = webhook_url(url, {}).partition("://")
-    if header := authorization(client):
-        spelled = Expanded(header.replace(" ", "%20", 1)) if isinstance(header, Expanded) else _quoted(header)
-        rest = joined(rest, "&" if "?" in rest else "?", "+Authorization=", spelled)
-    if client.section("tls_config").flag("insecure_skip_verify") and scheme == "jsons":
-        one.lost.append("certificates of channels are always verified: install the CA")
-    one.lost.append("the JSON is watchtower's, not Alertmanager's: the receiver must be changed")
-    basic = client.section("basic_auth")
-    return [joined(scheme, slashes, _login(basic.secret("username"), basic.secret("password")), rest)]
+        raise CannotImport("its URL is not http(s)")
+    return [webhook_url(url, headers).replace("://", f"://{login}", 1)]
 
 
 def _telegram(one: _Integration) -> list[str]:
     _region(one.get("api_url", "telegram_api_url"), "telegram.org")
     token, thread = _quoted(one.need("bot_token", "telegram_bot_token"), ":"), one.get("message_thread_id")
     topic = f"?topic={_quoted(thread)}" if thread else ""
-    return [joined("tgram://", token, "/", _quoted(one.need("chat_id")), "/", topic)]
+    return [f"tgram://{token}/{_quoted(one.need('chat_id'))}/{topic}"]
 
 
 def _pushover(one: _Integration) -> list[str]:
     user, token = one.token(one.need("user_key")), one.token(one.need("token"))
     priority = one.own.text("priority")
     if not re.fullmatch(r"-?[012]", priority):
-        one.lost.append("the priority is `high` for every message, not one that depends on the alert")
-        priority = "high"
-    return [joined("pover://", user, "@", token, "/", _quoted(one.get("device")), f"?priority={priority}")]
+        firing = re.match(r'\{\{-? *if eq \.Status "firing" *-?\}\}(-[12]|[01])\{\{', priority)
+        was = "one that depends on the alert" if priority else "`emergency` while it fires"
+        priority = firing[1] if firing else "high"
+        one.lost.append(f"the priority is `{priority}` for every message, not {was}")
+    sound = "" if "{{" in str(one.own.content.get("sound")) else one.get("sound")
+    return [
+        with_options(f"pover://{user}@{token}/{_quoted(one.get('device'))}", priority=priority, sound=sound)
+    ]
 
 
 def _victorops(one: _Integration) -> list[str]:
     _region(one.get("api_url", "victorops_api_url"), "victorops.com")
     key = one.token(one.need("api_key", "victorops_api_key"))
-    return [joined("victorops://", _quoted(one.need("routing_key")), "@", key)]
+    return [f"victorops://{_quoted(one.need('routing_key'))}@{key}"]
 
 
 def _native(one: _Integration) -> list[str]:
     """Apprise knows these providers by the address of their webhook."""
-    return [one.need("webhook_url")]
+    return [one.get("api_url") or one.need("webhook_url")]
 
 
 _KINDS: Final[dict[str, Callable[[_Integration], list[str]]]] = {
     "discord": _native,
     "email": _email,
+    "incidentio": _webhook,
+    "mattermost": _mattermost,
     "msteams": _native,
     "msteamsv2": _native,
     "opsgenie": _opsgenie,

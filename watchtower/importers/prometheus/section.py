@@ -7,10 +7,11 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from watchtower.importers.foreign_yaml import flag
-from watchtower.importers.result import CannotImport
-from watchtower.importers.text import GO_UNITS_S, Expanded, escape, go_duration
+from watchtower.importers.result import CannotImport, Result
+from watchtower.importers.text import GO_UNITS_S, duration, go_duration
+from watchtower.importers.variables import MARKER, marker, shown
 
-_UNITS_S: Final = {**GO_UNITS_S, "d": 86400, "w": 604800, "y": 31536000}
+UNITS_S: Final = {**GO_UNITS_S, "d": 86400, "w": 604800, "y": 31536000}
 
 
 class Section:
@@ -42,7 +43,7 @@ class Section:
 
     def seconds(self, key: str) -> float:
         """A duration, or 0 if there is none."""
-        found_s = go_duration(self.text(key) or "0", _UNITS_S)
+        found_s = go_duration(self.text(key) or "0", UNITS_S)
         if found_s is None:
             raise CannotImport(f"`{self._prefix}{key}` is not a duration")
         return found_s
@@ -52,6 +53,8 @@ class Section:
         text, path = self.text(key), self.text(f"{key}_file")
         if text == "<secret>":
             raise CannotImport(f"`{key}` is masked; import the file, not the copy on the status page")
+        if text.startswith("ENC["):
+            raise CannotImport(f"`{key}` is encrypted; decrypt the file first")
         return from_file(path) if path else text
 
     def entries(self, key: str) -> list[object]:
@@ -92,18 +95,11 @@ class Section:
         return "" if value is None else str(value)
 
 
-def from_file(path: str) -> Expanded:
+def from_file(path: str) -> str:
     """A value that each peer reads from a file."""
-    if re.search(r"[${}]|:-", path):
+    if re.search(r"[${}]|:-", shown(path)):
         raise CannotImport("the name of a file contains `$`, `:-` or a brace")
-    return Expanded(f"${{file:{path}}}")
-
-
-def joined(*parts: str) -> str:
-    """The parts as one value, in which text stays text and references stay references."""
-    if not any(isinstance(part, Expanded) for part in parts):
-        return "".join(parts)
-    return Expanded("".join(part if isinstance(part, Expanded) else escape(part) for part in parts))
+    return marker(f"file:{path}")
 
 
 def authorization(client: Section) -> str:
@@ -111,4 +107,23 @@ def authorization(client: Section) -> str:
     given = client.section("authorization")
     scheme, token = given.text("type") or "Bearer", given.secret("credentials")
     token = token or client.secret("bearer_token")
-    return joined(f"{scheme} ", token) if token else ""
+    return f"{scheme} {token}" if token else ""
+
+
+def header_values(headers: Section, name: str) -> list[str]:
+    """The values of one of `headers` or `http_headers`."""
+    if not isinstance(headers.content[name], dict):
+        return headers.texts(name)
+    sources = headers.section(name)
+    return [*sources.texts("values", "secrets"), *map(from_file, sources.texts("files"))]
+
+
+def time_within(section: Section, key: str, limits_s: tuple[float, float], result: Result) -> str:
+    """A duration as the configuration spells it, or "". One beyond the limits is cut and reported."""
+    if not (text := section.text(key)) or MARKER.search(text):
+        return text
+    wanted_s = section.seconds(key)
+    kept_s = min(max(wanted_s, limits_s[0]), limits_s[1])
+    if kept_s != wanted_s:
+        result.lose("setting", f"{key}: {text}", f"it is {duration(kept_s)}, which is the limit")
+    return duration(kept_s)

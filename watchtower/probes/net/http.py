@@ -279,7 +279,9 @@ def redirected(request: HttpRequest, status: int, location: str) -> HttpRequest 
     if not known:
         raise ProtocolError(f"redirects to {_display_location(location, request)}")
     rewritten = status == 303 or (status in (301, 302) and request.method == "POST")
-    method, body = ("GET", b"") if rewritten else (request.method, request.body)
+    method, body = (
+        ("HEAD" if request.method == "HEAD" else "GET", b"") if rewritten else (request.method, request.body)
+    )
     is_own = request.is_own and url.origin() == request.url.origin()
     headers = request.headers
     if not is_own:

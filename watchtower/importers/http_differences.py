@@ -1,0 +1,35 @@
+"""How an imported HTTP probe differs from that of the other monitors, whichever it was."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from watchtower.core.formatting import listed
+from watchtower.importers.result import Result
+
+REDIRECTS: Final = 10
+"""As many as the other monitors follow by default."""
+
+
+def note_http_differences(result: Result) -> None:
+    """Name each difference once, with the services that it can affect."""
+    web = {
+        name: one for name, one in result.services.items() if str(one.get("url")).startswith(("http", "${"))
+    }
+    private = [
+        name
+        for name, one in web.items()
+        if one.get("follow_redirects", True)
+        and (one.keys() & {"headers", "auth", "body", "cert"} or "@" in one["url"])
+    ]
+    if private:
+        result.note(
+            f"{listed(private, 10)}: headers, login and body are not sent on after a redirect to another "
+            "host, port or scheme. If there is such a redirect, write its target as the URL."
+        )
+    if parsed := [name for name, one in web.items() if "json" in str(one.get("expect"))]:
+        result.note(f"{listed(parsed, 10)}: JSON of more than 1 MiB cannot be judged.")
+    if web:
+        result.note(
+            "Requests have watchtower's User-Agent and use HTTP/1.1, unless a service says otherwise."
+        )

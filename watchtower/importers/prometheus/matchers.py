@@ -1,0 +1,70 @@
+"""The matchers of Alertmanager's routes and inhibitions, and what follows from them."""
+
+from __future__ import annotations
+
+from watchtower.core.label_matchers import NoMatcher, accepts, make, parse, text_of
+from watchtower.core.model import Matcher, Syntax
+from watchtower.importers.prometheus.section import Section
+from watchtower.importers.result import CannotImport
+from watchtower.importers.variables import MARKER
+
+Match = tuple[Matcher, ...]
+
+
+def matchers(section: Section, prefix: str = "") -> Match:
+    """Those of `match`, `match_re` and `matchers`."""
+    found = [matcher(label, "=", value) for label, value in section.pairs(f"{prefix}match").items()]
+    found += [matcher(label, "=~", value) for label, value in section.pairs(f"{prefix}match_re").items()]
+    for text in section.texts(f"{prefix}matchers"):
+        try:
+            found += parse(text)
+        except NoMatcher as error:
+            raise _unreadable(text.partition("=")[0], error) from None
+    return tuple(found)
+
+
+def matcher(label: str, operator: str, value: str) -> Matcher:
+    """Raises CannotImport."""
+    try:
+        return make(label, operator, value)
+    except NoMatcher as error:
+        raise _unreadable(label, error) from None
+
+
+def _unreadable(label: str, error: NoMatcher) -> CannotImport:
+    return CannotImport(f"the matcher on {label[:60]!r} cannot be read: {error}")
+
+
+def texts(match: Match) -> list[str]:
+    """The value of `match`, `source` or `target`."""
+    return list(map(text_of, match))
+
+
+def braced(match: Match) -> str:
+    """Matchers as Alertmanager prints them."""
+    return "{" + ", ".join(texts(match)) + "}"
+
+
+def both(first: Match, second: Match) -> list[Match]:
+    """The match that requires both, or none if it is certain that they exclude each other."""
+    merged = tuple(dict.fromkeys(first + second))
+    follows = {one: _follows(one, merged) for one in merged}
+    return [] if False in follows.values() else [tuple(one for one in merged if not follows[one])]
+
+
+def covers(wide: Match, narrow: Match) -> bool:
+    """True if it is certain that all that matches `narrow` matches `wide`."""
+    return all(one in narrow or _follows(one, narrow) for one in wide)
+
+
+def _follows(one: Matcher, others: Match) -> bool | None:
+    """Whether it holds wherever the others do; None if they leave that open."""
+    for other in others:
+        if other.label != one.label or other == one:
+            continue
+        if (other.patterns, other.syntax) == (one.patterns, one.syntax):
+            return False
+        is_value = other.syntax is Syntax.TEXT and not other.is_not
+        if is_value and not MARKER.search(one.patterns[0] + other.patterns[0]):
+            return accepts(one, other.patterns[0])
+    return None

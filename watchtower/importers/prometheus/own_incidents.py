@@ -1,0 +1,74 @@
+"""Who hears of peers, channels and probed services, which Alertmanager's routes were not written for."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from watchtower.core.alerts import ALERT_PREFIX
+from watchtower.core.channels import ALWAYS_FIRING
+from watchtower.core.matching import fits
+from watchtower.core.settings import CLUSTER_SUBJECT, PAGERS
+from watchtower.importers.prometheus.routes import Row
+from watchtower.importers.result import Result
+
+_NOT_POSTED: Final = {"service": ["*", f"!{ALERT_PREFIX}*"]}
+_LEVELS: Final = {"critical": "down", "warning": "degraded"}
+
+
+def arrange_channels(rows: list[Row], result: Result) -> None:
+    """Mark dead man's switches, and put first the channel for the messages that no route directs."""
+    ranks = {}
+    for name in result.channels:
+        channel, routes = result.channel(name), [row for row in rows if name in row.notify]
+        is_switch = bool(routes) and all(map(_is_always_firing, routes))
+        if is_switch and "format" in channel:
+            result.channels[name] = channel | {"dead_mans_switch": True}
+            result.note(
+                f"{name} is taken for a dead man's switch: it gets the firing alert and nothing else."
+            )
+        is_pager = channel["url"].partition(":")[0] in PAGERS
+        is_unfit = (is_switch, not routes, result.is_placeholder(name), name not in rows[-1].notify)
+        ranks[name] = (*is_unfit, is_pager, "format" in channel)
+    result.channels = {name: result.channels[name] for name in sorted(ranks, key=ranks.__getitem__)}
+
+
+def with_own_routes(rows: list[Row], routes: list[dict[str, Any]], result: Result) -> list[dict[str, Any]]:
+    """The `routes` of `rows`, with one for watchtower's own incidents before each that would drop them."""
+    people = [name for name in result.channels if "dead_mans_switch" not in result.channel(name)][:1]
+    if not people:
+        result.note(
+            "To do: no receiver notifies a person. Add a channel under `notify:`, and name it in `routes`."
+        )
+        return routes
+    dropped: dict[int, list[str]] = {}
+    for severity, level in _LEVELS.items():
+        facts = {"service": CLUSTER_SUBJECT, "severity": severity, "level": level}
+        for place, row in enumerate(rows):
+            if not row.active and fits(row.match, facts):
+                if not row.notify and not (
+                    place and rows[place - 1].active and rows[place - 1].match == row.match
+                ):
+                    dropped.setdefault(place, []).append(severity)
+                break
+    made = list(routes)
+    for place, severities in sorted(dropped.items(), reverse=True):
+        match = _NOT_POSTED | ({"severity": severities} if rows[place].match else {})
+        made.insert(place, {"match": match, "notify": people})
+        result.note(
+            "Alertmanager's routes would send some failures of peers and probed services to nobody. "
+            f"An added route, which matches no posted alert, sends them to {people[0]}."
+        )
+    return made
+
+
+def _is_always_firing(row: Row) -> bool:
+    for term in row.match:
+        names = set(term.patterns[0].strip("^$()").split("|")) - {"InfoInhibitor"}
+        if (
+            term.label == "alertname"
+            and not term.is_not
+            and names
+            and all(map(ALWAYS_FIRING.fullmatch, names))
+        ):
+            return True
+    return False
