@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from watchtower.core import matching
 from watchtower.core.alerting import routing
-from watchtower.core.alerting.context import Context, per_pass
+from watchtower.core.alerting.context import Context, notifications_of, per_pass
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.groups import GROUPS_SINCE, flushed_wall, row_of
 from watchtower.core.matching import Facts
@@ -58,6 +58,11 @@ def labels_of(route: Route, labels: Mapping[str, str]) -> dict[str, str]:
 def of(context: Context, incident: Incident, channel: str) -> str:
     """The current group of an incident on a channel, or ""."""
     settings = context.settings
+    if channel in settings.channels and settings.channels[channel].is_alertmanager:
+        # The receiver would never see the end of a group that the incident has left.
+        mine = [one for one in notifications_of(context, incident) if one.channel == channel]
+        if known := [one for one in mine if outbox.announces(context.state, one)]:
+            return min(known, key=lambda one: one.order).notice.group or ""
     if not settings.grouping_routes or context.state.gate < GROUPS_SINCE:
         return ""
     route = routing.of(context, incident).route_to(channel, settings)
@@ -126,7 +131,7 @@ def due_wall(context: Context, row: str) -> float:
         regular_wall, is_late = tick_wall, any(_was_left_out(state, item, sent_wall) for item in items)
     else:
         regular_wall, is_late = min(walls) + route.group_wait_s, _has_waited(state, items[0], route)
-    if is_late or any(item.kind.is_follow_up for item in items):
+    if is_late or any(item.kind.is_follow_up or item.kind is NoticeKind.WORSENED for item in items):
         return min(regular_wall, max(walls) + GATHER_S, min(walls) + GATHER_MAX_S)
     return regular_wall
 

@@ -55,13 +55,13 @@ def test_what_ends_while_it_waits(tmp_path: Path, route: str, expected: list[str
     assert not it.messages("chat")
 
 
-@pytest.mark.parametrize(("keys", "expected"), [("", "10 web"), (", group_probes: false", "0 web")])
+@pytest.mark.parametrize(("keys", "expected"), [("", "30 web"), (", group_probes: false", "20 web")])
 def test_who_waits(tmp_path: Path, keys: str, expected: str) -> None:
     """Neither a peer nor an alert that is older than the wait."""
     it = Alerter(tmp_path, FILE % f"notify: hook{keys}")
-    it.down = {"web", "peer/c"}
+    it.until(20).down = {"web", "peer/c"}
     it.post("Old", age_s=11, team="db")
-    assert set(it.until(15).received()) == {"0 peer/c", "0 Old", expected}
+    assert set(it.until(35).received()) == {"20 peer/c", "20 Old", expected}
 
 
 def test_escalation_counts_from_the_message(tmp_path: Path) -> None:
@@ -148,3 +148,13 @@ def test_dead_mans_switch(tmp_path: Path, keys: str) -> None:
     it.post("Watchdog", lasts_s=70)
     it.until(5).acknowledge("Watchdog")
     assert it.until(320).received("ping") == [f"{at_s} Watchdog" for at_s in (0, 20, 40, 60)]
+
+
+def test_an_alert_ends_in_the_group_that_its_receiver_knows(tmp_path: Path) -> None:
+    """Whatever a reload has done to its route."""
+    text = FILE % "notify: hook, repeat: 60s"
+    it = Alerter(tmp_path, text)
+    it.post("A", lasts_s=90)
+    it.until(20).load(text.replace("[team]", "[job]"))
+    assert it.until(100).received() == ["10 A", "70 A", "90 -A"]
+    assert len({one["groupKey"] for one in it.bodies()}) == 1

@@ -48,15 +48,15 @@ def test_both_sides(tmp_path: Path) -> None:
     assert it.until(5).received() == ["0 A B"]
 
 
-@pytest.mark.parametrize(("keys", "expected"), [("", "35 db"), (", probes: false", "0 db")])
+@pytest.mark.parametrize(("keys", "expected"), [("", "55 db"), (", probes: false", "20 db")])
 def test_services_and_peers(tmp_path: Path, keys: str, expected: str) -> None:
     """A service gets one interval and the hold to recover after its source. A peer is never inhibited."""
     it = Alerter(
         tmp_path, FILE % f"{{source: {{alertname: Source}}, target: {{service: '*'}}, equal: team{keys}}}"
     )
-    it.post("Source", lasts_s=20)
+    it.until(20).post("Source", lasts_s=20)
     it.down = {"db", "peer/c"}
-    assert set(it.until(45).received()) == {"0 peer/c", expected}
+    assert set(it.until(65).received()) == {"20 peer/c", expected}
 
 
 def test_a_dependent_that_inhibits_its_cause_is_sent(tmp_path: Path) -> None:
