@@ -21,8 +21,8 @@ from watchtower.core.ledger.digests import MEMBERS_MAX
 from watchtower.core.ledger.groups import flushed_wall, row_of
 from watchtower.core.model import NoticeKind, Notification
 
-SINGLE_MAX: Final = 500
-"""Messages that one pass adds to a channel's queue. By the next, digests have made room."""
+QUEUED_MAX: Final = 300
+"""With so many messages queued for a channel, its groups stay held, so that they do not fill the outbox."""
 
 
 def flushes(context: Context) -> Iterator[Command]:
@@ -30,16 +30,26 @@ def flushes(context: Context) -> Iterator[Command]:
     due = [items for row, items in groups.held(context).items() if _is_due(context, row, items)]
     due.sort(key=lambda items: min(item.notice.severity.rank for item in items))
     lengths = Counter(item.channel for item in queued(context))
-    expected, added = lengths + Counter(items[0].channel for items in due), Counter[str]()
+    expected = lengths + Counter(items[0].channel for items in due)
     for items in due:
         name = items[0].channel
-        if added[name] >= SINGLE_MAX or outbox.is_full(lengths + added, name, context.state.gate):
+        if name not in context.settings.channels:  # the rules for a removed channel see to them
+            yield _flush(context, items[:QUEUED_MAX])
+            continue
+        if not _has_room(context, name, lengths):
             continue
         is_crowded = digests.merges_groups(context, channels(context)[name], expected[name])
         for command in _of_group(context, items, is_crowded=is_crowded):
             if isinstance(command, Flush):
-                added[name] += 1 if command.digest else len(command.members)
+                lengths[name] += 1 if command.digest else len(command.members)
             yield command
+
+
+def _has_room(context: Context, channel: str, lengths: Counter[str]) -> bool:
+    """Only what is queued can be copied to a fallback."""
+    if channels(context)[channel].fallback:
+        return not outbox.is_full(lengths, channel, context.state.gate)
+    return lengths[channel] < QUEUED_MAX
 
 
 def _is_due(context: Context, row: str, items: list[Notification]) -> bool:
@@ -72,7 +82,7 @@ def _of_group(context: Context, items: list[Notification], *, is_crowded: bool) 
     if not wanted:
         return
     if is_crowded:
-        yield _flush(context, wanted[:SINGLE_MAX])
+        yield _flush(context, wanted[:QUEUED_MAX])
     elif context.settings.is_pager(wanted[0].channel):
         for page, some in _by_page(context, wanted[:MEMBERS_MAX]).items():
             yield from _combined(context, some, page) if page else (_flush(context, some),)

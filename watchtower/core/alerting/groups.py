@@ -120,7 +120,7 @@ def due_wall(context: Context, row: str) -> float:
     state, now_wall, items = context.state, context.now.wall, held(context)[row]
     key, channel = items[0].notice.group or "", items[0].channel
     route = route_of(key, context.settings)
-    if route is None or channel not in context.settings.channels:
+    if route is None or channel not in context.settings.alert_channels:
         return now_wall
     if not context.settings.is_pager(channel) and any(item.kind is NoticeKind.REMINDER for item in items):
         return now_wall  # its message names the whole group
