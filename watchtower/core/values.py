@@ -178,7 +178,7 @@ def parse_flag(text: str) -> bool:
 
 
 def _read_repeat(text: str) -> float:
-    return 0.0 if text.lower() in {"0", "never"} else float(duration(1, 7 * 86_400).convert(text))
+    return 0.0 if text.lower() in {"0", "never"} else float(duration(1, 366 * 86_400).convert(text))
 
 
 def read_name(text: str) -> str:
@@ -351,7 +351,7 @@ FLAG: Final = Value(
 )
 CHANNEL: Final = line(label="channel")
 RECEIVERS: Final = ListOf(line(label="channel or escalation"), 20)
-REPEAT: Final = Value(_read_repeat, "duration, 1s to 7d, or never", show=duration_text)
+REPEAT: Final = Value(_read_repeat, "duration, 1s to 366d, or never", show=duration_text)
 TIMEZONE: Final = Value(read_timezone, "time zone")
 LINK: Final = Value(read_link, "http(s) URL")
 SECRET_URL: Final = Value(read_secret_url, "http(s) URL")

@@ -130,7 +130,7 @@ def due_wall(context: Context, row: str) -> float:
     if _has_fired_since(context, row, tick_wall - route.group_interval_s):
         regular_wall, is_late = tick_wall, any(_was_left_out(state, item, sent_wall) for item in items)
     else:
-        regular_wall, is_late = min(walls) + route.group_wait_s, _has_waited(state, items[0], route)
+        regular_wall, is_late = min(walls) + route.group_wait_s, False
     if is_late or any(item.kind.is_follow_up or item.kind is NoticeKind.WORSENED for item in items):
         return min(regular_wall, max(walls) + GATHER_S, min(walls) + GATHER_MAX_S)
     return regular_wall
@@ -150,22 +150,11 @@ def _has_fired_since(context: Context, row: str, since_wall: float) -> bool:
     return any(one.is_open or one.closed_wall >= since_wall for one in members if one)
 
 
-def _just_posted(state: State, item: Notification) -> Incident | None:
-    """The incident of a posted alert, if `item` was queued when it opened."""
-    incident = state.incidents.get(item.incident)
-    return incident if incident and incident.alert and incident.opened_wall == item.created_wall else None
-
-
 def _was_left_out(state: State, item: Notification, sent_wall: float) -> bool:
-    incident = _just_posted(state, item)
-    return bool(incident and incident.alert and incident.alert.received_wall < sent_wall - BEHIND_S)
-
-
-def _has_waited(state: State, item: Notification, route: Route) -> bool:
-    """True for an alert that was older than the wait when it was posted."""
-    incident = _just_posted(state, item)
-    alert = incident.alert if incident else None
-    return bool(alert and alert.starts_wall + route.group_wait_s < alert.received_wall)
+    """True for the first notification of an alert that was posted in time for that message."""
+    incident = state.incidents.get(item.incident)
+    alert = incident.alert if incident and incident.opened_wall == item.created_wall else None
+    return bool(alert and alert.received_wall < sent_wall - BEHIND_S)
 
 
 def is_within_wait(context: Context, item: Notification) -> bool:
@@ -197,5 +186,8 @@ def reminder_wall(
     # A message to a pager is about one page, and says nothing of the group's others.
     sent_wall = max(own_wall, 0.0 if channel.is_pager else flushed_wall(state, key, channel.name, now_wall))
     if channel.is_alertmanager and sent_wall > own_wall and incidents.was_muted(incident, sent_wall):
-        return sent_wall + route.group_interval_s  # the receiver last saw the group without it
+        # The receiver last saw the group without it.
+        return _next_tick_wall(
+            sent_wall, unless_ahead(incident.timeline[-1].at_wall, now_wall), route.group_interval_s
+        )
     return sent_wall + repeat_s

@@ -57,11 +57,11 @@ def test_what_ends_while_it_waits(tmp_path: Path, route: str, expected: list[str
 
 @pytest.mark.parametrize(("keys", "expected"), [("", "30 web"), (", group_probes: false", "20 web")])
 def test_who_waits(tmp_path: Path, keys: str, expected: str) -> None:
-    """Neither a peer nor an alert that is older than the wait."""
+    """A peer never does. An alert does even if it is old, as all are on the day of a migration."""
     it = Alerter(tmp_path, FILE % f"notify: hook{keys}")
     it.until(20).down = {"web", "peer/c"}
     it.post("Old", age_s=11, team="db")
-    assert set(it.until(35).received()) == {"20 peer/c", "20 Old", expected}
+    assert set(it.until(35).received()) == {"20 peer/c", "30 Old", expected}
 
 
 def test_escalation_counts_from_the_message(tmp_path: Path) -> None:

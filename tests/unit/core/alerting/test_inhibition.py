@@ -64,3 +64,15 @@ def test_a_dependent_that_inhibits_its_cause_is_sent(tmp_path: Path) -> None:
     it = Alerter(tmp_path, FILE % "{source: {service: web}, target: {service: db}}")
     it.down = {"db", "web"}
     assert it.until(20).received() == ["5 web"]
+
+
+def test_several_sources_and_a_reload(tmp_path: Path) -> None:
+    """The last source ends the inhibition, and a target that ends just after it stays within the wait."""
+    text = FILE.replace("[team]", "[team], group_wait: 10s") % (BY_TEAM % "")
+    it = Alerter(tmp_path, text)
+    it.post("Lasting", age_s=999)
+    it.post("Along", lasts_s=45, age_s=999)
+    it.until(5).post("Source", lasts_s=15, pod="1")
+    it.post("Source", lasts_s=35, pod="2")
+    it.until(25).load(text)
+    assert it.until(70).received() == ["50 Lasting"]
