@@ -105,11 +105,12 @@ def read_settings(path: Path, peer: str | None = None, *, revision: str | None =
 
 
 def matchers_of(words: Sequence[str]) -> list[str]:
-    """Matchers as the API takes them. Words without `=` are services, of which any one may match."""
-    names = ",".join(word for word in words if "=" not in word)
+    """Matchers as the API takes them. Other words are services, of which any one may match."""
+    matchers = [word for word in words if "=" in word or "!~" in word]
+    names = ",".join(word for word in words if word not in matchers)
     if not all(word.strip() for word in words):  # an unset shell variable must not widen the match
         raise click.UsageError("an empty argument is neither a service nor a matcher")
-    return [f"service={names}"] * bool(names) + [word for word in words if "=" in word]
+    return [f"service={names}"] * bool(names) + matchers
 
 
 def confirm(question: str, explanation: str, *, yes: bool) -> None:

@@ -49,7 +49,7 @@ def add_silence(**options: Any) -> None:
     """Mute alerts that match all MATCHERS. Shows what they match now.
 
     A matcher is the name of a service, or compares a label, service, severity, level or group: shop,
-    team=web, service=shop-*, severity!=info. Needs a token of scope write.
+    team=web, service=shop-*, severity!=info, 'pod=~api-[0-9]+'. Needs a token of scope write.
     """
     _add("silences", "Silence", **options)
 

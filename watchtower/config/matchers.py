@@ -42,8 +42,8 @@ def _checked(text: str) -> str:
     return text
 
 
-def matchers_of(match: Mapping[str, Sequence[str]] | tuple[str, ...]) -> tuple[Matcher, ...]:
-    """The matchers of a valid value."""
+def matchers_of(match: Mapping[str, Sequence[str]] | tuple[str, ...], key: bytes) -> tuple[Matcher, ...]:
+    """The matchers of a valid value. `key` hashes the texts that hold a password."""
     if isinstance(match, tuple):
-        return tuple(one for text in match for one in label_matchers.parse(text))
+        return tuple(one for text in match for one in label_matchers.parse(text, key))
     return matching.read_match(match)

@@ -29,6 +29,7 @@ from watchtower.config.values import (
     read_storage_path,
     read_template,
 )
+from watchtower.core.action_links import label_key
 from watchtower.core.addresses import host_and_port, parse_endpoint, parse_http_url, parse_listen
 from watchtower.core.channels import with_switches
 from watchtower.core.keys import (
@@ -466,13 +467,11 @@ def build_settings(values: Keys, me: str, config_hash: str) -> Settings:
         },
         "cluster": cluster,
         "services": services | peer_services(cluster),
-        "routes": tuple(_route(route, timezone) for route in values["routes"]),
-        "inhibitions": tuple(map(_inhibition, values["inhibitions"])),
         "rotations": {
             name: replace(one, timezone=one.timezone or timezone) for name, one in values["rotations"].items()
         },
-        "maintenance": tuple(_window(window, timezone) for window in values["maintenance"]),
     }
+    routes, inhibitions, windows = map(fields.pop, ("routes", "inhibitions", "maintenance"))
     settings = Settings(
         me=me,
         config_hash=config_hash,
@@ -483,6 +482,13 @@ def build_settings(values: Keys, me: str, config_hash: str) -> Settings:
         default_alert=defaults.get("alert"),
         **storage,
         **fields,
+    )
+    key = label_key(settings)
+    settings = replace(
+        settings,
+        routes=tuple(_route(one, timezone, key) for one in routes),
+        inhibitions=tuple(_inhibition(one, key) for one in inhibitions),
+        maintenance=tuple(_window(one, timezone, key) for one in windows),
     )
     return with_switches(settings)
 
@@ -524,17 +530,17 @@ def peer_services(cluster: ClusterSettings) -> dict[str, Service]:
     return services
 
 
-def _route(values: Keys, timezone: str) -> Route:
+def _route(values: Keys, timezone: str, key: bytes) -> Route:
     active = tuple(replace(hours, timezone=hours.timezone or timezone) for hours in values.get("active", ()))
-    return Route(**{**values, "match": matchers_of(values.get("match", {})), "active": active})
+    return Route(**{**values, "match": matchers_of(values.get("match", {}), key), "active": active})
 
 
-def _inhibition(values: Keys) -> Inhibition:
-    return Inhibition(**{**values, **{side: matchers_of(values[side]) for side in ("source", "target")}})
+def _inhibition(values: Keys, key: bytes) -> Inhibition:
+    return Inhibition(**{**values, **{side: matchers_of(values[side], key) for side in ("source", "target")}})
 
 
-def _window(values: Keys, timezone: str) -> Window:
-    fields = {"timezone": timezone, **values, "match": matchers_of(values["match"])}
+def _window(values: Keys, timezone: str, key: bytes) -> Window:
+    fields = {"timezone": timezone, **values, "match": matchers_of(values["match"], key)}
     if "start_wall" in values:
         fields["start_wall"] = earliest_wall(values["start_wall"], fields["timezone"])
         fields["end_wall"] = latest_wall(values["end_wall"], fields["timezone"])

@@ -55,6 +55,11 @@ def signing_keys(settings: Settings) -> list[bytes]:
     return [_derived(secret.encode()) for secret in known]
 
 
+def label_key(settings: Settings) -> bytes:
+    """The key for the hashes of labels that hold a password; empty if there is no secret."""
+    return next(iter(signing_keys(settings)), b"")
+
+
 def _derived(secret: bytes) -> bytes:
     """HKDF-SHA256 (RFC 5869) to one block."""
     extracted = hmac.digest(_SALT, secret, hashlib.sha256)

@@ -16,6 +16,10 @@ from msgspec.structs import replace
 
 ALERTS_SINCE: Final = 4
 """The first command version with alerts."""
+AS_SENT_SINCE: Final = 13
+"""The first command version with labels as sent, the latest annotations and Alertmanager's silences."""
+SHORT_MAX: Final = 2_000
+"""What is left of a label or an annotation where there is no room for all of it."""
 ALERT_PREFIX: Final = "alert/"
 SLACK_MAX_S: Final = 300.0
 LATE_S: Final = 30.0
@@ -23,6 +27,7 @@ LATE_S: Final = 30.0
 AHEAD_S: Final = 10.0
 """The end of a resolved alert is in the future if the sender's clock is ahead."""
 _NOT_IN_SUBJECT: Final = re.compile(r"[^\w.:/-]+")
+_IPV6: Final = re.compile(r"(?<=/)_([0-9a-fA-F]*:[0-9a-fA-F]*:[\w.:]*)_(?=$|[:/])")
 
 
 class Alert(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -64,7 +69,7 @@ def fingerprint(labels: Mapping[str, str]) -> str:
     return hashlib.sha256(msgspec.json.encode(sorted(labels.items()))).hexdigest()[:16]
 
 
-def api_fingerprint(subject: str, _alert: Alert | None = None) -> str:
+def api_fingerprint(subject: str) -> str:
     """What API v2 and Alertmanager's JSON call its fingerprint. Scripts find the subject by it."""
     return subject.rpartition("/")[2]
 
@@ -78,7 +83,13 @@ def alert_subject(alert: Alert, fingerprint: str) -> str:
 
 def alert_title(subject: str) -> str:
     """`DiskFull on db1:9100`."""
-    return subject.removeprefix(ALERT_PREFIX).rpartition("/")[0].replace("/", " on ", 1)
+    name = subject.removeprefix(ALERT_PREFIX).rpartition("/")[0]
+    return _IPV6.sub(r"[\1]", name).replace("/", " on ", 1)
+
+
+def shortened(texts: Mapping[str, str], limit: int) -> dict[str, str]:
+    """Each text cut to `limit` characters."""
+    return {name: text if len(text) <= limit else text[: limit - 1] + "…" for name, text in texts.items()}
 
 
 def is_misdated(known: Alert | None, sent: Alert) -> bool:
@@ -89,8 +100,11 @@ def is_misdated(known: Alert | None, sent: Alert) -> bool:
     return is_ahead and sent.starts_wall < known.ends_wall < sent.ends_wall
 
 
-def merged(known: Alert | None, sent: Alert) -> Alert | None:
-    """What to store now that `sent` has arrived; None if nothing needs to be written."""
+def merged(known: Alert | None, sent: Alert, *, with_texts: bool = True) -> Alert | None:
+    """What to store now that `sent` has arrived; None if nothing needs to be written.
+
+    `with_texts`: other annotations are a reason to write. Another URL is none: each replica has its own.
+    """
     valid_s = sent.ends_wall - sent.received_wall
     if known is None or is_misdated(known, sent):
         return sent if valid_s > 0 else None
@@ -105,6 +119,17 @@ def merged(known: Alert | None, sent: Alert) -> Alert | None:
         is_late = sent.starts_wall < known.ends_wall and sent.received_wall < known.received_wall + LATE_S
         return None if is_late else sent
     if sent.ends_wall <= known.expires_wall:
-        return None
+        return _reworded(known, sent) if with_texts else None
     starts_wall = known.starts_wall if sent.starts_wall <= known.expires_wall else sent.starts_wall
     return replace(sent, starts_wall=starts_wall, slack_s=min(valid_s / 2, SLACK_MAX_S))
+
+
+def _reworded(known: Alert, sent: Alert) -> Alert | None:
+    """With the texts of `sent` if they are newer. It expires when it would have."""
+    is_same = (sent.annotations, sent.labels) == (known.annotations, known.labels)
+    if is_same or sent.received_wall < known.received_wall:
+        return None
+    ends_wall = max(sent.ends_wall, known.ends_wall)
+    return replace(
+        sent, starts_wall=known.starts_wall, ends_wall=ends_wall, slack_s=known.expires_wall - ends_wall
+    )

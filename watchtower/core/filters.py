@@ -13,9 +13,11 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core import matching
+from watchtower.core import label_matchers, matching
+from watchtower.core.action_links import label_key
 from watchtower.core.label_matchers import NoMatcher
 from watchtower.core.model import Level, Matcher, Severity
+from watchtower.core.passwords import masked
 from watchtower.core.settings import PEER_PREFIX, Settings
 
 KEPT_MAX: Final = 256
@@ -41,7 +43,11 @@ class Filter(Struct, frozen=True, kw_only=True):
     def names_peers(self) -> bool:
         """True if it asks for peers. `team!=shop` selects them too, but does not mean them."""
         wanted = (one for one in self.matchers if one.label == "service" and not one.is_not)
-        return any(pattern.startswith(PEER_PREFIX) for one in wanted for pattern in one.patterns)
+        return any(
+            pattern.startswith(PEER_PREFIX)
+            for one in wanted
+            for pattern in label_matchers.covering_globs(one)
+        )
 
 
 class Filters:
@@ -66,7 +72,7 @@ class Filters:
                 self._aliases.setdefault(alias.casefold(), {})[name] = None
         self._of_alerts: dict[str, set[str]] = {}
         if settings.prometheus:
-            matching.add_alert_labels(self._of_alerts, settings.prometheus.labels)
+            matching.add_alert_labels(self._of_alerts, matching.alert_labels(settings))
         self.read = lru_cache(KEPT_MAX)(self._read)
 
     def _read(self, texts: tuple[str, ...]) -> Filter:
@@ -90,6 +96,9 @@ class Filters:
         )
 
     def _matchers(self, text: str) -> Iterator[Matcher]:
+        if label_matchers.is_meant(text):
+            yield from label_matchers.parse_typed(text, label_key(self.settings))
+            return
         key, equals, value = unicodedata.normalize("NFC", text).partition("=")
         if not key or not equals:
             raise NoMatcher("match is label=value, as in ?match=team=shop")
@@ -98,7 +107,7 @@ class Filters:
         for one in self._split(label, value):
             is_not = key.endswith("!") or one.startswith("!")
             pattern = one if key.endswith("!") else one.removeprefix("!")
-            patterns.setdefault(is_not, []).append(self._meant(label, pattern))
+            patterns.setdefault(is_not, []).append(masked(self._meant(label, pattern)))
         for is_not, some in patterns.items():
             yield Matcher(label=label, patterns=tuple(dict.fromkeys(some)), is_not=is_not)
 
@@ -120,10 +129,26 @@ class Filters:
 
     def _unknown(self, matcher: Matcher) -> Iterator[str]:
         """Its patterns that match nothing. A wildcard that excludes nothing is no mistake."""
+        if matcher.syntax:
+            is_spare = matching.fits((matcher,), {}) and matcher.label in self._positions
+            yield from () if is_spare or self._unlike_missing(matcher) else matcher.patterns
+            return
         for pattern in matcher.patterns:
             is_spare = matcher.is_not and matching.is_glob(pattern) and matcher.label in self._positions
             if not is_spare and next(self._values(matcher.label, pattern), None) is None:
                 yield pattern
+
+    def _unlike_missing(self, matcher: Matcher) -> list[str]:
+        """The values of its label on which a matcher decides otherwise than on a missing label."""
+        label = matcher.label
+        if not matcher.syntax:
+            return [value for pattern in matcher.patterns for value in self._values(label, pattern)]
+        missing = matching.fits((matcher,), {})
+        return [
+            one
+            for one in self._positions.get(label, ())
+            if matching.fits((matcher,), {label: one}) != missing
+        ]
 
     def _hint(self, label: str, pattern: str) -> str:
         if label not in self._positions:
@@ -134,9 +159,8 @@ class Filters:
         """The positions of the services that `matching.fits` accepts."""
         wanted, unwanted = list[set[int]](), set[int]()
         for one in matchers:
-            values = (value for pattern in one.patterns for value in self._values(one.label, pattern))
-            found = {at for value in values for at in self._positions[one.label][value]}
-            if one.is_not:
+            found = {at for value in self._unlike_missing(one) for at in self._positions[one.label][value]}
+            if matching.fits((one,), {}):
                 unwanted |= found
             else:
                 wanted.append(found)

@@ -76,6 +76,16 @@ def parse_one(text: str, key: bytes = b"") -> Matcher:
     return make(*_triples([text.strip()])[0], key)
 
 
+def is_meant(text: str) -> bool:
+    """True for a text that is written Alertmanager's way, and not as globs: with `~`, quotes or braces."""
+    return re.match(r'\s*+[{"]|[^=]*(=~|!~|=\s*")', text) is not None
+
+
+def parse_typed(text: str, key: bytes = b"") -> tuple[Matcher, ...]:
+    """One matcher, or several within braces. Raises NoMatcher."""
+    return parse(text, key) if text.lstrip().startswith("{") else (parse_one(text, key),)
+
+
 def _parts(text: str) -> Iterator[str]:
     start, end = 0, len(text.rstrip())
     while start < end and (found := _PART.match(text, start)):

@@ -246,8 +246,15 @@ def known(settings: Settings) -> dict[str, set[str]]:
     """Every label that some subject has, with its values."""
     found = known_of(settings.services.values(), settings.channels, settings.chaos)
     if settings.prometheus:
-        add_alert_labels(found, settings.prometheus.labels)
+        add_alert_labels(found, alert_labels(settings))
     return found
+
+
+def alert_labels(settings: Settings) -> tuple[str, ...]:
+    """The labels of alerts that the file names, in `prometheus.labels` or in the list of a route."""
+    routed = (one.label for route in settings.routes for one in route.match if one.syntax)
+    own = (label for label in routed if label not in BUILT_IN)
+    return (*settings.prometheus.labels, *own) if settings.prometheus else ()
 
 
 def add_alert_labels(known: dict[str, set[str]], labels: Iterable[str]) -> None:
@@ -289,7 +296,7 @@ def read(
 
     With `known`, unknown labels and values are rejected. Raises NoMatcher.
     """
-    patterns = tuple(unicodedata.normalize("NFC", value) for value in values)
+    patterns = tuple(masked(unicodedata.normalize("NFC", value)) for value in values)
     if not 1 <= len(patterns) <= PATTERNS_MAX:
         raise NoMatcher(f"1 to {PATTERNS_MAX} values belong here", "write one, or [one, another]")
     wanted = tuple(pattern for pattern in patterns if not pattern.startswith("!"))
@@ -306,15 +313,29 @@ def read(
     return tuple(matcher for matcher in made if matcher.patterns)
 
 
-def read_text(text: str, known: Known | None = None) -> tuple[Matcher, ...]:
-    """The matchers of `label=value`, `label!=value` or `label=one,another`. Raises NoMatcher."""
+def read_text(text: str, known: Known | None = None, key: bytes = b"") -> tuple[Matcher, ...]:
+    """The matchers of `label=value`, `label!=one,another` or `label=~regex`. Raises NoMatcher."""
+    if label_matchers.is_meant(text):
+        return _checked(label_matchers.parse_typed(text, key), known)
     label, equals, value = text.partition("=")
     is_not = label.endswith("!")
     label = label.removesuffix("!").strip()
-    if not equals or not label or value.startswith("~"):
+    if not equals or not label:
         raise NoMatcher("this is no matcher", "write it like team=payments, service=shop-* or severity!=info")
-    patterns = [pattern.strip() for pattern in value.split(",")]
+    if masked(value) != value and not re.search("[*,]|^!", value):
+        return _checked((label_matchers.make(label, "!=" if is_not else "=", value.strip(), key),), known)
+    patterns = [pattern.strip() for pattern in masked(value).split(",")]
     return read(label, [f"!{pattern}" for pattern in patterns] if is_not else patterns, known)
+
+
+def _checked(matchers: tuple[Matcher, ...], known: Known | None) -> tuple[Matcher, ...]:
+    """Where alerts are accepted, any label may be that of one which has not fired yet."""
+    if known is not None and ANY not in known.get("alertname", ()):
+        for one in matchers:
+            _check_known(
+                one.label, filter(None, one.patterns) if one.syntax is Syntax.TEXT else (), known, suggestion
+            )
+    return matchers
 
 
 def read_match(match: Mapping[str, Iterable[str]], known: Known | None = None) -> tuple[Matcher, ...]:

@@ -16,7 +16,7 @@ from typing import Final
 from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import replace
 
-from watchtower.core.alerts import Alert
+from watchtower.core.alerts import AS_SENT_SINCE, Alert
 from watchtower.core.chaos.runs import Run
 from watchtower.core.page_records import PageRecord
 from watchtower.core.posts import Post
@@ -36,6 +36,8 @@ SILENCES_MAX: Final = 500
 SILENCE_KEPT_S: Final = 86_400.0
 """How long an expired silence is still shown."""
 MATCHERS_MAX: Final = 10
+POSTED_MATCHERS_MAX: Final = 110
+"""The form of karma or Grafana begins with a matcher for each label of an alert."""
 AUTHOR_MAX: Final = 60
 REASON_MAX: Final = 200
 NOTES_MAX: Final = 100
@@ -259,6 +261,14 @@ class SilenceKind(StrEnum):
     MAINTENANCE = "maintenance"
 
 
+class SilenceDetails(Struct, frozen=True, kw_only=True):
+    """What only Alertmanager's API shows of a silence. `comment` is its reason in full."""
+
+    comment: str
+    annotations: dict[str, str]
+    updated_wall: float
+
+
 class Silence(Struct, frozen=True, kw_only=True):
     """Mutes the incidents that match all `matchers`, from `starts_wall` until `ends_wall`."""
 
@@ -270,6 +280,13 @@ class Silence(Struct, frozen=True, kw_only=True):
     starts_wall: float
     ends_wall: float
     created_wall: float
+    details: SilenceDetails | UnsetType = UNSET
+
+    @property
+    def needs_version(self) -> int:
+        """The first command version that can store it."""
+        is_new = self.details or any(one.syntax for one in self.matchers)
+        return AS_SENT_SINCE if is_new else 1
 
 
 class Acknowledgement(Struct, frozen=True, kw_only=True):

@@ -19,6 +19,7 @@ _PARAMETER: Final = (
 )
 _IN_TEXT: Final = (
     re.compile(rf"(://[^\s/?#:]*:)[^\s/?#]+(?=@{_NO_DIGEST})"),
+    re.compile(r"(https?://)[\w-]{20,}+(?=@)"),  # a token in the place of the user
     # Exporters of databases leave out the scheme.
     re.compile(rf"((?<!\S)(?!sips?:)[\w.-]+:)[^\s/]+(?=@{_NO_DIGEST}(?:\w*\(|[\w.-]+(?::\d|/)))"),
     re.compile(rf"([?&;]{_PARAMETER})[^&#\s]+"),

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from functools import lru_cache
 from typing import Annotated, Final
 
 from msgspec import Struct
 
-from watchtower.core.alerts import Alert
+from watchtower.core.alerts import SHORT_MAX, Alert
 from watchtower.core.formatting import clean
 from watchtower.core.keys import Key, ListOf
 from watchtower.core.label_matchers import NAME_MAX
@@ -15,7 +16,7 @@ from watchtower.core.model import REASON_MAX, Level, Severity
 from watchtower.core.values import duration, line
 
 USUAL_LABELS: Final = ("alertname", "instance", "job", "source")
-SHOWN_MAX: Final = 2_000
+LINE_MAX: Final = 16_000
 SEVERITIES: Final = {
     **dict.fromkeys(("warning", "warn", "minor", "medium", "ticket"), Severity.WARNING),
     **dict.fromkeys(("info", "informational", "none", "low", "debug"), Severity.INFO),
@@ -43,9 +44,15 @@ def shown_labels(alert: Alert) -> dict[str, str]:
     return {_shown(name): _shown(value) for name, value in alert.labels.items()}
 
 
+def shown_text(text: str) -> str:
+    """An annotation for people: with its line breaks, without anything that looks like a secret."""
+    lines = (clean(line, LINE_MAX) for line in text.splitlines())
+    return re.sub(r"\n{3,}", "\n\n", "\n".join(lines)).strip()
+
+
 @lru_cache(maxsize=4_096)
 def _shown(text: str) -> str:
-    return clean(text, SHOWN_MAX)
+    return clean(text, SHORT_MAX)
 
 
 def alert_severity(alert: Alert) -> Severity:
@@ -60,7 +67,10 @@ def alert_level(alert: Alert) -> Level:
 
 def alert_summary(alert: Alert) -> str:
     """The reason of its incident."""
-    texts = (alert.annotations.get(name) for name in ("summary", "message", "description"))
+    texts = (
+        _shown(alert.annotations.get(name, "")[: 2 * SHORT_MAX])
+        for name in ("summary", "message", "description")
+    )
     return next(filter(None, texts), "reported by Prometheus")[:REASON_MAX].rstrip(".")
 
 
@@ -72,4 +82,5 @@ def alert_links(alert: Alert) -> dict[str, str]:
         "Dashboard": given.get("dashboard_url") or given.get("dashboard", ""),
         "Graph": alert.url,
     }
-    return {label: url for label, url in links.items() if url.startswith(("http://", "https://"))}
+    cleaned = ((label, clean(url, SHORT_MAX)) for label, url in links.items())
+    return {label: url for label, url in cleaned if url.startswith(("http://", "https://"))}

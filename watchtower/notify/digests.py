@@ -16,6 +16,7 @@ from watchtower.core import matching
 from watchtower.core.alerting import dependencies
 from watchtower.core.alerting.groups import labels_of, route_of, still_firing
 from watchtower.core.alerting.missed import DID_NOT_WORK
+from watchtower.core.alerts import SHORT_MAX
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Incident, Level, NoticeKind, Notification, State
@@ -300,7 +301,7 @@ def _preference(label: str) -> int:
 
 def _label(name: str, value: str) -> str:
     """A long value keeps its end, where the names of pods and hosts differ."""
-    half = NAME_MAX // 2
+    half, value = NAME_MAX // 2, clean(value, SHORT_MAX)  # half a secret would not be recognized
     short = value if len(value) <= NAME_MAX else f"{value[: half - 1]}…{value[-half:]}"
     return f"{clean(name, half)}={clean(short, NAME_MAX)}"
 

@@ -2,7 +2,7 @@
 
 All text in a Message is clean: single lines of limited length without control or bidi characters. Each format
 escapes its own markup, so output of a probed service never becomes a link or a mention. Links come only from
-the configuration.
+the configuration. Only the facts that quote an alert have several lines, and `alert` is as it was stored.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from watchtower.core import formatting
 from watchtower.core.alerts import Alert
 from watchtower.core.post_text import clean_line, split_links
+from watchtower.core.prometheus import shown_text
 from watchtower.core.settings import Settings
 from watchtower.core.status_pages import StatusPage
 
@@ -273,6 +274,11 @@ def clean(text: str, limit: int) -> str:
     The at sign of mentions (`@everyone`, `@ops-lead`, `<@123>`) is replaced by a lookalike.
     """
     return _MENTION.sub(_LOOKALIKE, formatting.clean(text, limit))
+
+
+def clean_lines(text: str) -> str:
+    """As `clean`, for the text of an alert: it keeps its lines, and only the channel cuts it."""
+    return _MENTION.sub(_LOOKALIKE, shown_text(text))
 
 
 def clean_post(text: str, limit: int) -> str:

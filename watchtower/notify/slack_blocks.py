@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
@@ -12,7 +13,7 @@ from watchtower.core.alerting.mentions import EVERYBODY
 from watchtower.core.status_pages import StatusPage
 from watchtower.notify.layout import PEERS, Layout, layout_of, post_layout
 from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Tone
-from watchtower.notify.text_formats import FEWER_LINES, UNLIMITED, around_links, plain
+from watchtower.notify.text_formats import FEWER_LINES, UNLIMITED, around_links, plain, with_details_cut
 
 SLACK_EVENT: Final = "watchtower_delivery"
 """Type of the metadata by which a message of ours is found in a channel's history."""
@@ -55,14 +56,19 @@ def slack_payload(message: Message, *, is_bot: bool) -> Json:
 def _blocks(message: Message) -> list[Json]:
     """The blocks of `message`. A digest that is too large for Slack shows fewer lines."""
     whole = _post(message, message.page) if message.page else layout_of(message)
+    whole = with_details_cut(whole, lambda one: _is_small(_arranged(message, one)))
     blocks = _arranged(message, whole)
     for count in (*FEWER_LINES, 0):
-        if len(json.dumps(blocks, ensure_ascii=False)) <= BLOCKS_SIZE_MAX:
+        if _is_small(blocks):
             break
         blocks = _arranged(
             message, replace(whole, groups=tuple(one.shortened(count) for one in whole.groups))
         )
     return blocks
+
+
+def _is_small(blocks: list[Json]) -> bool:
+    return len(json.dumps(blocks, ensure_ascii=False)) <= BLOCKS_SIZE_MAX
 
 
 def _post(message: Message, page: StatusPage) -> Layout:
@@ -91,7 +97,7 @@ def _arranged(message: Message, layout: Layout) -> list[Json]:
         *_section(map(slack_text, layout.notes)),
         *(block for group in layout.groups[:GROUPS_MAX] for block in _section(_group(group))),
         *_section(peers),
-        *_section(_facts(layout.details)),
+        *_details(layout.details),
         *_context([_links(layout.links), spare and f"By peer {slack_text(layout.spare_peer)}: {spare}"]),
         *_context([slack_text(layout.footer, 900)]),
     ]
@@ -109,6 +115,19 @@ def _code(address: str) -> str:
 
 def _facts(facts: Iterable[Fact]) -> list[str]:
     return [f"*{slack_text(label)}:* {slack_text(text, 700)}" for label, text in facts]
+
+
+def _details(details: Iterable[Fact]) -> list[Json]:
+    """In as many sections as the description of an alert needs."""
+    text = "\n".join(f"*{slack_text(label)}:* {slack_text(text)}" for label, text in details)
+    blocks = []
+    while text:
+        piece = text.encode("utf-16-le")[: 2 * SECTION_MAX].decode("utf-16-le", "ignore")
+        if piece != text:  # between words if possible, and never within an escape
+            piece = re.sub(r"(?<=\s)\S{1,200}\Z|&\w{0,3}\Z", "", piece)
+        blocks += _section([piece.strip()])
+        text = text[len(piece) :]
+    return blocks
 
 
 def _group(group: Group) -> list[str]:

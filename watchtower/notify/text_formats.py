@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from enum import IntEnum, auto
 from functools import partial
@@ -15,7 +16,7 @@ from msgspec.structs import replace
 from watchtower.core import formatting
 from watchtower.core.model import NoticeKind
 from watchtower.notify.layout import PEERS, WHY, Layout, layout_of
-from watchtower.notify.message import Fact, Group, Link, Message, Tone
+from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Tone
 
 UNLIMITED: Final = 1_000_000
 FEWER_LINES: Final = (UNLIMITED, 7, 5, 3, 2, 1)
@@ -106,6 +107,7 @@ def _within(layout: Layout, limit: int, write: Callable[[Layout], list[Part]]) -
     for groups in (named, tuple(replace(group, addresses=()) for group in named)):
         if len(text := fitted(write(replace(layout, groups=groups)), UNLIMITED)) <= limit:
             return text
+    layout = with_details_cut(layout, lambda one: len(fitted(write(one), UNLIMITED)) <= limit)
     for count in FEWER_LINES:
         groups = tuple(group.shortened(count) for group in layout.groups)
         parts = write(replace(layout, groups=groups, facts=layout.facts[: max(count, 2)]))
@@ -113,6 +115,16 @@ def _within(layout: Layout, limit: int, write: Callable[[Layout], list[Part]]) -
         if all(part.text in text for part in parts if part.rank <= Rank.BUTTON):
             break
     return text
+
+
+def with_details_cut(layout: Layout, is_fit: Callable[[Layout], bool]) -> Layout:
+    """Its longest details cut by as little as makes it fit, but to no less than a line."""
+
+    def within(limit: int) -> Layout:
+        return replace(layout, details=tuple((label, cut(text, limit)) for label, text in layout.details))
+
+    limits = range(LINE_MAX + 1, max((len(text) for _, text in layout.details), default=0) + 1)
+    return within(LINE_MAX + bisect_left(limits, 1, key=lambda limit: not is_fit(within(limit))))
 
 
 def _with_names(group: Group) -> Group:
@@ -146,7 +158,7 @@ def _plain(message: Message, layout: Layout) -> list[Part]:
 
 
 def _plain_facts(facts: Iterable[Fact]) -> list[str]:
-    return [defused(f"{label}: {text}") for label, text in facts]
+    return [defused(f"{label}: {text}").replace("\n", "\n  ") for label, text in facts]
 
 
 def _plain_links(links: Iterable[Link]) -> list[str]:

@@ -32,10 +32,20 @@ from watchtower.core.model import (
     State,
     finding_of,
 )
-from watchtower.core.prometheus import alert_links
+from watchtower.core.prometheus import alert_links, shown_labels
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, Settings
 from watchtower.core.verdicts.alerts import EXPIRED
-from watchtower.notify.message import LINE_MAX, SUBJECT_MAX, Fact, Group, Link, Message, PeerEvidence, clean
+from watchtower.notify.message import (
+    LINE_MAX,
+    SUBJECT_MAX,
+    Fact,
+    Group,
+    Link,
+    Message,
+    PeerEvidence,
+    clean,
+    clean_lines,
+)
 
 NAME_MAX: Final = 60
 
@@ -232,10 +242,17 @@ def with_alert(message: Message, incident: Incident | None) -> Message:
     if incident is None or not incident.alert:
         return message
     alert = incident.alert
-    labels = (f"{name}={value}" for name, value in alert.labels.items() if name != "alertname")
-    facts = (("Description", alert.annotations.get("description", "")), ("Labels", ", ".join(labels)))
+    labels = (f"{name}={value}" for name, value in shown_labels(alert).items() if name != "alertname")
+    # The reason is the start of the summary, as it was when the message was queued.
+    summary = alert.annotations.get("summary") or alert.annotations.get("message", "")
+    is_said = clean(summary, LINE_MAX).rstrip(".") in (message.reason, *(text for _, text in message.facts))
+    facts = (
+        ("Summary", "" if is_said else summary),
+        ("Description", alert.annotations.get("description", "")),
+        ("Labels", ", ".join(labels)),
+    )
     urls = (Link(label=label, url=url) for label, url in alert_links(alert).items() if is_web(url))
-    own, outline = tuple((label, clean(text, LINE_MAX)) for label, text in facts if text), message.outline
+    own, outline = tuple((label, clean_lines(text)) for label, text in facts if text), message.outline
     if outline is not None:
         said = {text for _, text in outline.facts}
         outline = replace(outline, details=(*(one for one in own if one[1] not in said), *outline.details))

@@ -8,6 +8,7 @@ is valid at every peer. A trusted proxy names its user, whose groups may grant a
 from __future__ import annotations
 
 import asyncio
+import base64
 import hashlib
 import hmac
 import ipaddress
@@ -26,6 +27,7 @@ from watchtower.core.model import AUTHOR_MAX
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Settings, Token
 
+ALERTMANAGER_PATH: Final = "/api/v2/"
 COOKIE: Final = "watchtower_session"
 SESSION_S: Final = 7 * 24 * 3600
 CALLER: Final = web.RequestKey("caller", str)
@@ -97,6 +99,7 @@ class Access:
         self._ping_key = http.ping_key.reveal() if http.ping_key else ""
         self._https = http.public_url.startswith("https://")
         self._cookie_path = http.base_path.rstrip("/") or "/"
+        self._basic_path = http.base_path.rstrip("/") + ALERTMANAGER_PATH
         self._user_header = http.user_header
         self._groups = http.groups
         self.cors_origins = http.cors_origins
@@ -121,7 +124,7 @@ class Access:
 
     async def prepare(self, request: web.Request, presented: str = "") -> None:
         """Wait for the rules by which a request, or the token of a login, is judged. Raises Denied."""
-        presented = presented or _bearer(request) or ""
+        presented = presented or _bearer(request) or self._basic_token(request)
         if self._read_host_token and (self._host_token or presented.startswith(HOST_TOKEN_PREFIX)):
             found = await self._read_host_token()
             self._host_token = found if found and found.until_wall > self._now_wall() else None
@@ -271,20 +274,39 @@ class Access:
         return self._from_proxy(request, self._groups.header) if self._groups else ""
 
     def _caller(self, request: web.Request) -> Caller | None:
-        """The bearer token alone, or else the higher of proxy and cookie. Raises Denied."""
+        """The bearer token alone, or else the highest of proxy, cookie and password. Raises Denied."""
         if (presented := _bearer(request)) is not None:
             if token := self._token_of(presented):
                 return _holder_of(token)
             unknown = "unknown token; check http.tokens in the configuration"
             raise Denied(401, unknown if self.has_ledger else NO_LEDGER, is_undecided=not self.has_ledger)
-        token = self._token_of_cookie(request.cookies.get(COOKIE, ""))
-        callers = filter(None, (self.proxy_user(request), _holder_of(token) if token else None))
+        password = self._basic_token(request)
+        tokens = (
+            self._token_of_cookie(request.cookies.get(COOKIE, "")),
+            self._token_of(password) if password else None,
+        )
+        callers = filter(None, (self.proxy_user(request), *(_holder_of(one) for one in tokens if one)))
         caller = max(callers, key=lambda one: one.scope, default=None)
         if caller is None or self.is_same_origin(request):
             return caller
         if request.method in _READS:
             return None
         raise Denied(403, FOREIGN_PAGE)
+
+    def _basic_token(self, request: web.Request) -> str:
+        """The password of basic authentication under /api/v2, unless it is no token and so meant for a proxy.
+
+        A browser repeats it unasked, so its origin is checked like that of a cookie.
+        """
+        scheme, _, encoded = request.headers.get("Authorization", "").partition(" ")
+        if scheme.lower() != "basic" or not request.path.startswith(self._basic_path):
+            return ""
+        try:
+            password = base64.b64decode(encoded.strip(), validate=True).partition(b":")[2].decode()
+        except ValueError:
+            return ""
+        matches = sum(_same(password, one.token.reveal()) for one in self._configured)
+        return password if matches or password.startswith(HOST_TOKEN_PREFIX) else ""
 
     def _token_of(self, presented: str) -> Token | None:
         """Compares with every token, so that timing does not reveal which one matched."""
@@ -315,7 +337,7 @@ def author(request: web.Request, given: str = "", caller: str = "") -> str:
     The user name from a trusted proxy overrides `given`. `caller` defaults to the token's name.
     """
     caller = caller or request[CALLER]
-    given = request[PERSON] or given
+    given = request[PERSON] or given.removesuffix(f" ({caller})")  # an update sends back what was listed
     name = clean(given, AUTHOR_MAX)
     if not name or name == caller:
         return clean(caller, AUTHOR_MAX)
@@ -343,7 +365,7 @@ def _sign(key: bytes, token: Token, expires: int) -> str:
 
 
 def _bearer(request: web.Request) -> str | None:
-    """The bearer token, if any. Other schemes, such as Basic, are meant for a proxy."""
+    """The bearer token, if any."""
     scheme, _, presented = request.headers.get("Authorization", "").partition(" ")
     return presented.strip() if scheme.lower() == "bearer" else None
 

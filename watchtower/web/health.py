@@ -75,6 +75,13 @@ class Health:
             snap, status, snap.ready_reason or warning, checks, config=config, **namesakes, **_joining(snap)
         )
 
+    @route("GET", "/-/healthy", None, "text/plain", is_priority=True, also=(503,))
+    @route("GET", "/-/ready", None, "text/plain", is_priority=True, also=(503,))
+    async def as_alertmanager(self, request: web.Request) -> web.Response:
+        """Alertmanager's checks. Both follow `/livez`: a peer without a majority must still get alerts."""
+        answer = await self.livez(request)
+        return web.Response(status=answer.status, text=answer.reason, headers={"Cache-Control": "no-store"})
+
     @route("GET", "/leader", None, HEALTH_JSON, is_priority=True, also=(503,))
     async def leader(self, _request: web.Request) -> web.Response:
         """200 only at the Raft leader with a majority."""

@@ -26,7 +26,7 @@ from watchtower.core.ledger.peers import version_of_all
 from watchtower.core.settings import Channel
 from watchtower.core.status import Snapshot, Submit
 from watchtower.core.verdicts.quorum import clock_error_s, is_clock_off
-from watchtower.web.auth import Scope
+from watchtower.web.auth import ALERTMANAGER_PATH, Scope
 
 NAME: Final = r"{name:(?:peer/)?[^/]+}"
 """A service name in a path: the reserved prefix `peer/` is the only slash that may be in it."""
@@ -39,9 +39,6 @@ PROPOSE_S: Final = 5.0
 VERSION_S: Final = 2.0
 VERSION_STEP_S: Final = 0.05
 PAGE_MAX: Final = 200
-
-ALERTMANAGER_PATH: Final = "/api/v2/"
-"""Here the body of a 400 is a JSON string, the only form that amtool shows."""
 
 Content = type[Struct] | type[list[Any]] | str
 """A document, a list of documents, or a media type."""
@@ -275,6 +272,11 @@ def large_response(body: bytes, content_type: str, headers: dict[str, str] | Non
     )
     response.enable_compression()
     return response
+
+
+def is_text_error(method: str, path: str, status: int) -> bool:
+    """True where Alertmanager's API describes an error as a JSON string. amtool reads no other form."""
+    return path.startswith(ALERTMANAGER_PATH) and (status in (400, 500) or (method, status) == ("POST", 404))
 
 
 def error_response(

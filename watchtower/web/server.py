@@ -30,6 +30,8 @@ from watchtower.outbound.sockets import is_own_address
 from watchtower.supervision import TaskSupervisor
 from watchtower.web import cors
 from watchtower.web.api.alertmanager import AlertmanagerApi
+from watchtower.web.api.alertmanager_listings import AlertmanagerListings
+from watchtower.web.api.alertmanager_silences import AlertmanagerSilences
 from watchtower.web.api.builtin import BuiltinApi
 from watchtower.web.api.chaos import ChaosApi
 from watchtower.web.api.cluster import ClusterApi, ineligibility
@@ -60,7 +62,6 @@ from watchtower.web.oncall_page import OnCallPage
 from watchtower.web.pages import ActionLinks, Login, Pages, Templates
 from watchtower.web.route53 import Route53Checks
 from watchtower.web.routes import (
-    ALERTMANAGER_PATH,
     BODY_BYTES_MAX,
     BODY_S,
     Control,
@@ -68,6 +69,7 @@ from watchtower.web.routes import (
     HttpError,
     Route,
     error_response,
+    is_text_error,
     json_response,
     receive_body,
     routes_of,
@@ -170,6 +172,8 @@ class WebServer:
             NotificationsApi(snapshot, control),
             silences,
             AlertmanagerApi(snapshot, control),
+            AlertmanagerListings(snapshot, control),
+            AlertmanagerSilences(snapshot, control),
             posts,
             oncall,
             config,
@@ -322,9 +326,7 @@ class WebServer:
         except Denied as denied:
             return self._refusal(request, denied)
         except HttpError as error:
-            if error.status == 400 and request.path.startswith(self._base_path + ALERTMANAGER_PATH):
-                return json_response(error.detail, status=400)
-            return error_response(error.status, error.error, error.detail)
+            return self._error(request, error)
         except web.HTTPException as error:
             if error.status < 400:
                 raise
@@ -334,7 +336,14 @@ class WebServer:
         except Exception:  # the task root of a request: the client always gets a response
             self._counters.failed_total += 1
             log.exception("A request to %s could not be answered.", request.match_info.route.resource)
-            return error_response(500, "internal error", "internal error; the log of this peer says why")
+            return self._error(
+                request, HttpError(500, "internal error", "internal error; the log of this peer says why")
+            )
+
+    def _error(self, request: web.Request, error: HttpError) -> web.Response:
+        if is_text_error(request.method, request.path.removeprefix(self._base_path), error.status):
+            return json_response(error.detail, status=error.status)
+        return error_response(error.status, error.error, error.detail)
 
     @web.middleware
     async def _answer_preflight(

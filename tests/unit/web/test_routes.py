@@ -30,6 +30,7 @@ def test_what_is_open_is_exactly_what_the_reference_says() -> None:
     """Adding a path without a scope by mistake fails here."""
     open_paths = {route.path.replace(NAME, "{name}") for route in _routes() if route.scope is None}
     assert open_paths == {
+        "/-/healthy", "/-/ready",
         "/livez", "/readyz", "/leader", "/alerter", "/quorum", "/ping/{ping_key}/{name}",
         "/ping/{ping_key}/{name}/{signal}",
         "/login", "/logout", "/static/{file}", "/a/{number}/{code}", "/route53/{name}/failed",

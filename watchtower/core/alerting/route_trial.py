@@ -124,7 +124,7 @@ def _of_alert(pairs: dict[str, str], level_name: str, settings: Settings, notes:
     """The facts that a peer gives to an alert with these labels."""
     if level_name and level_name not in LEVELS:
         raise NoMatcher(_unknown("level", level_name, LEVELS))
-    used = {*matching.known(settings), *(one.label for route in settings.routes for one in route.match)}
+    used = matching.known(settings)
     notes += (f"no route asks for the label `{shown_key(label)}`" for label in pairs if label not in used)
     labels = {label: masked(value) for label, value in pairs.items()}
     alert = Alert(labels=labels, starts_wall=0.0, ends_wall=0.0, received_wall=0.0)

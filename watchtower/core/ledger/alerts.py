@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from watchtower.core.alerts import ALERTS_SINCE, Alert, is_misdated, merged
+from watchtower.core.alerts import (
+    ALERTS_SINCE,
+    AS_SENT_SINCE,
+    SHORT_MAX,
+    Alert,
+    is_misdated,
+    merged,
+    shortened,
+)
 from watchtower.core.commands import Answer, PutAlerts, SweepAlerts
 from watchtower.core.ledger.peers import DONE, Applied, refuse
-from watchtower.core.model import State
+from watchtower.core.model import Level, State
+from watchtower.core.prometheus import alert_summary
 
 ALERTS_MAX: Final = 5_000
 ALL_ALERTS_BYTES_MAX: Final = 6 * 2**20
@@ -24,8 +34,11 @@ def put(state: State, command: PutAlerts) -> Applied:
     """Store what is new. The answer's reason is FULL if some found no room; known ones always do."""
     if state.gate < ALERTS_SINCE:
         return state, refuse(NOT_YET)
-    known = state.alerts or {}
-    pairs = ((name, merged(known.get(name), sent)) for name, sent in sorted(command.alerts.items()))
+    known, with_texts = state.alerts or {}, state.gate >= AS_SENT_SINCE
+    pairs = (
+        (name, merged(known.get(name), sent, with_texts=with_texts))
+        for name, sent in sorted(command.alerts.items())
+    )
     news = {name: alert for name, alert in pairs if alert}
     if state.gate < MISDATED_SINCE:
         news = {
@@ -35,8 +48,40 @@ def put(state: State, command: PutAlerts) -> Applied:
         return state, DONE
     alerts = {**known, **news}
     if len(alerts) <= ALERTS_MAX and _size_bytes(alerts) <= ALL_ALERTS_BYTES_MAX:
-        return replace(state, alerts=alerts), DONE
-    return _put_at_limit(state, news)
+        return _with_latest_texts(replace(state, alerts=alerts), news), DONE
+    if with_texts:
+        state, news = replace(state, alerts=_with_short_texts(known)), _with_short_texts(news)
+    state, answer = _put_at_limit(state, news)
+    changed = [name for name, one in (state.alerts or {}).items() if one is not known.get(name)]
+    return _with_latest_texts(state, changed), answer
+
+
+def _with_short_texts(alerts: dict[str, Alert]) -> dict[str, Alert]:
+    """Long annotations give way, so that they cost no other alert its place."""
+    return alerts | {
+        name: replace(one, annotations=shortened(one.annotations, SHORT_MAX))
+        for name, one in alerts.items()
+        if max(map(len, one.annotations.values()), default=0) > SHORT_MAX
+    }
+
+
+def _with_latest_texts(state: State, subjects: Iterable[str]) -> State:
+    """An open incident has the latest texts of its alert, and the times of the copy that opened it."""
+    changed = {}
+    for subject in subjects if state.gate >= AS_SENT_SINCE else ():
+        incident, latest = state.open_incident(subject), (state.alerts or {})[subject]
+        if incident is None or not incident.alert or (latest.is_resolved and not latest.annotations):
+            continue
+        alert = replace(
+            incident.alert,
+            labels=latest.labels,
+            annotations=latest.annotations,
+            keyed_hashes=latest.keyed_hashes,
+        )
+        if alert != incident.alert:
+            reason = incident.reason if incident.level is Level.UP else alert_summary(alert)
+            changed[incident.number] = replace(incident, alert=alert, reason=reason)
+    return replace(state, incidents=state.incidents | changed) if changed else state
 
 
 def _put_at_limit(state: State, news: dict[str, Alert]) -> Applied:

@@ -43,6 +43,7 @@ from watchtower.core.model import (
     DRILL_PREFIX,
     FINDINGS_SINCE,
     MATCHERS_MAX,
+    POSTED_MATCHERS_MAX,
     REASON_MAX,
     SILENCES_MAX,
     Lease,
@@ -131,7 +132,7 @@ def set_silence(state: State, command: c.SetSilence) -> Applied:
     """Add or replace a silence. At the limit, an expired one makes room."""
     silence = command.silence
     known, kept = state.silences.get(silence.id), state.silences
-    refusal = _silence_refusal(silence, known)
+    refusal = _silence_refusal(silence, known, state.gate)
     if not refusal and known is None and len(kept) >= SILENCES_MAX:
         kept = _with_room(kept, silence.created_wall)
         if len(kept) >= SILENCES_MAX:
@@ -150,13 +151,16 @@ def _with_room(silences: dict[str, Silence], now_wall: float) -> dict[str, Silen
     return {key: one for key, one in silences.items() if key != oldest.id}
 
 
-def _silence_refusal(silence: Silence, known: Silence | None) -> str:
+def _silence_refusal(silence: Silence, known: Silence | None, gate: int) -> str:
     if known == silence:
         return "this silence is set already"
     if known is not None and known.kind is not silence.kind:
         return f"{known.id} is a {known.kind}, not a {silence.kind}"
-    if not 1 <= len(silence.matchers) <= MATCHERS_MAX:
-        return f"a silence has 1 to {MATCHERS_MAX} matchers"
+    most = POSTED_MATCHERS_MAX if silence.details else MATCHERS_MAX
+    if not 1 <= len(silence.matchers) <= most:
+        return f"a silence has 1 to {most} matchers"
+    if gate < silence.needs_version:
+        return "not every peer can read this silence yet"
     if not silence.id or silence.ends_wall <= silence.starts_wall:
         return "a silence has an id, and ends after it starts"
     return ""

@@ -1,46 +1,82 @@
-"""Alertmanager's matchers as ours, and back. A regular expression is accepted if globs can say the same."""
+"""Alertmanager's API v2: its matchers as ours and back, and the parameters that its listings share."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final
 
+from aiohttp import web
 from msgspec import Struct
 
-from watchtower.core.formatting import is_line, shown_key
+from watchtower.core import label_matchers
+from watchtower.core.alerts import ALERT_PREFIX
+from watchtower.core.formatting import HIDDEN, is_line, shown_key
 from watchtower.core.globs import WILDCARDS, NoGlobsError, globs_of
+from watchtower.core.label_matchers import NoMatcher
 from watchtower.core.matching import PATTERN_MAX, PATTERNS_MAX
-from watchtower.core.model import Matcher
-from watchtower.web.routes import BadBody, BadQuery, LongText, ShortText
+from watchtower.core.model import POSTED_MATCHERS_MAX, Matcher, Syntax
+from watchtower.web.routes import BadBody, BadQuery, Param
 
-_FILTER: Final = re.compile(r"([^=!~]+)(=~|!~|!=|=)(.*)")
+FILTER: Final = Param("filter", "Matchers that must all hold.", list[str], ['team="web"'])
 _SPECIAL: Final = frozenset("\\.*+?()[]{}^$|")
 
 
 class LabelMatcher(Struct, frozen=True, rename="camel"):
     """A matcher as Alertmanager writes it."""
 
-    name: ShortText
-    value: LongText
+    name: str
+    value: str
     is_regex: bool = False
     is_equal: bool = True
 
 
-def parse_filter(text: str) -> LabelMatcher:
-    """`team="web"`, `job=~"api.*"`. Raises BadQuery."""
-    found = _FILTER.fullmatch(text)
-    if not found:
-        raise BadQuery('write a filter like team="web"')
-    name, operator, value = (part.strip() for part in found.groups())
-    if value.startswith('"') and value.endswith('"'):
-        value = re.sub(r'\\(["\\])', r"\1", value[1:-1])
-    return LabelMatcher(name, value, "~" in operator, "!" not in operator)
+def flag(request: web.Request, name: str) -> bool:
+    """A parameter that is true by default. Raises BadQuery."""
+    text = (request.query.get(name) or "true").lower()
+    if text not in ("true", "false", "1", "0"):
+        raise BadQuery(f"{name} is true or false")
+    return text in ("true", "1")
 
 
-def to_matchers(given: Iterable[LabelMatcher]) -> tuple[Matcher, ...]:
-    """Without `=~".*"`, which holds even without the label. Raises BadBody."""
-    return tuple(_matcher(one) for one in given if not (one.is_regex and one.is_equal and one.value == ".*"))
+def filters(request: web.Request, name: str, key: bytes = b"") -> tuple[Matcher, ...]:
+    """The matchers in a parameter that may be repeated. Raises BadQuery."""
+    found: list[Matcher] = []
+    for text in filter(None, request.query.getall(name, [])):
+        try:
+            found += map(_of_subject, label_matchers.parse_typed(text, key))
+        except NoMatcher as error:
+            raise BadQuery(f"{name}: {error}") from None
+        if len(found) > POSTED_MATCHERS_MAX:
+            raise BadQuery(f"{name} has at most {POSTED_MATCHERS_MAX} matchers")
+    return tuple(found)
+
+
+def to_matcher(one: LabelMatcher, key: bytes = b"") -> Matcher:
+    """`key` hashes a text that holds a password. Raises BadBody."""
+    operator = (("!=", "="), ("!~", "=~"))[one.is_regex][one.is_equal]
+    try:
+        return _of_subject(label_matchers.make(one.name, operator, one.value, key))
+    except NoMatcher as error:
+        raise BadBody(f"matcher `{shown_key(one.name)}`: {error}") from None
+
+
+def _of_subject(matcher: Matcher) -> Matcher:
+    """`service="alert/…"` names the subject of an incident, which only globs see."""
+    if matcher.label == "service" and matcher.patterns[0].startswith(ALERT_PREFIX):
+        with suppress(BadBody):
+            return _matcher(from_matcher(matcher))
+    return matcher
+
+
+def as_globs(matchers: Iterable[Matcher]) -> tuple[Matcher, ...]:
+    """For peers of an older release. `=~".*"` always holds, and is left out. Raises BadBody."""
+    needed = (one for one in matchers if from_matcher(one) != LabelMatcher(one.label, ".*", is_regex=True))
+    try:
+        return tuple(_matcher(from_matcher(one)) if one.syntax else one for one in needed)
+    except BadBody as error:
+        raise BadBody(f"until every peer runs this release, {error.detail}") from None
 
 
 def _matcher(one: LabelMatcher) -> Matcher:
@@ -48,7 +84,7 @@ def _matcher(one: LabelMatcher) -> Matcher:
         raise BadBody("a matcher has a name, and no control characters")
     if not one.value:  # an empty label is a missing one
         return Matcher(label=one.name, patterns=("*",), is_not=one.is_equal)
-    if not one.is_regex and "*" in one.value:
+    if not one.is_regex and "*" in one.value.replace(HIDDEN, ""):
         raise BadBody(f"{shown_key(one.name)}: a literal * cannot be matched; for any text write =~ and .*")
     patterns = _globs(one) if one.is_regex else (one.value,)
     if max(map(len, patterns)) > PATTERN_MAX:
@@ -70,6 +106,8 @@ def _globs(one: LabelMatcher) -> tuple[str, ...]:
 def from_matcher(matcher: Matcher) -> LabelMatcher:
     """Globs and lists of values become a regular expression."""
     first = matcher.patterns[0]
+    if matcher.syntax:
+        return LabelMatcher(matcher.label, first, matcher.syntax is Syntax.REGEX, not matcher.is_not)
     is_regex = len(matcher.patterns) > 1 or "*" in first or "?" in first
     value = "|".join(map(_regex, matcher.patterns)) if is_regex else first
     return LabelMatcher(matcher.label, value, is_regex, not matcher.is_not)

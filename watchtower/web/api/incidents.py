@@ -19,6 +19,7 @@ from msgspec.structs import asdict
 
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.dependencies import Impact, impact
+from watchtower.core.alerts import Alert
 from watchtower.core.archive import Selection
 from watchtower.core.commands import Acknowledge, AddNote
 from watchtower.core.formatting import clean, to_datetime
@@ -35,7 +36,7 @@ from watchtower.core.model import (
     Severity,
     State,
 )
-from watchtower.core.prometheus import alert_links
+from watchtower.core.prometheus import alert_links, shown_labels, shown_text
 from watchtower.core.status import Snapshot
 from watchtower.core.values import parse_duration
 from watchtower.web.api.notifications import (
@@ -402,7 +403,7 @@ def incident_detail(snap: Snapshot, number: int) -> IncidentDetail | None:
     alert = incident.alert
     return IncidentDetail(
         **asdict(doc),
-        alert=AlertDoc(alert.labels, alert.annotations, alert_links(alert)) if alert else None,
+        alert=_alert_doc(alert) if alert else None,
         root=incident_docs(snap, [root])[0] if root else None,
         impact=_impact_doc(snap, incident),
         dependents=incident_docs(snap, _incidents(snap, dependents)),
@@ -414,6 +415,11 @@ def incident_detail(snap: Snapshot, number: int) -> IncidentDetail | None:
         told_by=_rule(snap, incident) if incident.is_open else "",
         notifications=notification_docs(snap, sorted(items.values(), key=lambda item: item.order)),
     )
+
+
+def _alert_doc(alert: Alert) -> AlertDoc:
+    annotations = {clean(name): shown_text(text) for name, text in alert.annotations.items()}
+    return AlertDoc(shown_labels(alert), annotations, alert_links(alert))
 
 
 def _note_doc(note: Note) -> NoteDoc:

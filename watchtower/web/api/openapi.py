@@ -15,13 +15,13 @@ from msgspec import Struct
 from watchtower.core.status import Snapshot
 from watchtower.web.auth import Scope
 from watchtower.web.routes import (
-    ALERTMANAGER_PATH,
     JSON,
     Content,
     ErrorDoc,
     Param,
     Positive,
     Route,
+    is_text_error,
     large_response,
     route,
 )
@@ -165,7 +165,7 @@ def _responses(one: Route, schemas: _Schemas) -> _Json:
             HTTPStatus(status).phrase,
             _content(ErrorDoc, schemas) if status in errors else {},
         )
-        if status == 400 and one.path.startswith(ALERTMANAGER_PATH):
+        if is_text_error(one.method, one.path, status):
             content = {"application/json": {"schema": {"anyOf": [{"type": "string"}, schemas[ErrorDoc]]}}}
         if status not in answers:
             description = _ERRORS.get(status, description)

@@ -6,22 +6,26 @@ Maintenance that is started by hand is a silence of another kind. core/alerting/
 from __future__ import annotations
 
 import math
+import re
 import secrets
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from typing import Annotated, Final, Literal
 
+import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
 from watchtower.core import matching, schedules
+from watchtower.core.action_links import label_key
 from watchtower.core.alerting import muting
 from watchtower.core.commands import EndSilence, SetSilence
-from watchtower.core.formatting import clean, shown_key, suggestion, to_datetime
+from watchtower.core.formatting import clean, redact, shown_key, suggestion, to_datetime
 from watchtower.core.keys import InvalidValue
 from watchtower.core.label_matchers import NoMatcher
 from watchtower.core.model import AUTHOR_MAX, MATCHERS_MAX, REASON_MAX, Matcher, Silence, SilenceKind
+from watchtower.core.prometheus import shown_labels
 from watchtower.core.settings import Window
 from watchtower.core.status import Snapshot
 from watchtower.core.values import parse_duration
@@ -30,6 +34,7 @@ from watchtower.web.auth import Scope, author
 from watchtower.web.routes import (
     BadBody,
     BadQuery,
+    HttpError,
     LongText,
     NotFound,
     Param,
@@ -42,17 +47,24 @@ from watchtower.web.routes import (
 
 SILENCE_MAX_S: Final = 366 * 86_400.0
 STARTS_WITHIN_S: Final = 366 * 86_400.0
+SILENCE_BYTES_MAX: Final = 24_576
+_WORD: Final = re.compile(r'\{.*\}|(?:"(?:\\.|[^"\\])*"|\S)+')
+"""A space separates the matchers of a form, but not within quotes or braces."""
 _STATES: Final = ("active", "waits", "over")
 _STATE: Final = Param("state", "Only those in this state.", Literal[_STATES])
 _Matchers = Annotated[list[LongText], Meta(max_length=MATCHERS_MAX, examples=[["service=shop"]])]
 
 
 class MatcherDoc(Struct, frozen=True, kw_only=True):
-    """A condition: `label` matches one of the globs, or with `is_not` none of them."""
+    """A condition: `label` matches one of the globs, or with `is_not` none of them.
+
+    With the `syntax` `text` or `regex`, it is Alertmanager's and has one pattern.
+    """
 
     label: str
     patterns: list[str]
     is_not: bool
+    syntax: str = "glob"
 
 
 class SilenceDoc(Struct, frozen=True, kw_only=True):
@@ -190,6 +202,12 @@ class SilencesApi(Resource):
 
     async def save(self, silence: Silence) -> None:
         """Write a silence to the ledger. Raises HttpError."""
+        await self._require_writable()
+        # An older peer would drop the fields that it does not know, and store another silence.
+        if self._snapshot().state.gate < silence.needs_version:
+            raise HttpError(409, "not set", "write globs until every peer runs this release")
+        if len(msgspec.json.encode(silence)) > SILENCE_BYTES_MAX:
+            raise BadBody(f"a silence has at most {SILENCE_BYTES_MAX} bytes")
         await self._propose(SetSilence(silence=silence), "not set")
 
     async def end(self, name: str, kind: SilenceKind, by: str) -> SilenceDoc:
@@ -273,7 +291,12 @@ def _state(silence: Silence, now_wall: float) -> str:
 
 
 def _matcher_docs(matchers: Iterable[Matcher]) -> list[MatcherDoc]:
-    return [MatcherDoc(label=one.label, patterns=list(one.patterns), is_not=one.is_not) for one in matchers]
+    return [
+        MatcherDoc(
+            label=one.label, patterns=list(one.patterns), is_not=one.is_not, syntax=one.syntax or "glob"
+        )
+        for one in matchers
+    ]
 
 
 def _window_doc(window: Window, now_wall: float) -> WindowDoc:
@@ -350,7 +373,7 @@ def silence_from_form(values: Mapping[str, object]) -> SilenceBody:
         raise BadBody("one of the fields is too long")
     starts, until = text.get("starts", ""), text.get("until", "")
     body = SilenceBody(
-        matchers=text.get("matchers", "").split()[: MATCHERS_MAX + 1],
+        matchers=_WORD.findall(text.get("matchers", ""))[: MATCHERS_MAX + 1],
         for_="" if until else text.get("for", ""),
         until=_form_time(until, "until") if until else None,
         starts=_form_time(starts, "starts") if starts else None,
@@ -370,14 +393,14 @@ def _parse_matchers(texts: list[str], snap: Snapshot) -> tuple[Matcher, ...]:
     # A built-in experiment can fail without being in the file.
     known["service"].update(one.service for one in snap.state.incidents.values() if one.is_open)
     for alert in (snap.state.alerts or {}).values():
-        for label, value in alert.labels.items():
+        for label, value in (*alert.labels.items(), *shown_labels(alert).items()):
             known.setdefault(label, set()).add(value)
     found: list[Matcher] = []
     for text in texts:
         try:
-            found += matching.read_text(text, known)
+            found += matching.read_text(text, known, label_key(snap.settings))
         except NoMatcher as error:
-            raise BadBody(f"matcher {shown_key(text)}: {error.what}; {error.fix}") from None
+            raise BadBody(f"matcher {shown_key(redact(text))}: {error}") from None
     if not 1 <= len(found) <= MATCHERS_MAX:
         raise BadBody(f"1 to {MATCHERS_MAX} matchers are needed, as in team=shop or service=shop-*")
     return tuple(found)
