@@ -45,9 +45,15 @@ def _post(cluster: Cluster, body: object, token: str = ADMIN_TOKEN) -> requests.
 
 def _amtool(cluster: Cluster, *arguments: str, code: int = 0) -> str:
     file = cluster.folder / "amtool.yml"
-    file.write_text(f"authorization: {{credentials: {ADMIN_TOKEN}}}")
+    file.write_text(f"basic_auth: {{username: any, password: {ADMIN_TOKEN}}}")
     url = f"http://127.0.0.1:{cluster.http[cluster.alerter()]}"
-    command = ["amtool", f"--alertmanager.url={url}", f"--http.config.file={file}", *arguments]
+    command = [
+        "amtool",
+        "--no-version-check",
+        f"--alertmanager.url={url}",
+        f"--http.config.file={file}",
+        *arguments,
+    ]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
     assert done.returncode == code, done.stderr
     return (done.stdout + done.stderr).strip()
@@ -141,9 +147,10 @@ def test_invalid_large_and_repeated_requests(tmp_path: Path, hook: HttpSink) -> 
         page = requests.get(f"http://127.0.0.1:{cluster.http['a']}/incidents/1", timeout=30).text
         assert "a=&lt;script&gt;" in page
         assert "javascript:" not in page
-        assert "only text, (a|b)" in _amtool(
-            cluster, "silence", "add", "A", "a=~[0-9]+", "-c", "x", "-a", "x", code=1
-        )
+        assert "empty string" in _amtool(cluster, "silence", "add", "a=~[0-9]*", "-c", "x", "-a", "x", code=1)
+        assert "ready" in _amtool(cluster, "cluster", "show")
+        for check in ("ready", "healthy"):
+            assert requests.get(f"http://127.0.0.1:{cluster.http['a']}/-/{check}", timeout=30).text == "OK"
 
         many = [{"labels": {"n": str(n)}, "annotations": {"text": "x " * 20_000}} for n in range(100)]
         assert [_post(cluster, many).json()["written"] for _ in range(3)] == [100, 100, 0]

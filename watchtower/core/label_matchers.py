@@ -179,8 +179,8 @@ def covering_globs(matcher: Matcher) -> tuple[str, ...]:
     try:
         return globs_of(regex, _GLOBS_MAX)
     except NoGlobsError:
-        # `a)|(b` breaks out of its anchors. It is valid only within them.
-        if isinstance(_compiled(regex), str) or ")|" in regex:
+        # `a)|(b` breaks out of its anchors, and the range that RE2 gives ignores word boundaries.
+        if isinstance(_compiled(regex), str) or re.search(r"\).*\(|\\[bB]", regex, re.DOTALL):
             return ("*",)
     try:
         lowest, highest = _compiled(regex).possiblematchrange(64)

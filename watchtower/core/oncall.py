@@ -95,4 +95,6 @@ def _handover_wall(rotation: Rotation, turn: int) -> float:
     first, length = _first_turn(rotation)
     midnight = datetime.combine(first + turn * length, time(), schedules.zone(rotation.timezone))
     hour, minute = divmod(rotation.minute, 60)
-    return schedules.next_of(f"{minute} {hour} * * *", rotation.timezone, midnight.timestamp() - 1)
+    # Where the clock skips the last hour of a day, that day's handover is at this midnight.
+    after_wall = midnight.timestamp() - (1 if hour < 12 else 0)
+    return schedules.next_of(f"{minute} {hour} * * *", rotation.timezone, after_wall)

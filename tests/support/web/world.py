@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from watchtower.breaker import Breakers, Purpose
 from watchtower.core import commands
 from watchtower.core.commands import Answer, Command
-from watchtower.core.ledger import outbox, posts, state_machine, swaps
+from watchtower.core.ledger import alerts, outbox, posts, state_machine, swaps
 from watchtower.core.model import (
     Attempt,
     ConfigInForce,
@@ -70,6 +70,7 @@ TOKENS = (
 )
 _EFFECTS: Final[dict[type, Callable[[State, Any], tuple[State, Answer]]]] = {
     commands.Acknowledge: state_machine.acknowledge,
+    commands.PutAlerts: alerts.put,
     commands.AddNote: state_machine.add_note,
     commands.SetSilence: state_machine.set_silence,
     commands.EndSilence: state_machine.end_silence,

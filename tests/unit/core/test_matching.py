@@ -87,7 +87,7 @@ def test_a_list_may_hold_both_what_is_wanted_and_what_is_not() -> None:
     [
         ("team", "this is no matcher; write it like team=payments"),
         ("=x", "this is no matcher"),
-        ("team=~pay.*", "this is no matcher; write it like team=payments, service=shop-*"),
+        ("team~pay.*", "this is no matcher; write it like team=payments, service=shop-*"),
         ("team=", "a value has 1 to 200 printable characters; `*` stands for any value"),
         ("team=a,,b", "a value has 1 to 200"),
         ("team=a\x1b[31m", "a value has 1 to 200"),

@@ -111,3 +111,13 @@ def test_mistakes_are_refused(tmp_path: Path, keys: str, extra: str, error: str)
     """With the cause."""
     with pytest.raises(ConfigError, match=error):
         _load(tmp_path, keys, extra)
+
+
+def test_no_turn_is_lost_where_the_clock_skips_to_midnight(tmp_path: Path) -> None:
+    """Nuuk has no 23:30 on 28 March."""
+    settings = _load(tmp_path, "people: [ann, bob], every: day 23:30, tz: America/Nuuk, start: 2026-03-26")
+    noon_wall = datetime.fromisoformat("2026-03-27T14:00Z").timestamp()
+    assert [oncall.channel_of("web", settings, (), noon_wall + day * 86_400) for day in range(4)] == [
+        "ann",
+        "bob",
+    ] * 2

@@ -246,9 +246,11 @@ class _Listing:
         if not matching.fits(self._wanted, facts):
             return None
         settings, found = self._snap.settings, dict[tuple[str, str], dict[str, str]]()
-        for call in routing.by_routes(facts, settings, self._snap.now.wall, self._routes).calls:
-            key = _receiver(call.channel, settings), groups.key_of(call.route, subject, facts, settings)
-            found[key] = groups.labels_of(call.route, alert.labels) if call.route else {}
+        audience = routing.by_routes(facts, settings, self._snap.now.wall, self._routes)
+        for call in audience.calls:
+            by = audience.route_to(call.channel, settings)
+            key = _receiver(call.channel, settings), groups.key_of(by, subject, facts, settings)
+            found[key] = groups.labels_of(by, alert.labels) if by else {}
         asked = {
             key: labels
             for key, labels in (found or {(NO_RECEIVER, ""): {}}).items()
