@@ -44,9 +44,7 @@ class Filter(Struct, frozen=True, kw_only=True):
         """True if it asks for peers. `team!=shop` selects them too, but does not mean them."""
         wanted = (one for one in self.matchers if one.label == "service" and not one.is_not)
         return any(
-            pattern.startswith(PEER_PREFIX)
-            for one in wanted
-            for pattern in label_matchers.covering_globs(one)
+            pattern.startswith(PEER_PREFIX) for one in wanted for pattern in label_matchers.examples(one)
         )
 
 

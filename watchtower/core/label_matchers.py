@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import codecs
 import re
-from collections.abc import Callable, Iterator
-from functools import lru_cache
-from itertools import takewhile
+from collections.abc import Callable, Iterable, Iterator
+from functools import lru_cache, partial
 from typing import Any, Final
 
 import re2
@@ -21,8 +20,9 @@ NAME_MAX: Final = 1_000
 VALUE_MAX: Final = 20_000
 LIST_MAX: Final = 200
 """Of the matchers in one `match`. An imported route also has those of all its ancestors."""
-_MEMORY_BYTES: Final = 2**21
-_COMPILED_MAX: Final = 8_192
+_SMALL_BYTES: Final = 2**16
+_LARGE_BYTES: Final = 2**21
+_COMPILED_MAX: Final = 2_048
 _GLOBS_MAX: Final = 200
 _NAME: Final = "[a-zA-Z_:][a-zA-Z0-9_:]*+"
 _QUOTED: Final = r'"(?:\\.|[^"\\])*+"'
@@ -159,37 +159,54 @@ def _is_match(regex: str, value: str) -> bool:
 _remembered: Final = lru_cache(maxsize=32_768)(_is_match)
 
 
-@lru_cache(maxsize=_COMPILED_MAX)
 def _compiled(regex: str) -> Any:
     """The anchored expression, or as text what is wrong with it."""
+    small = _small(regex)
+    return _large(regex) if isinstance(small, str) else small
+
+
+def _options(memory_bytes: int) -> Any:
     options = re2.Options()
-    options.log_errors, options.never_capture, options.max_mem = False, True, _MEMORY_BYTES
+    options.log_errors, options.never_capture, options.max_mem = False, True, memory_bytes
+    return options
+
+
+def _anchored(regex: str) -> bytes:
+    return f"^(?:{regex})$".encode()
+
+
+def _compile(memory_bytes: int, regex: str) -> Any:
     try:
-        return re2.compile(f"^(?:{regex})$".encode(), options)
+        return re2.compile(_anchored(regex), _options(memory_bytes))
     except re2.error as error:
         return error.args[0].decode(errors="replace").partition(":")[0]  # the rest quotes the expression
 
 
-@lru_cache(maxsize=_COMPILED_MAX)
-def covering_globs(matcher: Matcher) -> tuple[str, ...]:
-    """Globs that match at least all that the patterns of any matcher do."""
-    if matcher.syntax is not Syntax.REGEX:
-        return matcher.patterns
-    regex = matcher.patterns[0]
+# Whoever may read can send expressions, so only a few large ones are kept.
+_small: Final = lru_cache(maxsize=_COMPILED_MAX)(partial(_compile, _SMALL_BYTES))
+_large: Final = lru_cache(maxsize=64)(partial(_compile, _LARGE_BYTES))
+
+
+@lru_cache(maxsize=64)
+def sieve(regexes: tuple[str, ...]) -> Callable[[str], Iterable[str]]:
+    """Finds in one pass those of `regexes` that may match a value: all, if they are too large for that."""
+    together = re2.Set.SearchSet(_options(_LARGE_BYTES))
     try:
-        return globs_of(regex, _GLOBS_MAX)
-    except NoGlobsError:
-        # `a)|(b` breaks out of its anchors, and the range that RE2 gives ignores word boundaries.
-        if isinstance(_compiled(regex), str) or re.search(r"\).*\(|\\[bB]", regex, re.DOTALL):
-            return ("*",)
-    try:
-        lowest, highest = _compiled(regex).possiblematchrange(64)
+        for regex in (*regexes, "(?s).*"):
+            together.Add(_anchored(regex))
+        together.Compile()
     except re2.error:
-        return ("*",)
-    common = takewhile(lambda pair: pair[0] == pair[1], zip(lowest, highest, strict=False))
-    return (bytes(byte for byte, _ in common).decode(errors="ignore") + "*",)
+        return lambda _: regexes
+
+    def matching(value: str) -> Iterable[str]:
+        # The last one always matches, so no result means that RE2 gave up.
+        places = together.Match(value.encode(errors="replace"))
+        return [regexes[place] for place in places if place < len(regexes)] if places else regexes
+
+    return matching
 
 
+@lru_cache(maxsize=256)
 def examples(matcher: Matcher) -> tuple[str, ...]:
     """Values that the patterns of any matcher match; none if its regular expression is too intricate."""
     if matcher.syntax is not Syntax.REGEX:

@@ -21,7 +21,7 @@ from watchtower.core import label_matchers
 from watchtower.core.alerts import ALERT_PREFIX, Alert
 from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
 from watchtower.core.formatting import HIDDEN, is_line, shown_key, suggestion
-from watchtower.core.label_matchers import NoMatcher, covering_globs
+from watchtower.core.label_matchers import NoMatcher
 from watchtower.core.model import DRILL_PREFIX, Incident, Level, Matcher, Severity, Syntax
 from watchtower.core.passwords import masked
 from watchtower.core.prometheus import USUAL_LABELS, shown_labels
@@ -96,7 +96,7 @@ def after_renames(matchers: tuple[Matcher, ...], settings: Settings) -> tuple[Ma
     """Stored matchers, in which a former name also stands for its service. Wildcards do not follow."""
 
     def followed(matcher: Matcher) -> Matcher:
-        names = [one.name for one in map(settings.service_called, covering_globs(matcher)) if one]
+        names = [one.name for one in map(settings.service_called, label_matchers.examples(matcher)) if one]
         if matcher.syntax:
             own = matcher.patterns[0] if matcher.syntax is Syntax.REGEX else re.escape(matcher.patterns[0])
             either = "|".join((*map(re.escape, names), own))
@@ -182,6 +182,7 @@ class Index:
 
     `_edges`: label -> length (negative for a suffix) -> prefix or suffix -> row positions.
     `_inner`: for patterns like `*db*`, label -> a text within -> row positions.
+    `_regexes`: label -> regular expression -> row positions.
     """
 
     def __init__(self, rows: Iterable[tuple[Matcher, ...]]) -> None:
@@ -189,8 +190,10 @@ class Index:
         self._always: list[int] = []
         self._edges: dict[str, dict[int, dict[str, list[int]]]] = {}
         self._inner: dict[str, dict[str, list[int]]] = {}
+        self._regexes: dict[str, dict[str, list[int]]] = {}
         for position, row in enumerate(self._rows):
             self._put(position, row)
+        self._sieves = {label: label_matchers.sieve(tuple(some)) for label, some in self._regexes.items()}
 
     def fitting(self, found: Facts) -> list[int]:
         """The positions of the matching rows, in order."""
@@ -203,13 +206,19 @@ class Index:
         for label, rows in self._inner.items():
             for value in _values(label, found):
                 candidates.update(*(rows[text] for text in rows if text in value))
+        for label, sieve in self._sieves.items():
+            if value := as_sent(label, found)[0]:
+                candidates.update(*(self._regexes[label][one] for one in sieve(value)))
         return [position for position in sorted(candidates) if fits(self._rows[position], found)]
 
     def _put(self, position: int, row: tuple[Matcher, ...]) -> None:
-        """Index the row by its first positive matcher whose patterns all have a prefix or suffix, if any."""
+        """Index the row by a positive matcher: an expression, or one whose patterns have a prefix or suffix."""
         positive = [one for one in row if _can_be_indexed(one)]
+        if regex := next((one for one in positive if one.syntax is Syntax.REGEX), None):
+            self._regexes.setdefault(regex.label, {}).setdefault(regex.patterns[0], []).append(position)
+            return
         for matcher in positive:
-            edges = [_edge(pattern) for pattern in covering_globs(matcher)]
+            edges = [_edge(pattern) for pattern in matcher.patterns]
             if not edges or any(length == 0 for length, _ in edges):
                 continue
             known = self._edges.setdefault(matcher.label, {})
@@ -220,14 +229,14 @@ class Index:
         if wanted is None:
             self._always.append(position)
             return
-        for pattern in covering_globs(wanted):
+        for pattern in wanted.patterns:
             text = max(_WILD.split(pattern), key=len)
             self._inner.setdefault(wanted.label, {}).setdefault(text * text.isascii(), []).append(position)
 
 
 def _can_be_indexed(matcher: Matcher) -> bool:
     """Not if it matches a missing label, or asks for a mask, which the facts of a service do not have."""
-    is_masked = matcher.syntax and HIDDEN in matcher.patterns[0].replace("\\", "")
+    is_masked = matcher.syntax is Syntax.TEXT and HIDDEN in matcher.patterns[0]
     return not (matcher.is_not or is_masked or _fits(matcher, {}))
 
 

@@ -19,7 +19,7 @@ from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.formatting import clean
 from watchtower.core.hours import Hours
 from watchtower.core.matching import Facts
-from watchtower.core.model import DRILL_PREFIX, Incident, Level, Notice, Notification, Severity
+from watchtower.core.model import DRILL_PREFIX, REASON_MAX, Incident, Level, Notice, Notification, Severity
 from watchtower.core.priority import Priority, by_priority, causes_first, priority
 from watchtower.core.rotations import Swaps
 from watchtower.core.routes import Route
@@ -324,7 +324,8 @@ def trials(found: Facts, settings: Settings, at_wall: float) -> Iterator[Trial]:
 
 def name(number: int, route: Route) -> str:
     """A route for display: `route 2 (team=payments)`."""
-    return f"route {number} ({matching.shown(route.match)})"
+    # It is stored with each incident that the route mutes, and expressions can be long.
+    return f"route {number} ({clean(matching.shown(route.match), REASON_MAX)})"
 
 
 @per_pass

@@ -14,7 +14,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 from aiohttp import web
-from msgspec import Meta, Struct, field
+from msgspec import UNSET, Meta, Struct, UnsetType, field
 from msgspec.structs import replace
 
 from watchtower.core import matching, schedules
@@ -24,7 +24,7 @@ from watchtower.core.commands import EndSilence, SetSilence
 from watchtower.core.formatting import clean, redact, shown_key, suggestion, to_datetime
 from watchtower.core.keys import InvalidValue
 from watchtower.core.label_matchers import NoMatcher
-from watchtower.core.model import AUTHOR_MAX, MATCHERS_MAX, REASON_MAX, Matcher, Silence, SilenceKind
+from watchtower.core.model import AUTHOR_MAX, MATCHERS_MAX, REASON_MAX, Matcher, Silence, SilenceKind, Syntax
 from watchtower.core.prometheus import shown_labels
 from watchtower.core.settings import Window
 from watchtower.core.status import Snapshot
@@ -64,7 +64,7 @@ class MatcherDoc(Struct, frozen=True, kw_only=True):
     label: str
     patterns: list[str]
     is_not: bool
-    syntax: str = "glob"
+    syntax: Syntax | UnsetType = UNSET
 
 
 class SilenceDoc(Struct, frozen=True, kw_only=True):
@@ -292,9 +292,7 @@ def _state(silence: Silence, now_wall: float) -> str:
 
 def _matcher_docs(matchers: Iterable[Matcher]) -> list[MatcherDoc]:
     return [
-        MatcherDoc(
-            label=one.label, patterns=list(one.patterns), is_not=one.is_not, syntax=one.syntax or "glob"
-        )
+        MatcherDoc(label=one.label, patterns=list(one.patterns), is_not=one.is_not, syntax=one.syntax)
         for one in matchers
     ]
 
