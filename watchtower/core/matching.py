@@ -212,7 +212,7 @@ class Index:
         return [position for position in sorted(candidates) if fits(self._rows[position], found)]
 
     def _put(self, position: int, row: tuple[Matcher, ...]) -> None:
-        """Index the row by a positive matcher: an expression, or one whose patterns have a prefix or suffix."""
+        """Index the row by a positive matcher: an expression, or patterns with a prefix or suffix."""
         positive = [one for one in row if _can_be_indexed(one)]
         if regex := next((one for one in positive if one.syntax is Syntax.REGEX), None):
             self._regexes.setdefault(regex.label, {}).setdefault(regex.patterns[0], []).append(position)
