@@ -19,6 +19,8 @@ from simulation.plans import PODS, TARGET_KINDS, Fault
 from simulation.process import Host, Process
 from simulation.texts import Stored
 
+from watchtower.core import label_matchers
+from watchtower.core.alerts import AS_SENT_SINCE
 from watchtower.core.chaos.runs import Run
 from watchtower.core.commands import (
     Acknowledge,
@@ -393,10 +395,13 @@ class Injector:
         if process is None:
             return "nobody is there to take it"
         now_wall, for_s = process.host.clock.now().wall, min(fault.for_s, world.faults_s - world.time.now)
+        matcher = Matcher(label="pod" if who[0] in PODS else "service", patterns=who)
+        if who[0] in PODS and process.state.gate >= AS_SENT_SINCE:
+            matcher = label_matchers.make("pod", "=~", "|".join(who))
         wanted = Silence(
             id=f"{fault.kind}-{who[0]}-{fault.at}",
             kind=SilenceKind(fault.kind),
-            matchers=(Matcher(label="pod" if who[0] in PODS else "service", patterns=who),),
+            matchers=(matcher,),
             author="ops",
             reason="it is being worked on",
             starts_wall=now_wall,

@@ -52,7 +52,10 @@ class Prometheus:
             labels = {"alertname": "PodRestarts", "instance": "exporter", "namespace": "shop", "pod": pod}
             alert = Alert(
                 labels=labels,
-                annotations={"summary": "A pod keeps restarting"},
+                annotations={
+                    "summary": "A pod keeps restarting",
+                    "minute": f"{self._world.time.now // 60:.0f}",
+                },
                 starts_wall=since + to_wall,
                 ends_wall=(until or self._world.time.now + VALID_S) + to_wall,
                 received_wall=snap.now.wall,
