@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 import click
+from msgspec.structs import asdict
 
 from watchtower.cli.client import Client, file_or_client_options
 from watchtower.cli.in_force import InForce
@@ -18,7 +19,7 @@ from watchtower.cli.output import Cell, Row, print_json, print_table
 from watchtower.cli.stored_revision import note_only_file
 from watchtower.core.alerting.announce import first_reminders_s
 from watchtower.core.alerting.route_trial import LEVELS, RoutedAlert, routed
-from watchtower.core.alerting.routing import Audience, Recipient
+from watchtower.core.alerting.routing import Recipient
 from watchtower.core.formatting import duration_text, local_time, one_line
 from watchtower.core.label_matchers import NoMatcher
 from watchtower.errors import ConfigError
@@ -115,8 +116,13 @@ def _document(alert: RoutedAlert) -> dict[str, Any]:
                 "channel": recipient.channel,
                 "after_s": recipient.after_s,
                 "escalation": recipient.escalation,
-                "reminders_s": _reminders_s(audience, recipient),
+                "reminders_s": _reminders_s(alert, recipient),
                 "repeat_s": recipient.repeat_s,
+                **(
+                    {"group": asdict(alert.groups[recipient.channel])}
+                    if recipient.channel in alert.groups
+                    else {}
+                ),
                 "mentions": alert.mentions.get(recipient.channel, []),
             }
             for recipient in audience.calls
@@ -142,10 +148,10 @@ def _print_routing(alert: RoutedAlert, timezone: str, *, has_swaps: bool) -> Non
         return
     rows = [
         [
-            _delay(recipient.after_s) if recipient.after_s else "immediately",
+            _after(alert, recipient),
             recipient.label,
             recipient.escalation,
-            _reminders(audience, recipient),
+            _reminders(alert, recipient),
         ]
         for recipient in audience.calls
     ]
@@ -154,9 +160,20 @@ def _print_routing(alert: RoutedAlert, timezone: str, *, has_swaps: bool) -> Non
     if any(named):
         columns, rows = [*columns, "mentions"], [[*row, who] for row, who in zip(rows, named, strict=True)]
     print_table(f"Notifications ({audience.reason})", columns, rows)
+    for channel, group in alert.groups.items():
+        later = f"every {duration_text(group.interval_s)}" if group.interval_s else "at once"
+        click.echo(
+            one_line(f"{channel}: grouped by [{', '.join(group.by)}]; changes to the group are sent {later}.")
+        )
     if any(recipient.rotations for recipient in audience.calls):
         hint = "" if has_swaps else " For swaps see `watchtower oncall`."
         click.echo(f"\nA step goes to who is on call when it is due.{hint}")
+
+
+def _after(alert: RoutedAlert, recipient: Recipient) -> str:
+    group = alert.groups.get(recipient.channel)
+    after_s = recipient.after_s + (group.wait_s if group else 0.0)
+    return _delay(after_s) if after_s else "immediately"
 
 
 def _route_rows(alert: RoutedAlert, timezone: str) -> Iterable[Row]:
@@ -173,16 +190,20 @@ def _route_rows(alert: RoutedAlert, timezone: str) -> Iterable[Row]:
         yield [str(number), one.match, ", ".join(one.notify) or "none", result, reason]
 
 
-def _reminders_s(audience: Audience, recipient: Recipient) -> list[float]:
+def _reminders_s(alert: RoutedAlert, recipient: Recipient) -> list[float]:
     """When the channel gets its first reminders; shown with its last step."""
-    is_last = recipient == [one for one in audience.calls if one.channel == recipient.channel][-1]
+    is_last = recipient == [one for one in alert.audience.calls if one.channel == recipient.channel][-1]
+    if is_last and (every_s := alert.repeat_s.get(recipient.channel)):
+        return [recipient.after_s + number * every_s for number in range(1, REMINDERS_SHOWN + 1)]
     return first_reminders_s(recipient, REMINDERS_SHOWN) if is_last else []
 
 
-def _reminders(audience: Audience, recipient: Recipient) -> str:
+def _reminders(alert: RoutedAlert, recipient: Recipient) -> str:
     if recipient.repeat_s <= 0:
         return "none"
-    first = _reminders_s(audience, recipient)
+    first = _reminders_s(alert, recipient)
+    if first and recipient.channel in alert.repeat_s:
+        return f"every {duration_text(alert.repeat_s[recipient.channel])}"
     return (
         ", ".join(map(_delay, first)) + f", then every {duration_text(recipient.repeat_s)}" if first else ""
     )

@@ -14,16 +14,28 @@ from msgspec.structs import replace
 
 from watchtower.core import matching
 from watchtower.core.alerting import dependencies
-from watchtower.core.alerting.groups import labels_of, route_of, still_firing
+from watchtower.core.alerting.groups import labels_of, route_of, shared_by, still_firing
 from watchtower.core.alerting.missed import DID_NOT_WORK
-from watchtower.core.alerts import SHORT_MAX
+from watchtower.core.alerts import SHORT_MAX, Alert
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Incident, Level, NoticeKind, Notification, State
+from watchtower.core.prometheus import alert_summary
 from watchtower.core.settings import Settings
 from watchtower.notify import wording
 from watchtower.notify.layout import ACKNOWLEDGE, WHY
-from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Member, Message, Outline, Tone, clean
+from watchtower.notify.message import (
+    LINE_MAX,
+    Fact,
+    Group,
+    Link,
+    Member,
+    Message,
+    Outline,
+    Tone,
+    clean,
+    clean_lines,
+)
 from watchtower.notify.wording import NAME_MAX, NAMED_MAX, and_more, name_of, subject_line
 
 GROUPS_MAX: Final = 10
@@ -68,6 +80,7 @@ class _Row(Struct, frozen=True, kw_only=True):
     address: str
     root: str
     labels: Mapping[str, str]
+    alert: Alert | None = None
     end: str = ""
     ended_wall: float = 0.0
     was: str = ""
@@ -105,6 +118,7 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
     began = [row.item.notice.since_wall for row in firing or rows]
     since = utc_and_local(min(began), settings.alerting.timezone) if began else ""
     remarks = (
+        ("Description", _descriptions(firing) if item.notice.group else ""),
         ("Labels", _common_labels(rows)),
         ("Expired", _EXPIRY * any(row.end == "EXPIRED" for row in rows)),
     )
@@ -165,6 +179,15 @@ def with_rest_of_group(message: Message, item: Notification, state: State, setti
     return replace(message, outline=outline, facts=(*message.facts, *facts), groups=(*message.groups, *rest))
 
 
+def _descriptions(rows: list[_Row]) -> str:
+    """Those of the first alerts, each once: the members of a group have no message of their own."""
+    texts: dict[str, str] = {}
+    for row in rows[:NAMED_MAX]:
+        if row.alert and (text := row.alert.annotations.get("description")):
+            texts.setdefault(text, f"{row.brief}: {text}")
+    return clean_lines("\n".join(texts.values()))
+
+
 def _led_by(group: list[_Row], others: int, state: State, settings: Settings) -> Outline:
     """A digest opens like the message of its first alert, and goes on with the rest of that one's group."""
     lead, *rest = group
@@ -182,7 +205,7 @@ def _led_by(group: list[_Row], others: int, state: State, settings: Settings) ->
         address=lead.address,
         text=" ".join(filter(None, remarks)),
         facts=(
-            (WHY, _cause(lead.item)),
+            (WHY, _cause(lead)),
             ("Cause", wording.root_cause(subject, notice.level, state, settings)),
             ("Since", utc_and_local(notice.since_wall, settings.alerting.timezone)),
             (
@@ -207,6 +230,7 @@ def _links_of(row: _Row, state: State, settings: Settings) -> Iterator[Link]:
             )
         elif link.name == "Runbook":
             yield link
+    yield from wording.links_of_alert(row.alert) if row.alert else ()
 
 
 def ended_keys(members: Iterable[Notification], state: State) -> tuple[str, ...]:
@@ -241,6 +265,7 @@ def _rows(members: Iterable[Notification], state: State, settings: Settings) -> 
                 address=wording.address_of(member.service, settings),
                 root=found[0] if found else member.service,
                 labels=_labels(member.service, incident, settings),
+                alert=state.alert_of(incident) if incident else None,
                 end=wording.ending(member.service, reason, settings)[0] if ended_wall else "",
                 ended_wall=ended_wall,
                 was=wording.headline_cause(evidence, was),
@@ -369,6 +394,8 @@ def _group(group: list[_Row], state: State, settings: Settings) -> Group:
     first, rest = group[0], group
     if all(row.root == row.item.service for row in group):
         title = f"{len(group)} without a common cause" if len(group) > 1 else "Without a common cause"
+        if shared_by(row.item for row in group):
+            title = f"In this group ({len(group)})"
     elif first.root == first.item.service:
         title, rest = f"{_line(first)}, and {len(group) - 1} because of it", group[1:]
     else:
@@ -390,13 +417,14 @@ def _ended_group(end: _End, rows: list[_Row], again: set[str], *, with_cause: bo
     return _listing(f"{end.heading} ({len(rows)})", lines, rows)
 
 
-def _cause(item: Notification) -> str:
-    return wording.cause_or_reason(item.service, item.notice.evidence, item.notice.reason)
+def _cause(row: _Row) -> str:
+    reason = alert_summary(row.alert) if row.alert else row.item.notice.reason
+    return wording.cause_or_reason(row.item.service, row.item.notice.evidence, reason)
 
 
 def _line(row: _Row) -> str:
     item, notice = row.item, row.item.notice
-    cause = wording.headline_cause(notice.evidence, _cause(item))
+    cause = wording.headline_cause(notice.evidence, _cause(row))
     level = _BEFORE_LEVEL.get(item.kind, "") + wording.level_word(item.service, notice.level)
     line = f"{row.full} {'FLAPPING' if item.kind is NoticeKind.FLAPPING else level}"
     line += f" ({cause})" * bool(cause) + ", not acknowledged" * (item.kind is NoticeKind.ESCALATION)

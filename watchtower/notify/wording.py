@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from watchtower.core import action_links, redundancy, risk
 from watchtower.core.alerting import dependencies
 from watchtower.core.alerting.incidents import GONE
-from watchtower.core.alerts import ALERT_PREFIX, alert_title
+from watchtower.core.alerts import ALERT_PREFIX, Alert, alert_title
 from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
 from watchtower.core.failover import Finding
@@ -251,7 +251,6 @@ def with_alert(message: Message, incident: Incident | None) -> Message:
         ("Description", alert.annotations.get("description", "")),
         ("Labels", ", ".join(labels)),
     )
-    urls = (Link(label=label, url=url) for label, url in alert_links(alert).items() if is_web(url))
     own, outline = tuple((label, clean_lines(text)) for label, text in facts if text), message.outline
     if outline is not None:
         said = {text for _, text in outline.facts}
@@ -260,12 +259,17 @@ def with_alert(message: Message, incident: Incident | None) -> Message:
         message,
         outline=outline,
         facts=(*own, *message.facts),
-        links=(*message.links, *urls),
+        links=(*message.links, *links_of_alert(alert)),
         alert=alert,
     )
 
 
 # Links
+
+
+def links_of_alert(alert: Alert) -> tuple[Link, ...]:
+    """Its runbook, dashboard and graph."""
+    return tuple(Link(label=label, url=url) for label, url in alert_links(alert).items() if is_web(url))
 
 
 def links(subject: str, settings: Settings, *, incident: int = 0, mark: str = "") -> tuple[Link, ...]:

@@ -40,6 +40,7 @@ class Alerter:
         self.book.state = replace(self.book.state, gate=COMMAND_VERSION)
         self.got: list[tuple[float, str, Message]] = []
         self.broken: set[str] = set()
+        self.annotations: dict[str, str] = {}
         self.down: set[str] = set()
         self.view, self.observer, self.agenda = (
             View(me="a", started_boot=0.0),
@@ -57,7 +58,10 @@ class Alerter:
         """Prometheus sends an alert of each name. It ends one with `lasts_s=0`."""
         wall = WALL + self.now_s
         times = {"starts_wall": wall - age_s, "ends_wall": wall + lasts_s, "received_wall": wall}
-        for alert in (Alert(labels={"alertname": name, **labels}, **times) for name in names):
+        for alert in (
+            Alert(labels={"alertname": name, **labels}, annotations=self.annotations, **times)
+            for name in names
+        ):
             self.book.must("a", c.PutAlerts(alerts={alert_subject(alert, fingerprint(alert.labels)): alert}))
 
     def incident(self, name: str) -> Incident:

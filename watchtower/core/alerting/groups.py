@@ -164,6 +164,13 @@ def is_within_wait(context: Context, item: Notification) -> bool:
     return is_young and bool(item.is_held) and outbox.is_waiting(item)
 
 
+def reminded_every_s(call: routing.Recipient, route: Route | None, settings: Settings) -> float:
+    """`repeat` in whole intervals of the group. A dead man's switch must not wait for them."""
+    if route is None or not route.group_interval_s or settings.is_switch(call.channel):
+        return call.repeat_s
+    return math.ceil(call.repeat_s / route.group_interval_s) * route.group_interval_s
+
+
 def reminder_wall(
     context: Context, incident: Incident, call: routing.Recipient, items: list[Notification]
 ) -> float | None:
@@ -177,12 +184,10 @@ def reminder_wall(
     if not sent or any(outbox.is_unfinished(state, item) for item in mine):
         return math.inf
     latest = max(mine or sent, key=lambda item: item.order)
-    own_wall, repeat_s = unless_ahead(latest.created_wall, now_wall), call.repeat_s or math.inf
-    route = route_of(key, context.settings)
+    own_wall, route = unless_ahead(latest.created_wall, now_wall), route_of(key, context.settings)
+    repeat_s = reminded_every_s(call, route, context.settings) or math.inf
     if route is None or channel.dead_mans_switch:
         return own_wall + repeat_s
-    if call.repeat_s and route.group_interval_s:
-        repeat_s = math.ceil(repeat_s / route.group_interval_s) * route.group_interval_s
     # A message to a pager is about one page, and says nothing of the group's others.
     sent_wall = max(own_wall, 0.0 if channel.is_pager else flushed_wall(state, key, channel.name, now_wall))
     if channel.is_alertmanager and sent_wall > own_wall and incidents.was_muted(incident, sent_wall):

@@ -9,10 +9,10 @@ from typing import Final
 from msgspec import Struct
 
 from watchtower.core import matching, prometheus, schedules
-from watchtower.core.alerting import mentions, routing
+from watchtower.core.alerting import groups, mentions, routing
 from watchtower.core.alerting.context import severity
 from watchtower.core.alerting.routing import Audience
-from watchtower.core.alerts import Alert, alert_subject, fingerprint
+from watchtower.core.alerts import ALERT_PREFIX, Alert, alert_subject, fingerprint
 from watchtower.core.formatting import shown_key, suggestion, to_datetime
 from watchtower.core.label_matchers import NoMatcher
 from watchtower.core.model import Level, Severity
@@ -34,8 +34,19 @@ class TriedRoute(Struct, frozen=True):
     active_at: datetime | None
 
 
+class RoutedGroup(Struct, frozen=True):
+    """The labels and times of the group in which a channel gets an alert."""
+
+    by: tuple[str, ...]
+    wait_s: float
+    interval_s: float
+
+
 class RoutedAlert(Struct, frozen=True, kw_only=True):
-    """A hypothetical alert, all routes in their order, and its recipients. `mentions` are by channel."""
+    """A hypothetical alert, all routes in their order, and its recipients.
+
+    By channel: `mentions`, `groups`, and `repeat_s` where all reminders are equally far apart.
+    """
 
     labels: dict[str, str]
     at: datetime
@@ -43,6 +54,8 @@ class RoutedAlert(Struct, frozen=True, kw_only=True):
     audience: Audience
     mentions: dict[str, list[str]]
     notes: list[str]
+    groups: dict[str, RoutedGroup] = {}
+    repeat_s: dict[str, float] = {}
 
 
 def routed(
@@ -63,6 +76,12 @@ def routed(
     own = routing.by_subject(labels.get("service", ""), settings)
     misfits = {} if own else {one.number: one.misfit for one in routing.trials(labels, settings, at_wall)}
     audience = routing.resolved(own or routing.by_routes(labels, settings, at_wall), settings, swaps, at_wall)
+    grouping = {
+        call.channel: route
+        for call in audience.calls
+        if (route := audience.route_to(call.channel, settings))
+        and groups.key_of(route, labels.get("service") or ALERT_PREFIX, labels, settings)
+    }
     return RoutedAlert(
         labels=labels,
         at=at,
@@ -77,6 +96,15 @@ def routed(
             and can_mention(settings.channels[call.channel])
         },
         notes=notes,
+        groups={
+            name: RoutedGroup(one.group_by or (), one.group_wait_s, one.group_interval_s)
+            for name, one in grouping.items()
+        },
+        repeat_s={
+            call.channel: groups.reminded_every_s(call, grouping.get(call.channel), settings)
+            for call in audience.calls
+            if call.channel in grouping or settings.is_switch(call.channel)
+        },
     )
 
 

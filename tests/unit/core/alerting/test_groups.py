@@ -5,8 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from support.core.alerter import Alerter
 
+from watchtower.cli.main import main
 from watchtower.core.alerting import delivery
 from watchtower.notify.text_formats import plain
 
@@ -158,3 +160,27 @@ def test_an_alert_ends_in_the_group_that_its_receiver_knows(tmp_path: Path) -> N
     it.until(20).load(text.replace("[team]", "[job]"))
     assert it.until(100).received() == ["10 A", "70 A", "90 -A"]
     assert len({one["groupKey"] for one in it.bodies()}) == 1
+
+
+def test_people_get_descriptions_and_the_runbook(tmp_path: Path) -> None:
+    """The members of a group have no message of their own that would say it."""
+    it = Alerter(tmp_path, FILE % "notify: chat")
+    for name in "AB":
+        it.annotations = {"description": f"Disk {name} is full.", "runbook_url": "https://wiki.test/disks"}
+        it.post(name)
+    (text,) = map(plain, it.until(15).messages("chat"))
+    assert all(
+        part in text for part in ("A: Disk A is full.", "B: Disk B is full.", "https://wiki.test/disks")
+    )
+
+
+def test_route_test_shows_the_times(tmp_path: Path) -> None:
+    """They are those of `test_wait_interval_and_reminder`."""
+    path = Alerter(tmp_path, FILE % "notify: hook, repeat: 100s").path
+    said = (
+        CliRunner()
+        .invoke(main, ["route", "test", "--config", str(path), "alertname=A", "service=shop"])
+        .output
+    )
+    assert "10s hook every 2m" in " ".join(said.split()), said
+    assert "hook: grouped by [team]; changes to the group are sent every 1m." in said
