@@ -30,7 +30,7 @@ from watchtower.core.alerting import (
     assignment,
     context,
     delivery,
-    grouping,
+    digests,
     incidents,
     muting,
     queue,
@@ -495,7 +495,7 @@ def _(patch):
     def joining(items):
         return [item for item in items if outbox.is_waiting(item) and item.kind.is_of_incident]
 
-    patch(grouping, "_joining", joining)
+    patch(digests, "_joining", joining)
 
 
 @fault("digests are overtaken", Walk("digests-bad-channel", 9))
@@ -538,7 +538,7 @@ def _(patch):
     def joining(items):
         return [item for item in items if item.kind.is_of_incident]
 
-    patch(grouping, "_joining", joining)
+    patch(digests, "_joining", joining)
 
 
 # ---- reports, votes and verdicts
@@ -857,7 +857,7 @@ def _(patch):
 @fault("gathers-no-more", Scenario("channels/dead_channel_leaves_room"))
 def _(patch):
     """Notifications for a dead channel are not grouped and fill the outbox."""
-    patch(grouping, "_behind", lambda _joining, _count: [])
+    patch(digests, "_behind", lambda _joining, _count: [])
 
 
 # ---- muting and escalation
@@ -927,7 +927,7 @@ def _(patch):
 @fault("digest-has-no-page", PlanFile("page-of-a-digest"))
 def _(patch):
     """A digest pages under the key of its first member."""
-    patch(grouping, "PAGES_SINCE", math.inf)
+    patch(digests, "PAGES_SINCE", math.inf)
 
 
 @fault("first-recovery-closes", PlanFile("page-of-a-digest"))
