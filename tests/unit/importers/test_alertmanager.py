@@ -86,6 +86,8 @@ def test_channels_keep_their_defaults(tmp_path: Path) -> None:
         False,
     )
     assert settings.prometheus.resolve_timeout_s == 7200
+    assert settings.routes[0].group_wait_s == 10
+    assert "default of 30s" in report
     assert "Go templates are not converted: `html`" in report
 
 

@@ -33,7 +33,7 @@ class Row:
     notify: tuple[str, ...] = ()
     node: str = ""
     group_by: tuple[str, ...] = ()
-    group_wait: str = "30s"
+    group_wait: str = ""
     group_interval: str = "5m"
     repeat: str = "4h"
     active: tuple[str, ...] = ()
@@ -141,7 +141,15 @@ class Tree:
             raise _TooManyRoutes
         if any(row.is_continued and not row.active for row in rows):
             self.result.note("A channel that an alert reaches by several routes gets it once, by the first.")
-        return rows
+        return list(map(self._with_wait, rows))
+
+    def _with_wait(self, row: Row) -> Row:
+        """Somebody who has asked for no grouping should not wait half a minute for the first alert."""
+        if row.group_wait or row.group_by or not row.notify:
+            return replace(row, group_wait=row.group_wait or "30s")
+        what = "routes without `group_by` wait 10s for further alerts, not Alertmanager's default of 30s"
+        self.result.lose("setting", "group_wait", what)
+        return replace(row, group_wait="10s")
 
     def _own(self, route: Section, parent: Row, name: str) -> Row:
         receiver, labels = route.text("receiver"), tuple(route.texts("group_by"))
@@ -189,6 +197,9 @@ class Tree:
         self._list_unread(route, name)
         rows = self._children(route, own, f"{node}.")
         if hours and own.notify:
+            self.result.note(
+                "The hours of a route also hold back the failures of services and peers that take it."
+            )
             rows.append(replace(own, active=hours, is_continued=True))
         # Outside its hours a route of Alertmanager still takes the alert, and sends nothing.
         return [*rows, own if hours is None else replace(own, notify=())]
