@@ -6,7 +6,7 @@ from watchtower.core.label_matchers import NoMatcher, accepts, make, parse, text
 from watchtower.core.model import Matcher, Syntax
 from watchtower.importers.prometheus.section import Section
 from watchtower.importers.result import CannotImport
-from watchtower.importers.variables import MARKER
+from watchtower.importers.variables import MARKER, shown
 
 Match = tuple[Matcher, ...]
 
@@ -32,7 +32,7 @@ def matcher(label: str, operator: str, value: str) -> Matcher:
 
 
 def _unreadable(label: str, error: NoMatcher) -> CannotImport:
-    return CannotImport(f"the matcher on {label[:60]!r} cannot be read: {error}")
+    return CannotImport(f"the matcher on {shown(label)[:60]!r} cannot be read: {error}")
 
 
 def texts(match: Match) -> list[str]:
