@@ -112,7 +112,9 @@ def alertmanager_body(message: Message, channel: Channel) -> dict[str, Any]:
     """The JSON object. Firing alerts come first, so that `max_alerts` never hides that one fires."""
     group = message.alert_group or _of_notice(message)
     alerts = group.alerts[: channel.max_alerts or None]
+    is_about_us = alerts[0].labels.get("alertname") in ("WatchtowerFailing", "WatchtowerNotice")
     return {
+        **({"title": message.subject} if is_about_us else {}),
         "version": "4",
         "groupKey": group.key,
         "truncatedAlerts": len(group.alerts) - len(alerts),
