@@ -30,11 +30,11 @@ from watchtower.core.alerting import (
     assignment,
     context,
     delivery,
-    digests,
     incidents,
     muting,
     queue,
 )
+from watchtower.core.alerting import digests as digest_rules
 from watchtower.core.commands import Answer, ClaimLease, Release
 from watchtower.core.ledger import decisions, outbox, pages, peers, pruning, state_machine
 from watchtower.core.ledger import digests as ledger_digests
@@ -492,10 +492,10 @@ def _(patch):
     """A digest takes a notification that waits behind one that is being sent."""
     patch(ledger_digests, "_in_order", lambda _state, _members: True)
 
-    def joining(items):
+    def joining(_context: object, _channel: object, items):
         return [item for item in items if outbox.is_waiting(item) and item.kind.is_of_incident]
 
-    patch(digests, "_joining", joining)
+    patch(digest_rules, "_joining", joining)
 
 
 @fault("digests are overtaken", Walk("digests-bad-channel", 9))
@@ -535,10 +535,10 @@ def _(patch):
         lambda item, channel: item.kind.is_of_incident and item.channel == channel,
     )
 
-    def joining(items):
+    def joining(_context: object, _channel: object, items):
         return [item for item in items if item.kind.is_of_incident]
 
-    patch(digests, "_joining", joining)
+    patch(digest_rules, "_joining", joining)
 
 
 # ---- reports, votes and verdicts
@@ -857,7 +857,7 @@ def _(patch):
 @fault("gathers-no-more", Scenario("channels/dead_channel_leaves_room"))
 def _(patch):
     """Notifications for a dead channel are not grouped and fill the outbox."""
-    patch(digests, "_behind", lambda _joining, _count: [])
+    patch(digest_rules, "_behind", lambda _joining, _count: [])
 
 
 # ---- muting and escalation
@@ -927,7 +927,7 @@ def _(patch):
 @fault("digest-has-no-page", PlanFile("page-of-a-digest"))
 def _(patch):
     """A digest pages under the key of its first member."""
-    patch(digests, "PAGES_SINCE", math.inf)
+    patch(digest_rules, "PAGES_SINCE", math.inf)
 
 
 @fault("first-recovery-closes", PlanFile("page-of-a-digest"))

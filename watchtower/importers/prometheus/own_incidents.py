@@ -24,7 +24,8 @@ def arrange_channels(rows: list[Row], result: Result) -> None:
         if is_switch and "format" in channel:
             result.channels[name] = channel | {"dead_mans_switch": True}
             result.note(
-                f"{name} is taken for a dead man's switch: it gets the firing alert and nothing else."
+                f"{name} is taken for a dead man's switch: it gets the firing alert and nothing else, "
+                f"every {routes[0].repeat}, even if `group_interval` is longer."
             )
         is_pager = channel["url"].partition(":")[0] in PAGERS
         is_unfit = (is_switch, not routes, result.is_placeholder(name), name not in rows[-1].notify)

@@ -13,9 +13,8 @@ from typing import Any, Final
 
 from watchtower.importers.prometheus.intervals import active_hours
 from watchtower.importers.prometheus.matchers import Match, both, braced, covers, matchers, texts
-from watchtower.importers.prometheus.section import UNITS_S, Section, time_within
+from watchtower.importers.prometheus.section import Section, time_within
 from watchtower.importers.result import CannotImport, Result
-from watchtower.importers.text import go_duration
 from watchtower.importers.variables import shown
 
 ROUTES_MAX: Final = 1_000
@@ -134,7 +133,7 @@ class Tree:
         """
         if not root.text("receiver"):
             raise CannotImport("the outermost `route` has no `receiver`")
-        own = self._own(root, Row((), node="root"), "at the root")
+        own = self._own(root, Row((), node="root"))
         self._list_unread(root, "at the root")
         rows = _shortened(_reachable([*self._children(root, own, ""), own], []))
         if len(rows) > ROUTES_MAX:
@@ -151,24 +150,19 @@ class Tree:
         self.result.lose("setting", "group_wait", what)
         return replace(row, group_wait="10s")
 
-    def _own(self, route: Section, parent: Row, name: str) -> Row:
+    def _own(self, route: Section, parent: Row) -> Row:
         receiver, labels = route.text("receiver"), tuple(route.texts("group_by"))
         if receiver and receiver not in self.receivers:
             raise CannotImport(f"there is no receiver `{shown(receiver)}`")
-        own = replace(
+        return replace(
             parent,
             notify=self.receivers[receiver] if receiver else parent.notify,
             group_by=parent.group_by if route.content.get("group_by") is None else labels,
             group_wait=time_within(route, "group_wait", (0, _WEEK_S), self.result) or parent.group_wait,
             group_interval=time_within(route, "group_interval", (0, _WEEK_S), self.result)
             or parent.group_interval,
-            repeat=time_within(route, "repeat_interval", (1, _WEEK_S), self.result) or parent.repeat,
+            repeat=time_within(route, "repeat_interval", (1, 366 * 86_400), self.result) or parent.repeat,
         )
-        repeat_s, step_s = (go_duration(one, UNITS_S) for one in (own.repeat, own.group_interval))
-        if own.notify and repeat_s and step_s and repeat_s % step_s:
-            what = f"reminders come every {own.repeat}; Alertmanager waited for the next `group_interval`"
-            self.result.lose("route", name, what)
-        return own
 
     def _list_unread(self, route: Section, name: str) -> None:
         route.ignore("continue", "routes")
@@ -188,7 +182,7 @@ class Tree:
         if not matches:
             self.result.skip("route", name, "no alert can match it")
             return []
-        own = replace(self._own(route, parent, name), match=matches[0], node=node)
+        own = replace(self._own(route, parent), match=matches[0], node=node)
         try:
             hours = active_hours(route, self.intervals)
         except CannotImport as error:
