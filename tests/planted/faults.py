@@ -19,7 +19,7 @@ from watchtower import quorum_loss as notices
 from watchtower.cluster import library
 from watchtower.cluster.lease import Lease
 from watchtower.cluster.transport import GuardTransport, Quarantine, term_at
-from watchtower.core import alerts, retraction, rollout, selfcheck, unconfirmed
+from watchtower.core import alerts, retraction, rollout, selfcheck, standing, unconfirmed
 from watchtower.core import commands as c
 from watchtower.core import decide as deciding
 from watchtower.core import quorum_loss as loss
@@ -1027,12 +1027,12 @@ def _(patch):
 @fault("speaks-without-ledger", PlanFile("without-word-of-the-ledger"))
 def _(patch):
     """A peer with an empty disk offers to notify, and cannot."""
-    look = QuorumLoss._observe
+    look = standing.Standing.observe
 
-    def faulty_observe(self, context_, status, own):
-        look(self, context_, replace(status, had_quorum=True, quarantine=""), own)
+    def faulty_observe(self, context_, status, *rest):
+        look(self, context_, replace(status, had_quorum=True, quarantine=""), *rest)
 
-    patch(QuorumLoss, "_observe", faulty_observe)
+    patch(standing.Standing, "observe", faulty_observe)
 
 
 @fault("trusts-no-service", PlanFile("without-proof-by-services"))
@@ -1055,7 +1055,7 @@ def _(patch):
 
     def faulty_sent(self, *arguments, **named):
         sent(self, *arguments, **named)
-        self._is_refused = False
+        self._standing.is_refused = False
 
     patch(QuorumLoss, "sent", faulty_sent)
 
@@ -1125,7 +1125,7 @@ def _(patch):
 @fault("trusts-old-alerts", PlanFile("second-loss"))
 def _(patch):
     """A peer that was away takes what it had sent for the last word."""
-    patch(loss, "AWAY_S", math.inf)
+    patch(standing, "AWAY_S", math.inf)
 
 
 @fault("misses-the-end-of-another", PlanFile("ended-by-another-peer"))

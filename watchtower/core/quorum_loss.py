@@ -3,8 +3,7 @@
 Nothing can be written to the log then, so one peer reports its own probe results, marked as unconfirmed. Who
 must be notified of what follows from the usual rules (local_incidents.py). `step` compares that with the
 alerts sent so far and returns the missing messages: loss of quorum, outages, recoveries, missed outages.
-Among the peers that reach each other over HTTP, the first by name that can send does so; all know its alerts,
-so that another can continue.
+One peer sends (standing.py); all that reach it over HTTP know its alerts, so that another can continue.
 
 When the quorum returns, the ledger takes over what is still down (`notified` prevents duplicates), learns
 which of its own alerts were ended from here (retraction.py), and the other recoveries are sent from here.
@@ -26,19 +25,17 @@ from watchtower.core import retraction, unconfirmed
 from watchtower.core.alerting.context import Context, severity
 from watchtower.core.alerting.missed import summary_channel
 from watchtower.core.commands import Retract
+from watchtower.core.last_words import LastWords
 from watchtower.core.ledger import outbox
 from watchtower.core.local_incidents import Announced, Due, LocalIncidents
 from watchtower.core.model import Instant, Level, NoticeKind, Notification, Severity, State, Vote
-from watchtower.core.peer_answers import PeerAnswers
-from watchtower.core.progress import BACK_S, PAUSED_S
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
+from watchtower.core.standing import Standing
 from watchtower.core.status import (
-    SLOW_SYNC_S,
     Alert,
     ClusterStatus,
     Content,
     Notified,
-    Obstacles,
     Outgoing,
     OwnVotes,
     PeerAnswer,
@@ -46,19 +43,9 @@ from watchtower.core.status import (
     Unsent,
 )
 from watchtower.core.unsent_outages import UnsentOutages
-from watchtower.core.view import STILL_S
 
-ASK_EVERY_S: Final = 5.0
-ASK_FOR_S: Final = 60.0
-"""After the first round, a peer that has not answered is asked for so long. Nothing waits for it."""
-HANDOVER_S: Final = 15.0
-"""A peer advertises for this long that it can send before it does, so that the others have stopped."""
-JUMP_S: Final = 1.0
-"""A greater change of the wall clock against the boot clock, between two steps, is no drift."""
 PROBED_S: Final = 10.0
 """Time to probe again after an isolated peer's notice was delivered: its network may just have returned."""
-LOST_S: Final = 3.0
-"""For this long after a loss of quorum, other peers may still claim to have one."""
 REJUDGED_S: Final = 2.0
 """After a long loss, the ledger has this long to close what has ended, before older alerts are sent."""
 NEWS_EVERY_S: Final = 60.0
@@ -70,8 +57,6 @@ Messages with a critical outage are counted apart, so that a storm of warnings d
 RETRY_S: Final = (5.0, 10.0, 20.0, 40.0, 60.0)
 ENDED_KEPT: Final = 200
 """Resolved alerts are kept so that a peer that returns late does not send them again."""
-AWAY_S: Final = 8.0
-"""A peer that did not run for longer cannot know what the others have reported meanwhile."""
 
 
 class _Now(Struct, frozen=True, kw_only=True):
@@ -87,6 +72,10 @@ class _Now(Struct, frozen=True, kw_only=True):
     @property
     def settings(self) -> Settings:
         return self.context.settings
+
+    @property
+    def after_s(self) -> float:
+        return self.settings.cluster.without_quorum.after_s
 
     @property
     def boot(self) -> float:
@@ -116,23 +105,8 @@ class QuorumLoss:
         self._incidents = LocalIncidents()
         self._ledger = Announced(State(), frozenset())
         self._state = State()
-        # after an absence: what this peer knows of the ledger, and these alerts, may be outdated
-        self._away_s = away_s
-        self._is_behind = False
-        self._doubted: frozenset[str] = frozenset()
-        self._others = PeerAnswers()
-        self._must_ask = True
-        self._alerter = ""
-        """Without a quorum here: another peer that the log shows alerting."""
-        self._unheard: frozenset[str] = frozenset()
-        # this peer: since when it has a quorum, has none, and can notify; the total time without one
-        self._stepped_boot = self._lost_boot = self._stepped_wall = -math.inf
-        self._back_boot = self._able_boot = math.inf
-        self._without_s = 0.0
-        self._following_boot, self._applied_boot = math.inf, -math.inf
-        """Since when entries of the log keep arriving, and when the latest did."""
-        self._is_refused = self._is_reserve = self._has_outdated_alerts = False
-        self._refused_boot = -math.inf
+        self._standing = Standing(me, away_s)
+        self._has_outdated_alerts = False
         self._noticed_boot = -math.inf
         # by a message's first channel: alerts in flight, both rate limits, which applies, failed attempts
         self._sending: dict[str, tuple[str, ...]] = {}
@@ -141,9 +115,7 @@ class QuorumLoss:
         self._retries: dict[str, tuple[int, float]] = {}
         self._forwarded: set[tuple[str, str]] = set()
         """Recoveries, by alert and subject, that another channel has got while their own one failed."""
-        self._recovered_wall = {(one.service, one.channel): one.at_wall for one in recoveries}
-        self._recovering: dict[str, dict[tuple[str, str], float]] = {}
-        """Recoveries in flight, by their message's first channel."""
+        self._last_words = LastWords(recoveries)
         self._unsent = UnsentOutages(unsent)
 
     @property
@@ -154,8 +126,7 @@ class QuorumLoss:
     @property
     def recoveries(self) -> tuple[Recovery, ...]:
         """Last words from here that may be recoveries, until the ledger is compared with them. Saved too."""
-        known = (self._recovered_wall, *self._recovering.values())
-        return tuple(Recovery(*pair, at_wall) for some in known for pair, at_wall in some.items())
+        return self._last_words.saved
 
     @property
     def unsent(self) -> tuple[Unsent, ...]:
@@ -165,24 +136,23 @@ class QuorumLoss:
     @property
     def is_current(self) -> bool:
         """True while there are open alerts without a quorum, and no absence has put them in doubt."""
-        return not (self._has_quorum or self._is_behind) and any(alert.subjects for alert in self.alerts)
+        return not (self._has_quorum or self._standing.is_behind) and any(
+            alert.subjects for alert in self.alerts
+        )
 
     @property
     def is_idle(self) -> bool:
         """True while there is a quorum and nothing is left to do from its loss."""
         is_left = any(alert.subjects or alert.replaces for alert in self.alerts)
-        is_asking = self._must_ask or self._unheard
-        return self._has_quorum and not (is_asking or is_left or self._unsent)
+        return self._has_quorum and not (self._standing.is_asking or is_left or self._unsent)
 
     @property
     def notified(self) -> Notified | None:
         """The alerts that the ledger need not send again.
 
         None until the other peers have been asked, and the ledger knows which of its alerts have ended.
-        While the log goes on without a quorum here, the latest answers do: this peer may be chosen to send.
         """
-        is_informed = not self._has_quorum and self._others.answered_boot >= self._following_boot
-        is_early = self._has_outdated_alerts or (self._must_ask and not is_informed)
+        is_early = self._has_outdated_alerts or not self._standing.is_informed
         if is_early or retraction.pending(self._state, self._alerts.values()):
             return None
         return {
@@ -199,15 +169,12 @@ class QuorumLoss:
 
     @property
     def _has_quorum(self) -> bool:
-        return self._back_boot < math.inf
+        return self._standing.has_quorum
 
     @property
     def is_notice_undelivered(self) -> bool:
-        """True while no channel accepts the notice of the loss, and no other peer is known to notify."""
-        if not self._is_refused or self._refused_boot < self._lost_boot:
-            return False
-        answers = (reply.answer for reply in self._others.present(self._stepped_boot).values())
-        return not any(answer.can_notify or answer.has_quorum for answer in answers)
+        """As in Standing."""
+        return self._standing.is_notice_undelivered
 
     @property
     def _in_flight(self) -> frozenset[str]:
@@ -217,35 +184,22 @@ class QuorumLoss:
 
     def answer(self) -> PeerAnswer:
         """This peer's answer to the others."""
-        can_notify = self._able_boot < math.inf
-        return PeerAnswer(
-            has_quorum=self._has_quorum,
-            can_notify=can_notify,
-            is_reserve=self._is_reserve,
-            alerts=self.alerts,
-        )
+        return replace(self._standing.answer(), alerts=self.alerts)
 
     def asks(self, now: Instant) -> bool:
         """True if the other peers are to be asked now; `on_answers` must follow before the next call."""
-        # When the quorum returns, new alerts wait for the first answers, so that round starts at once.
-        is_awaited = self._must_ask and self._others.asked_boot < self._back_boot <= now.boot
-        if self.is_idle or not (is_awaited or now.boot - self._others.asked_boot >= ASK_EVERY_S):
-            return False
-        self._others.asked_boot = now.boot
-        return True
+        return not self.is_idle and self._standing.asks(now)
 
     def on_answers(self, answers: Mapping[str, PeerAnswer], now: Instant) -> None:
         """Complete the round that `asks` began, with the peers that answered."""
-        self._others.complete_round(answers, now.boot)
+        self._standing.complete_round(answers, now.boot)
         self._learn(alert for answer in answers.values() for alert in answer.alerts)
-        for id_ in self._others.dropped(self._alerts.values(), answers) - self._in_flight:
+        for id_ in self._standing.others.dropped(self._alerts.values(), answers) - self._in_flight:
             del self._alerts[id_]
-        if self._others.answered_boot >= self._back_boot:
-            self._must_ask, self._unheard = False, self._unheard - answers.keys()
 
     def on_slow_answer(self, peer: str, answer: PeerAnswer | None, took_s: float, now: Instant) -> None:
         """Record the end of a longer wait for a peer that has not answered in its round."""
-        if self._others.note_slow(peer, answer, took_s, now.boot) and answer:
+        if self._standing.others.note_slow(peer, answer, took_s, now.boot) and answer:
             self._learn(answer.alerts)
 
     def _learn(self, alerts: Iterable[Alert]) -> None:
@@ -266,63 +220,16 @@ class QuorumLoss:
             self._note_copies(replace(known, taken_by=other.taken_by), known.maybe_delivered)
         self._alerts[known.id] = unconfirmed.merged(known, other)
 
-    def _elsewhere(self, context: Context) -> tuple[str, ...]:
-        """The peers that say that they have a quorum. If they do not answer, the log may show one.
-
-        Where a majority sees no progress in a log that goes on, the others are wrong: they may be of an older
-        release, or never make the writes that fail.
-        """
-        boot = context.now.boot
-        without = 1 + sum(not one.answer.has_quorum for one in self._others.present(boot).values())
-        if self._others.answered_boot >= self._following_boot and without >= context.settings.majority:
-            return ()
-        answered = self._others.with_quorum(boot, self._lost_boot + LOST_S)
-        is_unheard = self._alerter and self._alerter not in self._others.present(boot)
-        return answered or ((self._alerter,) if is_unheard else ())
-
-    def _obstacles(self, now: _Now) -> Obstacles:
-        status = now.status
-        answers = {peer: one.answer for peer, one in self._others.present(now.boot).items()}
-        sync_s = {self._me: status.sync_s} | {peer: answers[peer].sync_s for peer in sorted(answers)}
-        errors = {self._me: status.trouble} | {peer: answers[peer].disk_error for peer in sorted(answers)}
-        missing = tuple(sorted(peer for peer, is_up in status.links.items() if not is_up))
-        return Obstacles(
-            missing=missing,
-            small_packets=tuple(sorted(peer for peer, one in answers.items() if one.loses_large_packets)),
-            disk_errors={peer: error for peer, error in errors.items() if error},
-            slow_disks={peer: seconds for peer, seconds in sync_s.items() if seconds >= SLOW_SYNC_S},
-            foreign_data={peer: one.foreign_data for peer, one in answers.items() if one.foreign_data},
-            slow_answers=dict(sorted(self._others.slow_s.items())),
-            unhealthy_reason=now.own.unhealthy_reason,
-            stall=status.stall.reason if status.stall and (status.can_write or not missing) else "",
-        )
-
-    def _is_my_turn(self, boot: float, alert: Alert | None = None) -> bool:
-        """True on the first peer by name that can notify and knows `alert` (None: for new alerts)."""
-        present = self._others.present(boot)
-        sender = present.get(alert.by) if alert else None
-        if self._others.answered_boot == -math.inf or (
-            sender and self._has_quorum and not sender.answer.has_quorum
-        ):
-            return False  # its sender still has no quorum
-        rivals = {
-            peer: reply.answer
-            for peer, reply in present.items()
-            if reply.answer.has_quorum is self._has_quorum and (alert is None or alert.id in reply.knows)
-        }
-        if able := [peer for peer, answer in rivals.items() if answer.can_notify]:
-            return boot - self._able_boot >= HANDOVER_S and self._me < min(able)
-        reserve = [peer for peer, answer in rivals.items() if answer.is_reserve]
-        return not reserve or self._able_boot < math.inf or (self._is_reserve and self._me < min(reserve))
-
     # One step
 
     def step(self, context: Context, status: ClusterStatus, own: OwnVotes) -> tuple[Outgoing, ...]:
         """The messages that are missing now. For each of them `sent` must follow."""
-        self._follow_clock(context.now)
-        self._follow_log(context)
-        self._observe(context, status, own)
-        self._state, self._stepped_wall = context.state, context.now.wall
+        self._pagers = frozenset(name for name, one in context.settings.channels.items() if one.is_pager)
+        self._last_words.follow_clock(context.now)
+        self._standing.observe(context, status, own, self._alerts)
+        if self._standing.is_back(context.now.boot):
+            self._incidents = LocalIncidents()
+        self._state = context.state
         self._note_crossed(context.now.boot)
         self._note_outdated(context)
         if self.is_idle:
@@ -343,7 +250,7 @@ class QuorumLoss:
             own=own,
             ledger=self._ledger,
             first=first,
-            elsewhere=() if self._has_quorum else self._elsewhere(context),
+            elsewhere=() if self._has_quorum else self._standing.elsewhere(context),
         )
         self._tidy(now)
         self._note_missed(now)
@@ -362,9 +269,7 @@ class QuorumLoss:
 
     def tries(self, message: Outgoing, channel: str) -> None:
         """Record that `channel` may get the message, in case this process ends before `sent`."""
-        if message.content is Content.RESOLVED:
-            ends = dict.fromkeys(self._last_words(message, channel), self._stepped_wall)
-            self._recovering.setdefault(message.channels[0], {}).update(ends)
+        self._last_words.tries(message, self._read(channel))
         for original in () if message.content is Content.MISSED else message.alerts:
             alert = self._alerts.get(original.id, original)
             perhaps = dict.fromkeys((*alert.maybe_delivered, channel))
@@ -376,8 +281,7 @@ class QuorumLoss:
         """Record which channel accepted the message ("" if none), and which may have got it too."""
         first = message.channels[0]
         self._sending.pop(first, None)
-        self._recovering.pop(first, None)
-        self._note_last_word(message, taken_by, maybe_delivered, now)
+        self._last_words.sent(message, self._read(taken_by), self._read(*maybe_delivered), now)
         if message.content is Content.RESOLVED and taken_by not in ("", first):
             # The channel that has the alert still needs its end.
             self._forwarded |= {(alert.id, one) for alert in message.alerts for one in message.subjects}
@@ -388,7 +292,7 @@ class QuorumLoss:
             failures, _ = self._retries.get(first, (0, 0.0))
             self._retries[first] = failures + 1, now.boot + RETRY_S[min(failures, len(RETRY_S) - 1)]
             if message.content is Content.NO_MAJORITY:
-                self._is_refused, self._refused_boot = True, now.boot
+                self._standing.note_refusal(now.boot)
         for original in () if message.content is Content.MISSED else message.alerts:
             alert = self._alerts.get(original.id, original)
             perhaps = tuple(dict.fromkeys((*original.maybe_delivered, *maybe_delivered)))
@@ -403,23 +307,13 @@ class QuorumLoss:
                 self._note_copies(alert, perhaps)
             self._alerts[alert.id] = alert
 
-    def _note_last_word(
-        self, message: Outgoing, taken_by: str, perhaps: tuple[str, ...], now: Instant
-    ) -> None:
-        if message.content is Content.RESOLVED:
-            self._recovered_wall |= dict.fromkeys(self._last_words(message, taken_by, *perhaps), now.wall)
-        elif message.content is Content.DOWN:
-            for pair in self._last_words(message, taken_by):
-                self._recovered_wall.pop(pair, None)
-
-    def _last_words(self, message: Outgoing, *channels: str) -> list[tuple[str, str]]:
-        """Its services on each of these channels. On a pager, a message concerns only its own page."""
-        read = [name for name in channels if name and name not in self._pagers]
-        return [(one, name) for one in message.subjects if one != CLUSTER_SUBJECT for name in read]
+    def _read(self, *channels: str) -> list[str]:
+        """Those that have a last word. On a pager, a message concerns only its own page."""
+        return [name for name in channels if name and name not in self._pagers]
 
     def _note_accepted(self, message: Outgoing, now: Instant) -> None:
         first = message.channels[0]
-        self._is_refused = False
+        self._standing.is_refused = False
         self._retries.pop(first, None)
         if message.content is Content.NO_MAJORITY:
             self._noticed_boot = now.boot
@@ -436,68 +330,16 @@ class QuorumLoss:
             if channel != alert.taken_by:
                 self._alerts.setdefault(copy.id, copy)
 
-    def _follow_clock(self, now: Instant) -> None:
-        """Date the recoveries anew when the wall clock jumps, as when the majority corrects it."""
-        if self._recovered_wall and self._stepped_boot > -math.inf:
-            jump_s = (now.wall - self._stepped_wall) - (now.boot - self._stepped_boot)
-            if abs(jump_s) > JUMP_S:
-                self._recovered_wall = {pair: at + jump_s for pair, at in self._recovered_wall.items()}
-
-    def _follow_log(self, context: Context) -> None:
-        boot = context.now.boot
-        if boot - self._applied_boot > min(STILL_S, context.settings.cluster.without_quorum.after_s / 2):
-            self._following_boot = math.inf
-        if context.state.entries != self._state.entries:
-            self._following_boot, self._applied_boot = min(self._following_boot, boot), boot
-
-    def _observe(self, context: Context, status: ClusterStatus, own: OwnVotes) -> None:
-        """Update the time without a quorum, and whether this peer can notify."""
-        boot, cluster = context.now.boot, context.settings.cluster
-        self._pagers = frozenset(name for name, one in context.settings.channels.items() if one.is_pager)
-        passed_s, self._stepped_boot = boot - self._stepped_boot, boot
-        is_paused = passed_s > PAUSED_S
-        if (self._away_s if passed_s == math.inf else passed_s) > AWAY_S:
-            self._is_behind, self._must_ask, self._doubted = True, True, frozenset(self._alerts)
-        if status.has_quorum:
-            self._others.slow_s.clear()
-            self._back_boot = boot if is_paused else min(self._back_boot, boot)
-            self._without_s = 0.0 if self._is_back(boot) else self._without_s
-            if boot - self._back_boot >= LOST_S:
-                self._is_behind, self._doubted = False, frozenset()
-            if self._is_back(boot):
-                self._incidents = LocalIncidents()
-        else:
-            self._lost_boot = boot if self._has_quorum else self._lost_boot
-            self._back_boot = math.inf
-            self._without_s += 0.0 if is_paused else passed_s
-            if status.stall and status.can_write:  # that is noticed later than a lost link
-                self._without_s = max(self._without_s, status.stall.for_s)
-            # Another peer may have lost the quorum earlier and sent alerts already.
-            self._must_ask |= self._without_s >= cluster.without_quorum.after_s / 2
-        self._alerter = "" if status.has_quorum else status.alerter
-        self._must_ask &= len(cluster.peers) > 1
-        if self._must_ask:
-            self._unheard = frozenset(cluster.peer_names) - {self._me}
-        elif boot - self._back_boot > ASK_FOR_S:
-            self._unheard = frozenset()
-        is_due = self._has_quorum or self._without_s >= cluster.without_quorum.after_s - HANDOVER_S
-        has_ledger = status.had_quorum and not status.quarantine
-        is_fit = is_due and has_ledger and not self._is_refused and self._me not in cluster.witness_names
-        self._able_boot = min(self._able_boot, boot) if is_fit and not own.unhealthy_reason else math.inf
-        self._is_reserve = is_fit and bool(own.unhealthy_reason and (own.down or own.up))
-
-    def _is_back(self, boot: float) -> bool:
-        return boot - self._back_boot >= BACK_S
-
     def _note_crossed(self, boot: float) -> None:
         """Retract the ledger's alerts of open incidents that a recovery from here has followed.
 
         This peer did not know of them then. It looks until the quorum is stable, as its ledger may lag.
         """
-        if not (self._has_quorum and self._recovered_wall):
+        if not (self._has_quorum and self._last_words.recovered_wall):
             return
         known = retraction.replaced(self._alerts.values())
-        for (channel, at_wall), ids in retraction.crossed(self._state, self._recovered_wall, known).items():
+        crossed = self._last_words.crossed(self._state, known, is_final=self._standing.is_back(boot))
+        for (channel, at_wall), ids in crossed.items():
             id_ = self._new_id()
             self._alerts[id_] = Alert(
                 id=id_,
@@ -509,16 +351,13 @@ class QuorumLoss:
                 replaces=tuple(ids),
                 may_cross=True,
             )
-        # The ledger's next alert follows the recovery, even if a clock that was ahead says otherwise.
-        for pair in retraction.done(self._state, known):
-            self._recovered_wall.pop(pair, None)
-        if self._is_back(boot) or self._state.gate < outbox.RETRACTS_SINCE:
-            self._recovered_wall.clear()
 
     def _note_outdated(self, context: Context) -> None:
         """An alert that was queued just before a long loss may be about an outage that has ended since."""
         long_s, now = context.settings.cluster.without_quorum.after_s / 2, context.now
-        is_just_back = 0 <= now.boot - self._back_boot < REJUDGED_S and self._without_s >= long_s
+        is_just_back = (
+            0 <= now.boot - self._standing.back_boot < REJUDGED_S and self._standing.without_s >= long_s
+        )
         self._has_outdated_alerts = is_just_back and any(
             item.kind is NoticeKind.FIRING
             and not item.is_held
@@ -529,7 +368,7 @@ class QuorumLoss:
 
     def _tidy(self, now: _Now) -> None:
         """Drop undelivered alerts that are resolved, and subjects that need no recovery from here."""
-        in_flight, present = self._in_flight, self._others.present(now.boot)
+        in_flight, present = self._in_flight, self._standing.others.present(now.boot)
         for alert in tuple(self._alerts.values()):
             if alert.id in in_flight:
                 continue
@@ -553,16 +392,18 @@ class QuorumLoss:
         """
         if self._has_quorum:
             up = [one for one in alert.subjects if _is_agreed_up(now, one) and not self._lasts(now, one)]
-            ended = self._recovered_wall  # from here, perhaps unknown to the peer that has sent the alert
+            ended = self._last_words.recovered_wall  # from here, perhaps unknown to the alert's sender
             up += [one for one in alert.subjects if ended.get((one, alert.taken_by), 0.0) > alert.at_wall]
         else:
-            mine = alert.subjects if self._is_my_turn(now.boot, alert) else ()
+            mine = alert.subjects if self._standing.is_my_turn(now.boot, alert) else ()
             up = [one for one in mine if self._is_resolved(now, one)]
         return unconfirmed.with_ending(alert, up)
 
     def _lasts(self, now: _Now, subject: str) -> bool:
         """True while an alert about it may still be sent from here."""
-        return not self._is_back(now.boot) and (subject == CLUSTER_SUBJECT or subject in now.own.down)
+        return not self._standing.is_back(now.boot) and (
+            subject == CLUSTER_SUBJECT or subject in now.own.down
+        )
 
     def _settled(self, now: _Now, alert: Alert) -> list[str]:
         """Its services that the ledger has taken over, or that are resolved while recoveries are off."""
@@ -573,14 +414,14 @@ class QuorumLoss:
             is_kept = any(now.ledger.has_page(one, alert) for one in left_to_ledger)
             left_to_ledger = set(services if is_kept else ())
         # Only by the peer that would send the end: the others may see up what their sender sees down.
-        is_quiet = not now.settings.alerting.resolved and self._is_my_turn(now.boot, alert)
+        is_quiet = not now.settings.alerting.resolved and self._standing.is_my_turn(now.boot, alert)
         return [
             one for one in services if one in left_to_ledger or (is_quiet and self._is_resolved(now, one))
         ]
 
     def _is_taken_over(self, now: _Now, subject: str, alert: Alert) -> bool:
         """Not before the other peers have been asked: one of them may have ended the ledger's alert."""
-        return self._has_quorum and not self._must_ask and now.ledger.has_taken_over(subject, alert)
+        return self._has_quorum and not self._standing.must_ask and now.ledger.has_taken_over(subject, alert)
 
     def _is_free(self, now: _Now, channel: str) -> bool:
         return channel not in self._sending and now.boot >= self._retries.get(channel, (0, 0.0))[1]
@@ -595,7 +436,7 @@ class QuorumLoss:
             begun = replace(alert, attempts=alert.attempts | attempt)
             self._alerts[alert.id] = unconfirmed.with_ending(begun, ends)
         self.tries(message, message.channels[0])
-        return replace(message, obstacles=self._obstacles(now))
+        return replace(message, obstacles=self._standing.obstacles(now.status, now.own, now.boot))
 
     # Recoveries
 
@@ -643,7 +484,12 @@ class QuorumLoss:
         for alert in self._alerts.values():
             # The ledger retracts a crossed alert when it has arrived, and then sends no recovery of its own.
             is_early = alert.may_cross and any((one, alert.taken_by) in sending for one in alert.subjects)
-            if alert.taken_by and alert.subjects and not is_early and self._is_my_turn(now.boot, alert):
+            if (
+                alert.taken_by
+                and alert.subjects
+                and not is_early
+                and self._standing.is_my_turn(now.boot, alert)
+            ):
                 by_channel.setdefault(unconfirmed.fallback_chain(now.context, alert.taken_by)[0], []).append(
                     alert
                 )
@@ -695,26 +541,19 @@ class QuorumLoss:
     def _is_resolved(self, now: _Now, subject: str) -> bool:
         """By the verdict once the quorum is stable; without a quorum by this peer's own probes."""
         if subject == CLUSTER_SUBJECT:
-            return self._is_back(now.boot)
+            return self._standing.is_back(now.boot)
         if self._has_quorum:
             is_removed = subject not in now.context.view.held_verdicts
-            return self._is_back(now.boot) and (is_removed or _is_agreed_up(now, subject))
+            return self._standing.is_back(now.boot) and (is_removed or _is_agreed_up(now, subject))
         is_up = subject in now.own.up and not self._incidents.is_open(subject)
         is_up = is_up or subject not in now.settings.services
         return is_up and not now.elsewhere
 
     # New alerts
 
-    def _is_sender(self, now: _Now) -> bool:
-        is_due = not self._has_quorum and self._without_s >= now.settings.cluster.without_quorum.after_s
-        # First ask the other peers whether they have a quorum.
-        return (
-            is_due and self._others.answered_boot >= self._lost_boot + LOST_S and self._is_my_turn(now.boot)
-        )
-
     def _reports_services(self, now: _Now) -> bool:
         is_wanted = now.settings.cluster.without_quorum.policy == "alert"
-        return is_wanted and not now.elsewhere and self._is_sender(now)
+        return is_wanted and not now.elsewhere and self._standing.is_sender(now.boot, now.after_s)
 
     def _news(self, now: _Now, wanted: Iterable[_Wanted]) -> Iterator[Outgoing]:
         for one in wanted:
@@ -767,19 +606,21 @@ class QuorumLoss:
 
     def _wanted(self, now: _Now) -> Iterator[_Wanted]:
         """What each channel lacks: the loss of quorum, then the outages, step by step."""
-        if not self._is_sender(now):
+        if not self._standing.is_sender(now.boot, now.after_s):
             return
-        sent = unconfirmed.Sent(now.context, self._alerts.values(), self._doubted)
+        sent = unconfirmed.Sent(now.context, self._alerts.values(), self._standing.doubted)
         notice = CLUSTER_SUBJECT, now.first
         # The notice says where alerts come from, so it waits while that is known only from an earlier round.
-        is_known = all(peer == self._alerter or self._others.is_current(peer) for peer in now.elsewhere)
+        is_known = all(
+            peer == self._standing.alerter or self._standing.others.is_current(peer) for peer in now.elsewhere
+        )
         if is_known and notice not in sent.steps and notice not in sent.forwarded:
             yield _Wanted(Content.NO_MAJORITY, now.first, (CLUSTER_SUBJECT,), is_again=notice in sent.perhaps)
         lacking: dict[tuple[bool, bool, int, bool, str], list[str]] = {}
         for due in self._due(now, sent) if self._reports_services(now) else ():
             service, key = due.incident.service, (due.incident.service, due.channel)
             is_announced = now.ledger.covers(due)
-            if sent.steps.get(key, -1) >= due.step or (is_announced and not self._is_behind):
+            if sent.steps.get(key, -1) >= due.step or (is_announced and not self._standing.is_behind):
                 continue
             is_again = is_announced or key in sent.perhaps
             if not (is_again or key in sent.forwarded):
@@ -793,7 +634,7 @@ class QuorumLoss:
     def _due(self, now: _Now, sent: unconfirmed.Sent) -> Iterator[Due]:
         """The primary channel also gets every outage that was not announced before the loss."""
         for due in self._incidents.due(now.own, sent.first_wall):
-            if self._is_behind or due.incident.number not in now.ledger.incidents:
+            if self._standing.is_behind or due.incident.number not in now.ledger.incidents:
                 yield Due(due.incident, now.first, 0)
             yield due
 
@@ -832,7 +673,7 @@ class QuorumLoss:
         }
         for service, channel, since_wall in self._unsent.waiting:
             target = summary_channel(now.settings, channel, is_mentioned=service in anywhere)
-            is_in_ledger = self._is_back(now.boot) and now.context.state.service(service).open
+            is_in_ledger = self._standing.is_back(now.boot) and now.context.state.service(service).open
             if not target or (service, target) in alerted or (service, channel) in routed or is_in_ledger:
                 self._unsent.forget(service, channel)
             elif service not in sending and self._is_resolved(now, service):

@@ -28,8 +28,9 @@ from watchtower.core.model import (
     Verdict,
 )
 from watchtower.core.peer_answers import PRESENT_S
-from watchtower.core.quorum_loss import ASK_EVERY_S, AWAY_S, HANDOVER_S, LOST_S, QuorumLoss
+from watchtower.core.quorum_loss import QuorumLoss
 from watchtower.core.settings import CLUSTER_SUBJECT, WithoutQuorum
+from watchtower.core.standing import ASK_EVERY_S, AWAY_S, HANDOVER_S, LOST_S
 from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes
 from watchtower.core.view import HeldVerdict, View
 
