@@ -273,6 +273,7 @@ def _control(
         probe_now=scheduler.probe_now,
         transfer=cluster.transfer,
         backup=partial(_backup, revisions, shared),
+        keep_alerts=peer.keep_alerts,
         drain=peer.drain,
         undrain=peer.undrain,
         share_history=shared.answer,

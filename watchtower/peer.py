@@ -27,6 +27,7 @@ from watchtower.cluster.lease import Lease
 from watchtower.cluster.raft import Cluster
 from watchtower.core import selfcheck
 from watchtower.core.agenda import Agenda
+from watchtower.core.alerts import Alert
 from watchtower.core.batches import rounds
 from watchtower.core.commands import Command, Found, Join, Leaving, Release, Report
 from watchtower.core.decide import is_as_before, is_idle, may_claim
@@ -338,7 +339,12 @@ class Peer:
             is_reserve=self._notices.is_reserve,
             is_notice_undelivered=self._notices.is_notice_undelivered,
             alerts=self._notices.sealed,
+            posted=self._notices.sealed_posted,
         )
+
+    def keep_alerts(self, sent: dict[str, Alert]) -> bool:
+        """Take posted alerts that could not be written. False if some found no room."""
+        return self._notices.keep(sent)
 
     async def reload(self) -> str:
         """Read the configuration again; "" or why the old one stays in use."""

@@ -12,7 +12,8 @@ import base64
 import logging
 import math
 import socket
-from collections.abc import Callable
+import zlib
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
@@ -29,9 +30,13 @@ from watchtower.clock import next_tick
 from watchtower.cluster.alert_file import AlertFile
 from watchtower.cluster.raft import Cluster
 from watchtower.core.alerting.context import Context, severity
-from watchtower.core.commands import Retract
+from watchtower.core.alerts import Alert as PostedAlert
+from watchtower.core.alerts import is_posted
+from watchtower.core.commands import PutAlerts, Retract
 from watchtower.core.formatting import clean, listed
+from watchtower.core.ledger.alerts import batches
 from watchtower.core.model import Instant, Level, Outcome, Severity
+from watchtower.core.prometheus import alert_severity
 from watchtower.core.quorum_loss import QuorumLoss
 from watchtower.core.settings import ClusterSettings, PeerSettings, Settings
 from watchtower.core.status import (
@@ -75,12 +80,14 @@ _BAD_JSON: Final = (ValueError, RecursionError)
 
 ANSWER_BYTES_MAX: Final = 2_097_152
 """Alerts for ten thousand services with the longest names on one channel take 900 KB encrypted."""
+SHARED_BYTES_MAX: Final = 750_000
+"""Of posted alerts after compression, so that they fit into an answer beside those."""
 _HEADERS: Final = {"User-Agent": f"watchtower/{__version__}", "Accept-Encoding": "identity"}
 _STATUS: Final = {200: "pass", 503: "fail"}
 
 
 class QuorumLossNotices:
-    """Drives QuorumLoss for one peer. `sealed` holds its encrypted alerts for `/quorum`."""
+    """Drives QuorumLoss for one peer. `sealed` and `sealed_posted` hold its encrypted alerts for `/quorum`."""
 
     def __init__(
         self,
@@ -110,14 +117,14 @@ class QuorumLossNotices:
         self._seal = Seal(settings().cluster)
         self._answer = PeerAnswer(has_quorum=False)
         self._saved = SavedAlerts(format=FORMAT, cluster=settings().cluster.name, alerts=())
-        self._is_asking = self._is_retracting = False
+        self._is_asking = self._is_retracting = self._is_writing = False
         self._only_small: frozenset[str] = frozenset()
         self._awaited: set[str] = set()
         self._probed_boot = 0.0
         self._quorum_boot = self._next_step_boot = -math.inf
         self._critical: set[str] | None = None
         """The critical outages at the latest step; None if there was a quorum."""
-        self.sealed = ""
+        self.sealed = self.sealed_posted = ""
 
     @property
     def can_notify(self) -> bool:
@@ -134,19 +141,26 @@ class QuorumLossNotices:
         """Whether the notification about the lost quorum cannot be delivered."""
         return self._loss.is_notice_undelivered
 
+    def keep(self, sent: Mapping[str, PostedAlert]) -> bool:
+        """Take posted alerts that could not be written. False if some found no room."""
+        return self._loss.posted.receive(sent, self._cluster.state, self._clock.now().wall)
+
     async def run(self) -> None:
         """Step once a second until cancelled. A message in flight then counts as possibly delivered."""
         self._dispatcher.on_notified(self._loss.notified)
         self._saved = kept(await self._file.load(), self._settings().cluster.name)
         away_s = self._clock.now().wall - self._saved.current_wall
+        posted, early = self._saved.posted, self._loss.posted.kept
         self._loss = QuorumLoss(
             self._settings().me,
             self._new_id,
-            self._saved.alerts,
+            (*self._saved.alerts, *posted.alerts),
             away_s if away_s >= 0 else math.inf,
             self._saved.recoveries,
-            unsent=self._saved.unsent,
+            unsent=(*self._saved.unsent, *posted.unsent),
         )
+        for alerts in (posted.kept, early):
+            self._loss.posted.learn(alerts, self._cluster.state, self._clock.now().wall)
         self._publish()
         async with asyncio.TaskGroup() as group:
             while True:
@@ -171,6 +185,9 @@ class QuorumLossNotices:
         if not self._is_asking and loss.asks(now):
             self._is_asking = True
             group.create_task(self._ask(group))
+        if not self._is_writing and loss.unwritten(context.state, now):
+            self._is_writing = True
+            group.create_task(self._write_kept())
         if not self._is_retracting and (retraction := loss.retraction(now)):
             self._is_retracting = True
             group.create_task(self._retract(retraction))
@@ -190,6 +207,16 @@ class QuorumLossNotices:
         self._critical = {one for one in own.down if severity(one, Level.DOWN, settings) is Severity.CRITICAL}
         return None if is_early and before == self._critical else own
 
+    async def _write_kept(self) -> None:
+        """The first command is empty. After it this peer's ledger is current, and shows what has ended."""
+        batch: dict[str, PostedAlert] | None = {}
+        try:
+            while batch is not None and await self._cluster.submit(PutAlerts(alerts=batch)) is not None:
+                self._loss.posted.note_offered(batch)
+                batch = next(batches(self._loss.unwritten(self._cluster.state, self._clock.now())), None)
+        finally:
+            self._is_writing = False
+
     async def _retract(self, command: Retract) -> None:
         try:
             await self._cluster.submit(command)
@@ -199,8 +226,11 @@ class QuorumLossNotices:
     def _publish(self) -> None:
         """Share the sent alerts with the other peers and the local dispatcher."""
         before, self._answer = self._answer, self._loss.answer()
-        if self._answer.alerts != before.alerts:
-            self.sealed = self._seal.encrypt(self._answer.alerts)
+        alerts, kept_now = self._answer.alerts, self._loss.posted.kept
+        if alerts != before.alerts or kept_now is not before.kept:
+            self.sealed = self._seal.encrypt(tuple(one for one in alerts if not one.has_posted))
+            posted = Posted(alerts=tuple(one for one in alerts if one.has_posted), kept=kept_now)
+            self.sealed_posted = self._seal.encrypt_posted(posted)
         self._dispatcher.on_notified(self._loss.notified)
 
     async def _ask(self, group: asyncio.TaskGroup) -> None:
@@ -244,11 +274,13 @@ class QuorumLossNotices:
         self._publish()
 
     def _decode(self, doc: QuorumDoc, *, loses_large: bool = False) -> PeerAnswer:
+        posted = self._seal.decrypt_posted(doc.posted or "")
         return PeerAnswer(
             has_quorum=doc.status == "pass",
             can_notify=doc.can_notify,
             is_reserve=doc.is_reserve,
-            alerts=self._seal.decrypt(doc.alerts),
+            alerts=(*self._seal.decrypt(doc.alerts), *posted.alerts),
+            kept=None if doc.posted is None else posted.kept,
             sync_s=doc.sync_s,
             disk_error=clean(doc.disk_error),
             foreign_data=clean(doc.foreign_data),
@@ -294,15 +326,28 @@ class QuorumLossNotices:
         current_wall = self._clock.now().wall if loss.is_current else 0.0
         return replace(
             self._saved,
-            alerts=loss.alerts,
+            alerts=tuple(one for one in loss.alerts if not one.has_posted),
             current_wall=current_wall,
             recoveries=loss.recoveries,
-            unsent=loss.unsent,
+            unsent=tuple(one for one in loss.unsent if not is_posted(one.service)),
+            posted=Posted(
+                alerts=tuple(one for one in loss.alerts if one.has_posted),
+                kept=loss.posted.kept,
+                unsent=tuple(one for one in loss.unsent if is_posted(one.service)),
+            ),
         )
 
     async def _save(self) -> None:
         self._saved = self._content()
         await self._file.save(msgspec.json.encode(self._saved))
+
+
+class Posted(Struct, frozen=True, kw_only=True):
+    """All about posted alerts. It is saved and shared apart, where older releases do not look."""
+
+    alerts: tuple[Alert, ...] = ()
+    kept: dict[str, PostedAlert] = {}
+    unsent: tuple[Unsent, ...] = ()
 
 
 class SavedAlerts(Struct, frozen=True, kw_only=True):
@@ -314,6 +359,7 @@ class SavedAlerts(Struct, frozen=True, kw_only=True):
     current_wall: float = 0.0
     recoveries: tuple[Recovery, ...] = ()
     unsent: tuple[Unsent, ...] = ()
+    posted: Posted = Posted()
 
 
 def kept(content: bytes, cluster: str) -> SavedAlerts:
@@ -367,6 +413,23 @@ class Seal:
             return msgspec.json.decode(self.unseal(text.encode()), type=tuple[Alert, ...])
         except _BAD_JSON:
             return ()
+
+    def encrypt_posted(self, posted: Posted) -> str:
+        """Return it as a token; "" if it is empty. At the limit, texts are left out, then mild alerts."""
+        if not (posted.alerts or posted.kept):
+            return ""
+        while len(packed := zlib.compress(msgspec.json.encode(posted), 1)) > SHARED_BYTES_MAX and posted.kept:
+            pairs = sorted(posted.kept.items(), key=lambda pair: alert_severity(pair[1]).rank)
+            bare = {name: replace(one, annotations={}, url="") for name, one in pairs}
+            posted = replace(posted, kept=bare if bare != posted.kept else dict(pairs[: len(pairs) // 2]))
+        return self.seal(packed).decode()
+
+    def decrypt_posted(self, text: str) -> Posted:
+        """Return the content of such a token; it is empty if it is not from a peer of this cluster."""
+        try:
+            return msgspec.json.decode(zlib.decompress(self.unseal(text.encode())), type=Posted)
+        except (*_BAD_JSON, zlib.error):
+            return Posted()
 
 
 class OtherPeers:
@@ -428,7 +491,7 @@ class OtherPeers:
 
 
 async def _query(session: aiohttp.ClientSession, peer: PeerSettings) -> QuorumDoc | None:
-    url = f"{peer.http_url.rstrip('/')}/quorum?alerts=1"
+    url = f"{peer.http_url.rstrip('/')}/quorum?alerts=1&posted=1"
     try:
         async with session.get(url, allow_redirects=False) as response:
             if response.headers.get("X-Watchtower-Peer") != peer.name:

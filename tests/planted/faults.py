@@ -19,10 +19,9 @@ from watchtower import quorum_loss as notices
 from watchtower.cluster import library
 from watchtower.cluster.lease import Lease
 from watchtower.cluster.transport import GuardTransport, Quarantine, term_at
-from watchtower.core import alerts, retraction, rollout, selfcheck, standing, unconfirmed
+from watchtower.core import alerts, lacking, retraction, rollout, selfcheck, situation, standing, unconfirmed
 from watchtower.core import commands as c
 from watchtower.core import decide as deciding
-from watchtower.core import quorum_loss as loss
 from watchtower.core import selfcheck as rules
 from watchtower.core import view as views
 from watchtower.core.alerting import (
@@ -1016,12 +1015,12 @@ def _(patch):
 @fault("holds-alerts", PlanFile("without-alerts-by-one"))
 def _(patch):
     """Without a quorum, only its loss is notified, and no outage."""
-    wanted = QuorumLoss._wanted
+    wanted = lacking.wanted
 
-    def blind_only(self, now):
-        return (one for one in wanted(self, now) if one.content is Content.NO_MAJORITY)
+    def blind_only(*arguments):
+        return (one for one in wanted(*arguments) if one.content is Content.NO_MAJORITY)
 
-    patch(QuorumLoss, "_wanted", blind_only)
+    patch(lacking, "wanted", blind_only)
 
 
 @fault("speaks-without-ledger", PlanFile("without-word-of-the-ledger"))
@@ -1094,7 +1093,7 @@ def _(patch):
 @fault("follows-no-ledger", PlanFile("open-before-the-loss"))
 def _(patch):
     """An outage that was alerted before the loss of the quorum gets no recovery during it."""
-    patch(QuorumLoss, "_follow_ledger", lambda *_: None)
+    patch(situation.Situation, "ended_in_ledger", lambda *_: ())
 
 
 @fault("retracts-nothing", PlanFile("fails-again-during-the-loss"))
@@ -1175,7 +1174,7 @@ def _(patch):
     """The verdict from before a loss of the quorum ends an alert from during it, which is then sent again."""
 
     def faulty_in_doubt(self, now, alert):
-        up = (one for one in alert.subjects if self._has_quorum and loss._is_agreed_up(now, one))
+        up = (one for one in alert.subjects if self._has_quorum and now.is_agreed_up(one))
         return unconfirmed.with_ending(alert, up)
 
     patch(QuorumLoss, "_in_doubt", faulty_in_doubt)

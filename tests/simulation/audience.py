@@ -58,7 +58,10 @@ def promises(history: History) -> list[Promise]:
             )
     found_s = SEND_EVERY_S + history.slower_s
     for name in (name for route in settings.routes for name in route.notify):
-        found += [Promise(service=pod, channels=_channels(name, settings), found_s=found_s) for pod in PODS]
+        found += [
+            Promise(service=pod, channels=_channels(name, settings), found_s=found_s, is_probed=True)
+            for pod in PODS
+        ]
     return found
 
 

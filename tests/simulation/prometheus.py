@@ -44,10 +44,10 @@ class Prometheus:
                 process.loop.call_soon(self._receive, process)
 
     def _receive(self, process: Process) -> None:
-        """Like the HTTP handler, which writes only what is new."""
+        """Like the HTTP handler, which writes only what is new, and keeps what it cannot write."""
         snap = process.peer.snapshot()
         to_wall = self._world.true_wall - self._world.time.now
-        news = {}
+        sent = {}
         for pod, (since, until) in self._spans.items():
             labels = {"alertname": "PodRestarts", "instance": "exporter", "namespace": "shop", "pod": pod}
             alert = Alert(
@@ -60,8 +60,16 @@ class Prometheus:
                 ends_wall=(until or self._world.time.now + VALID_S) + to_wall,
                 received_wall=snap.now.wall,
             )
-            subject = alert_subject(alert, fingerprint(labels))
-            if merged((snap.state.alerts or {}).get(subject), alert):
-                news[subject] = alert
-        if news and not is_clock_off(process.name, snap.view):
-            process.propose(PutAlerts(alerts=news))
+            sent[alert_subject(alert, fingerprint(labels))] = alert
+        if is_clock_off(process.name, snap.view):
+            return
+        news = {name: one for name, one in sent.items() if merged((snap.state.alerts or {}).get(name), one)}
+        if not snap.cluster.can_write:
+            process.peer.keep_alerts(sent)
+        elif news:
+            process.loop.create_task(_write(process, news, sent))
+
+
+async def _write(process: Process, news: dict[str, Alert], sent: dict[str, Alert]) -> None:
+    if await process.cluster.submit(PutAlerts(alerts=news)) is None:
+        process.peer.keep_alerts(sent)

@@ -123,6 +123,7 @@ def _quorum_doc(snap: Snapshot) -> QuorumDoc:
         can_notify=snap.can_notify,
         is_reserve=snap.is_reserve,
         alerts=snap.alerts,
+        posted=snap.posted,
         sync_s=snap.cluster.sync_s,
         disk_error=snap.cluster.trouble,
     )

@@ -81,6 +81,11 @@ def alert_subject(alert: Alert, fingerprint: str) -> str:
     return ALERT_PREFIX + "/".join(_NOT_IN_SUBJECT.sub("_", part)[:60] for part in parts if part)
 
 
+def is_posted(subject: str) -> bool:
+    """True for the subject of an alert."""
+    return subject.startswith(ALERT_PREFIX)
+
+
 def alert_title(subject: str) -> str:
     """`DiskFull on db1:9100`."""
     name = subject.removeprefix(ALERT_PREFIX).rpartition("/")[0]

@@ -1,4 +1,4 @@
-"""Incidents without a quorum: those of the last known ledger, continued on this peer's probes alone.
+"""Incidents without a quorum: those of the last known ledger, continued on what this peer alone sees.
 
 They go through the alerter's own rules for transitions, muting, dependencies, routing and escalation, on a
 private copy of the state. A cause that this peer does not see failing is unknown, and so explains nothing.
@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from watchtower.core.alerting import announce, muting, routing
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.incidents import STANDS_S, transitions
+from watchtower.core.alerts import is_posted
 from watchtower.core.commands import Close, Command, Open, Shift
 from watchtower.core.ledger import decisions, incidents, outbox
 from watchtower.core.ledger.pages import Pages
@@ -31,9 +32,15 @@ from watchtower.core.model import (
     Verdict,
     Vote,
 )
+from watchtower.core.prometheus import alert_level
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import Alert, OwnVotes
 from watchtower.core.view import HeldVerdict
+
+
+def is_outage(subject: str, level: Level) -> bool:
+    """True for what is sent without a quorum: a service that is down, and an alert of any severity."""
+    return level is Level.DOWN or (level is Level.DEGRADED and is_posted(subject))
 
 
 class Due(Struct, frozen=True):
@@ -69,7 +76,7 @@ class LocalIncidents:
         votes: list[Vote | Evidence] = [state.row(me).vote(incident.service)]
         votes += (one for one in incident.evidence if one.peer == me)
         is_voted = any(one.suspect or one.opinion in (Opinion.DOWN, Opinion.DEGRADED) for one in votes)
-        return is_voted or incident.service in self._seen_down
+        return is_voted or is_posted(incident.service) or incident.service in self._seen_down
 
     def advance(self, context: Context, own: OwnVotes) -> None:
         """Open, change, close and mute incidents. A ledger that has moved on replaces them."""
@@ -99,7 +106,7 @@ class LocalIncidents:
         for item in context.state.notifications.values():
             items.setdefault(item.incident, []).append(item)
         opened = filter(None, map(self._state.open_incident, own.down))
-        unmuted = [one for one in opened if one.muted is None and one.level is Level.DOWN]
+        unmuted = [one for one in opened if one.muted is None and is_outage(one.service, one.level)]
         self._due_boot = {one.number: self._due_boot.get(one.number, context.now.boot) for one in unmuted}
         for incident in sorted(unmuted, key=lambda one: one.severity.rank):
             first = announce.first_alert(context, incident, items.get(incident.number, []))
@@ -125,6 +132,7 @@ class LocalIncidents:
         """The own votes as verdicts. They are confirmed by repeated probes, so they stand at once."""
         opened = {one.service for one in self._state.incidents.values() if one.is_open}
         needed = context.settings.graph.dependents
+        levels = {name: alert_level(one) for name, one in (context.state.alerts or {}).items()}
         verdicts = {
             **dict.fromkeys(opened, Verdict(level=None, reason="")),
             **{
@@ -133,7 +141,9 @@ class LocalIncidents:
                 if name in opened or name in needed
             },
             **{
-                name: Verdict(level=Level.DOWN, reason=vote.text, since_wall=vote.since_wall)
+                name: Verdict(
+                    level=levels.get(name, Level.DOWN), reason=vote.text, since_wall=vote.since_wall
+                )
                 for name, vote in own.down.items()
             },
         }
@@ -187,7 +197,7 @@ class Announced:
             self._unsettled.add((item.incident, item.channel))
             return
         self._open.add((item.service, item.channel))
-        if item.notice.level is Level.DOWN and item.kind is not NoticeKind.FLAPPING:
+        if is_outage(item.service, item.notice.level) and item.kind is not NoticeKind.FLAPPING:
             step = item.notice.step if item.kind is NoticeKind.ESCALATION else 0
             for key in ((item.incident, name) for name in (item.channel, item.notice.instead_of) if name):
                 self._steps[key] = max(step, self._steps.get(key, 0))

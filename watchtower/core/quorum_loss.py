@@ -8,6 +8,8 @@ One peer sends (standing.py); all that reach it over HTTP know its alerts, so th
 When the quorum returns, the ledger takes over what is still down (`notified` prevents duplicates), learns
 which of its own alerts were ended from here (retraction.py), and the other recoveries are sent from here.
 
+Posted alerts (kept_alerts.py) go the same way as services, in messages of their own.
+
 Peers that cannot reach each other each report the same outage. An isolated peer reports what it cannot reach,
 though others may see it up.
 """
@@ -18,18 +20,21 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
-from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import retraction, unconfirmed
-from watchtower.core.alerting.context import Context, severity
+from watchtower.core import lacking, retraction, unconfirmed
+from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.missed import summary_channel
+from watchtower.core.alerts import Alert as PostedAlert
 from watchtower.core.commands import Retract
+from watchtower.core.kept_alerts import KeptAlerts
+from watchtower.core.lacking import Wanted
 from watchtower.core.last_words import LastWords
 from watchtower.core.ledger import outbox
-from watchtower.core.local_incidents import Announced, Due, LocalIncidents
-from watchtower.core.model import Instant, Level, NoticeKind, Notification, Severity, State, Vote
-from watchtower.core.settings import CLUSTER_SUBJECT, Settings
+from watchtower.core.local_incidents import Announced, LocalIncidents
+from watchtower.core.model import Instant, NoticeKind, State
+from watchtower.core.settings import CLUSTER_SUBJECT
+from watchtower.core.situation import Situation, with_posted
 from watchtower.core.standing import Standing
 from watchtower.core.status import (
     Alert,
@@ -59,29 +64,6 @@ ENDED_KEPT: Final = 200
 """Resolved alerts are kept so that a peer that returns late does not send them again."""
 
 
-class _Now(Struct, frozen=True, kw_only=True):
-    """The input of one step. `first` is the primary channel, `elsewhere` as in Outgoing."""
-
-    context: Context
-    status: ClusterStatus
-    own: OwnVotes
-    ledger: Announced
-    first: str
-    elsewhere: tuple[str, ...]
-
-    @property
-    def settings(self) -> Settings:
-        return self.context.settings
-
-    @property
-    def after_s(self) -> float:
-        return self.settings.cluster.without_quorum.after_s
-
-    @property
-    def boot(self) -> float:
-        return self.context.now.boot
-
-
 class QuorumLoss:
     """The alerts sent without a quorum, and what peer `me` knows of the other peers.
 
@@ -102,6 +84,7 @@ class QuorumLoss:
         self._new_id = new_id
         self._alerts = {alert.id: alert for alert in alerts}
         self._pagers: frozenset[str] = frozenset()
+        self.posted = KeptAlerts()
         self._incidents = LocalIncidents()
         self._ledger = Announced(State(), frozenset())
         self._state = State()
@@ -144,7 +127,9 @@ class QuorumLoss:
     def is_idle(self) -> bool:
         """True while there is a quorum and nothing is left to do from its loss."""
         is_left = any(alert.subjects or alert.replaces for alert in self.alerts)
-        return self._has_quorum and not (self._standing.is_asking or is_left or self._unsent)
+        return self._has_quorum and not (
+            self._standing.is_asking or is_left or self._unsent or self.posted.kept
+        )
 
     @property
     def notified(self) -> Notified | None:
@@ -165,7 +150,15 @@ class QuorumLoss:
 
     def retraction(self, now: Instant) -> Retract | None:
         """The command that tells the ledger which of its alerts were ended from here, while it must."""
-        return retraction.command(self._state, self._alerts.values(), now) if self._has_quorum else None
+        # The ends of posted alerts go first, or the ledger would send those alerts again.
+        if not self._has_quorum or self.posted.unwritten(self._state, now.wall):
+            return None
+        return retraction.command(self._state, self._alerts.values(), now)
+
+    def unwritten(self, state: State, now: Instant) -> dict[str, PostedAlert]:
+        """The kept alerts to write now. Another peer may have their ends, so the others are asked first."""
+        is_ready = self._has_quorum and not self._standing.must_ask
+        return self.posted.unwritten(state, now.wall) if is_ready else {}
 
     @property
     def _has_quorum(self) -> bool:
@@ -184,7 +177,7 @@ class QuorumLoss:
 
     def answer(self) -> PeerAnswer:
         """This peer's answer to the others."""
-        return replace(self._standing.answer(), alerts=self.alerts)
+        return replace(self._standing.answer(), alerts=self.alerts, kept=self.posted.kept)
 
     def asks(self, now: Instant) -> bool:
         """True if the other peers are to be asked now; `on_answers` must follow before the next call."""
@@ -193,17 +186,19 @@ class QuorumLoss:
     def on_answers(self, answers: Mapping[str, PeerAnswer], now: Instant) -> None:
         """Complete the round that `asks` began, with the peers that answered."""
         self._standing.complete_round(answers, now.boot)
-        self._learn(alert for answer in answers.values() for alert in answer.alerts)
+        for answer in answers.values():
+            self._learn(answer, now)
         for id_ in self._standing.others.dropped(self._alerts.values(), answers) - self._in_flight:
             del self._alerts[id_]
 
     def on_slow_answer(self, peer: str, answer: PeerAnswer | None, took_s: float, now: Instant) -> None:
         """Record the end of a longer wait for a peer that has not answered in its round."""
         if self._standing.others.note_slow(peer, answer, took_s, now.boot) and answer:
-            self._learn(answer.alerts)
+            self._learn(answer, now)
 
-    def _learn(self, alerts: Iterable[Alert]) -> None:
-        for alert in alerts:
+    def _learn(self, answer: PeerAnswer, now: Instant) -> None:
+        self.posted.learn(answer.kept or {}, self._state, now.wall)
+        for alert in answer.alerts:
             known = self._alerts.get(alert.id)
             if known is None:
                 self._alerts[alert.id] = alert
@@ -232,6 +227,7 @@ class QuorumLoss:
         self._state = context.state
         self._note_crossed(context.now.boot)
         self._note_outdated(context)
+        self.posted.listen(context.now.boot)
         if self.is_idle:
             return ()
         for alert in [one for one in self._alerts.values() if one.replaces and self._has_quorum]:
@@ -239,33 +235,47 @@ class QuorumLoss:
             if again := retraction.ended_again(context.state, alert):
                 self._alerts.setdefault(again.id, again)
         self._ledger = Announced(context.state, retraction.replaced(self._alerts.values()))
+        context, own = self._with_posted(context, own)
         first = unconfirmed.primary_channel(context)
         if not (first and status.had_quorum):
             return ()  # no channel, or a new cluster that never had a quorum
         if not self._has_quorum:
             self._incidents.advance(context, own)
-        now = _Now(
+        now = Situation(
             context=context,
             status=status,
             own=own,
             ledger=self._ledger,
+            incidents=self._incidents,
+            standing=self._standing,
             first=first,
             elsewhere=() if self._has_quorum else self._standing.elsewhere(context),
         )
         self._tidy(now)
         self._note_missed(now)
-        self._follow_ledger(now)
+        self._alerts |= {one.id: one for one in now.ended_in_ledger(self._me, self._new_id)}
         # After _note_missed, for which an alert that has just been accepted must still count.
         delivered = (one for one in self._alerts.values() if one.taken_by)
         self._alerts |= {one.id: self._in_doubt(now, one) for one in delivered}
         # A pager takes one request for each page that is closed: new alerts do not wait for those.
-        wanted = tuple(self._wanted(now))
+        wanted = tuple(lacking.wanted(now, self._alerts.values(), self._unsent))
         return (
             *self._news(now, (one for one in wanted if one.channel in self._pagers)),
             *self._ends(now),
             *self._news(now, (one for one in wanted if one.channel not in self._pagers)),
             *self._summaries(now),
         )
+
+    def _with_posted(self, context: Context, own: OwnVotes) -> tuple[Context, OwnVotes]:
+        state, now = context.state, context.now
+        needed = [one for alert in self._alerts.values() for one in alert.subjects]
+        needed += [one.service for one in self.unsent]
+        self.posted.tidy(needed, state, now.wall, is_back=self._standing.is_back(now.boot))
+        verdicts = self.posted.verdicts(state, now)
+        known = replace(state, alerts=self.posted.over(state, now.wall))
+        if not self._has_quorum:
+            self.posted.note_expired(verdicts, state, now.wall)
+        return Context(known, context.settings, context.view, now), with_posted(own, verdicts)
 
     def tries(self, message: Outgoing, channel: str) -> None:
         """Record that `channel` may get the message, in case this process ends before `sent`."""
@@ -366,7 +376,7 @@ class QuorumLoss:
             for item in context.state.notifications.values()
         )
 
-    def _tidy(self, now: _Now) -> None:
+    def _tidy(self, now: Situation) -> None:
         """Drop undelivered alerts that are resolved, and subjects that need no recovery from here."""
         in_flight, present = self._in_flight, self._standing.others.present(now.boot)
         for alert in tuple(self._alerts.values()):
@@ -374,7 +384,7 @@ class QuorumLoss:
                 continue
             if alert.taken_by:
                 self._alerts[alert.id] = unconfirmed.without(alert, self._settled(now, alert))
-            elif alert.by in present or any(self._lasts(now, subject) for subject in alert.subjects):
+            elif alert.by in present or any(now.lasts(subject) for subject in alert.subjects):
                 continue  # left to its sender
             else:
                 self._note_copies(alert, alert.maybe_delivered)
@@ -385,27 +395,21 @@ class QuorumLoss:
         unended = {alert.id for alert in self._alerts.values() if alert.subjects}
         self._forwarded = {pair for pair in self._forwarded if pair[0] in unended}
 
-    def _in_doubt(self, now: _Now, alert: Alert) -> Alert:
+    def _in_doubt(self, now: Situation, alert: Alert) -> Alert:
         """Another peer may report the recovery of what is up, and this one learn of it too late, or never.
 
         Just after the quorum is back, the verdict on an outage that lasts may be from before the loss.
         """
         if self._has_quorum:
-            up = [one for one in alert.subjects if _is_agreed_up(now, one) and not self._lasts(now, one)]
+            up = [one for one in alert.subjects if now.is_agreed_up(one) and not now.lasts(one)]
             ended = self._last_words.recovered_wall  # from here, perhaps unknown to the alert's sender
             up += [one for one in alert.subjects if ended.get((one, alert.taken_by), 0.0) > alert.at_wall]
         else:
             mine = alert.subjects if self._standing.is_my_turn(now.boot, alert) else ()
-            up = [one for one in mine if self._is_resolved(now, one)]
+            up = [one for one in mine if now.is_resolved(one)]
         return unconfirmed.with_ending(alert, up)
 
-    def _lasts(self, now: _Now, subject: str) -> bool:
-        """True while an alert about it may still be sent from here."""
-        return not self._standing.is_back(now.boot) and (
-            subject == CLUSTER_SUBJECT or subject in now.own.down
-        )
-
-    def _settled(self, now: _Now, alert: Alert) -> list[str]:
+    def _settled(self, now: Situation, alert: Alert) -> list[str]:
         """Its services that the ledger has taken over, or that are resolved while recoveries are off."""
         services = [one for one in alert.subjects if one != CLUSTER_SUBJECT]
         left_to_ledger = {one for one in services if self._is_taken_over(now, one, alert)}
@@ -414,22 +418,21 @@ class QuorumLoss:
             is_kept = any(now.ledger.has_page(one, alert) for one in left_to_ledger)
             left_to_ledger = set(services if is_kept else ())
         # Only by the peer that would send the end: the others may see up what their sender sees down.
-        is_quiet = not now.settings.alerting.resolved and self._standing.is_my_turn(now.boot, alert)
-        return [
-            one for one in services if one in left_to_ledger or (is_quiet and self._is_resolved(now, one))
-        ]
+        mine = services if self._standing.is_my_turn(now.boot, alert) else ()
+        quiet = {one for one in mine if now.is_resolved(one) and not now.wants_end(one, alert.channel)}
+        return [one for one in services if one in left_to_ledger or one in quiet]
 
-    def _is_taken_over(self, now: _Now, subject: str, alert: Alert) -> bool:
+    def _is_taken_over(self, now: Situation, subject: str, alert: Alert) -> bool:
         """Not before the other peers have been asked: one of them may have ended the ledger's alert."""
         return self._has_quorum and not self._standing.must_ask and now.ledger.has_taken_over(subject, alert)
 
-    def _is_free(self, now: _Now, channel: str) -> bool:
+    def _is_free(self, now: Situation, channel: str) -> bool:
         return channel not in self._sending and now.boot >= self._retries.get(channel, (0, 0.0))[1]
 
-    def _begun(self, now: _Now, message: Outgoing) -> Outgoing:
+    def _begun(self, now: Situation, message: Outgoing) -> Outgoing:
         """Mark the message as in flight: until `sent`, it may have been delivered."""
         self._sending[message.channels[0]] = tuple(alert.id for alert in message.alerts)
-        self._is_critical[message.channels[0]] = _has_critical(now, message.subjects)
+        self._is_critical[message.channels[0]] = now.has_critical(message.subjects)
         ends = message.subjects if message.content is Content.RESOLVED else ()
         for alert in () if message.content is Content.MISSED else message.alerts:
             attempt = {} if ends else {self._me: alert.attempts.get(self._me, 0) + 1}
@@ -440,44 +443,7 @@ class QuorumLoss:
 
     # Recoveries
 
-    def _follow_ledger(self, now: _Now) -> None:
-        """Take over the end of the ledger's alerts whose services this peer has seen recover."""
-        settings = now.settings
-        can_retract = now.context.state.gate >= outbox.RETRACTS_SINCE
-        if not (can_retract and settings.alerting.resolved and self._reports_services(now)):
-            return
-        pages: dict[tuple[str, str], list[Notification]] = {}
-        for channel, page, items in now.ledger.unended():
-            if channel in self._pagers and page:
-                pages.setdefault((channel, page), []).extend(items)
-            elif (
-                channel in settings.alert_channels and channel not in self._pagers and self._is_up(now, items)
-            ):
-                pages.setdefault((channel, ""), []).extend(items)
-        for (channel, page), items in pages.items():
-            if not self._is_up(now, items):
-                continue
-            is_single = len({item.incident for item in items}) == 1
-            alert = Alert(
-                id=self._new_id(),
-                by=self._me,
-                channel=channel,
-                taken_by=channel,
-                subjects=tuple(dict.fromkeys(item.service for item in items)),
-                at_wall=now.context.now.wall,
-                replaces=tuple(item.id for item in items),
-                may_cross=any(outbox.is_unfinished(now.context.state, item) for item in items),
-                key=page or (outbox.incident_key(now.context.state, items[0].incident) if is_single else ""),
-            )
-            self._alerts[alert.id] = alert
-
-    def _is_up(self, now: _Now, items: list[Notification]) -> bool:
-        state = now.context.state
-        opened = (state.incidents[item.incident] for item in items if outbox.is_open(state, item))
-        is_up = all(item.service in now.own.up and self._is_resolved(now, item.service) for item in items)
-        return is_up and all(self._incidents.has_seen_failing(one, state, self._me) for one in opened)
-
-    def _ends(self, now: _Now) -> Iterator[Outgoing]:
+    def _ends(self, now: Situation) -> Iterator[Outgoing]:
         by_channel: dict[str, list[Alert]] = {}
         may_cross = self._has_quorum and any(alert.may_cross for alert in self._alerts.values())
         sending = retraction.being_sent(self._state) if may_cross else set()
@@ -503,7 +469,7 @@ class QuorumLoss:
             if message is not None:
                 yield self._begun(now, message)
 
-    def _end(self, now: _Now, channel: str, alerts: list[Alert]) -> Outgoing | None:
+    def _end(self, now: Situation, channel: str, alerts: list[Alert]) -> Outgoing | None:
         """One message with all recoveries for one channel.
 
         If that has failed before, other channels get those that none has got yet. A pager would show nothing.
@@ -512,13 +478,14 @@ class QuorumLoss:
             (alert, one)
             for alert in alerts
             for one in alert.subjects
-            if self._is_resolved(now, one) and not self._would_cross_again(alert, one)
+            if now.is_resolved(one) and not self._would_cross_again(alert, one)
         ]
         unsent = [(alert, one) for alert, one in pairs if (alert.id, one) not in self._forwarded]
         falls_back = bool(unsent) and channel in self._retries
         pairs = unsent if falls_back else pairs
         if not pairs:
             return None
+        pairs = [pair for pair in pairs if pair[0].has_posted is pairs[0][0].has_posted]
         about = tuple({alert.id: alert for alert, _ in pairs}.values())
         message = unconfirmed.message_about(
             now.context, Content.RESOLVED, about, tuple(dict.fromkeys(one for _, one in pairs))
@@ -530,44 +497,30 @@ class QuorumLoss:
         """True if it has a new incident: the alerts and ends of a flapping service would keep crossing."""
         return self._has_quorum and alert.may_cross and bool(self._state.service(subject).open)
 
-    def _closing(self, now: _Now, alert: Alert) -> Outgoing | None:
+    def _closing(self, now: Situation, alert: Alert) -> Outgoing | None:
         """Close a page once all its subjects are resolved or taken over."""
         goes_on = tuple(one for one in alert.subjects if self._is_taken_over(now, one, alert))
-        if not all(self._is_resolved(now, one) for one in unconfirmed.without(alert, goes_on).subjects):
+        if not all(now.is_resolved(one) for one in unconfirmed.without(alert, goes_on).subjects):
             return None
         message = unconfirmed.message_about(now.context, Content.RESOLVED, (alert,), alert.subjects)
         return replace(message, is_confirmed=self._has_quorum, goes_on=goes_on, channels=message.channels[:1])
 
-    def _is_resolved(self, now: _Now, subject: str) -> bool:
-        """By the verdict once the quorum is stable; without a quorum by this peer's own probes."""
-        if subject == CLUSTER_SUBJECT:
-            return self._standing.is_back(now.boot)
-        if self._has_quorum:
-            is_removed = subject not in now.context.view.held_verdicts
-            return self._standing.is_back(now.boot) and (is_removed or _is_agreed_up(now, subject))
-        is_up = subject in now.own.up and not self._incidents.is_open(subject)
-        is_up = is_up or subject not in now.settings.services
-        return is_up and not now.elsewhere
-
     # New alerts
 
-    def _reports_services(self, now: _Now) -> bool:
-        is_wanted = now.settings.cluster.without_quorum.policy == "alert"
-        return is_wanted and not now.elsewhere and self._standing.is_sender(now.boot, now.after_s)
-
-    def _news(self, now: _Now, wanted: Iterable[_Wanted]) -> Iterator[Outgoing]:
+    def _news(self, now: Situation, wanted: Iterable[Wanted]) -> Iterator[Outgoing]:
         for one in wanted:
-            limit = one.channel, _has_critical(now, one.subjects)
+            limit = one.channel, now.has_critical(one.subjects)
             ahead_s = self._limit_boot.get(limit, -math.inf) - now.boot
-            is_unproven = now.own.is_cut_off and now.boot - self._noticed_boot < PROBED_S
+            is_cut_off = now.own.is_cut_off and not one.has_posted
+            is_unproven = is_cut_off and now.boot - self._noticed_boot < PROBED_S
             is_early = is_unproven or ahead_s > (NEWS_BURST - 1) * NEWS_EVERY_S
             if (one.content is Content.DOWN and is_early) or not self._is_free(now, one.channel):
                 continue
             alert = self._draft(now, one)
             message = replace(
                 unconfirmed.message_about(now.context, one.content, (alert,), alert.subjects),
-                seen=self._seen(now, alert.subjects),
-                is_cut_off=now.own.is_cut_off,
+                seen=now.seen(alert.subjects),
+                is_cut_off=is_cut_off,
                 elsewhere=now.elsewhere,
                 is_again=one.is_again,
             )
@@ -578,19 +531,12 @@ class QuorumLoss:
                 else message,
             )
 
-    def _seen(self, now: _Now, subjects: tuple[str, ...]) -> dict[str, Vote]:
-        votes = {one: now.own.down[one] for one in subjects if one in now.own.down}
-        return {
-            one: replace(vote, text=f"flapping; {vote.text}") if self._incidents.is_flapping(one) else vote
-            for one, vote in votes.items()
-        }
-
-    def _draft(self, now: _Now, wanted: _Wanted) -> Alert:
+    def _draft(self, now: Situation, wanted: Wanted) -> Alert:
         """The undelivered alert, or a new one. One that may have been delivered is repeated unchanged."""
         is_loss = wanted.content is Content.NO_MAJORITY
         for alert in tuple(self._alerts.values()):
             is_same = alert.channel == wanted.channel and (CLUSTER_SUBJECT in alert.subjects) is is_loss
-            if is_same and not alert.taken_by:
+            if is_same and alert.has_posted is wanted.has_posted and not alert.taken_by:
                 if alert.maybe_delivered or (alert.subjects, alert.step) == (wanted.subjects, wanted.step):
                     return alert
                 del self._alerts[alert.id]  # another peer may know the old text by this id, and send it
@@ -602,45 +548,12 @@ class QuorumLoss:
             at_wall=now.context.now.wall,
             step=wanted.step,
             may_cross=False,
+            has_posted=wanted.has_posted,
         )
-
-    def _wanted(self, now: _Now) -> Iterator[_Wanted]:
-        """What each channel lacks: the loss of quorum, then the outages, step by step."""
-        if not self._standing.is_sender(now.boot, now.after_s):
-            return
-        sent = unconfirmed.Sent(now.context, self._alerts.values(), self._standing.doubted)
-        notice = CLUSTER_SUBJECT, now.first
-        # The notice says where alerts come from, so it waits while that is known only from an earlier round.
-        is_known = all(
-            peer == self._standing.alerter or self._standing.others.is_current(peer) for peer in now.elsewhere
-        )
-        if is_known and notice not in sent.steps and notice not in sent.forwarded:
-            yield _Wanted(Content.NO_MAJORITY, now.first, (CLUSTER_SUBJECT,), is_again=notice in sent.perhaps)
-        lacking: dict[tuple[bool, bool, int, bool, str], list[str]] = {}
-        for due in self._due(now, sent) if self._reports_services(now) else ():
-            service, key = due.incident.service, (due.incident.service, due.channel)
-            is_announced = now.ledger.covers(due)
-            if sent.steps.get(key, -1) >= due.step or (is_announced and not self._standing.is_behind):
-                continue
-            is_again = is_announced or key in sent.perhaps
-            if not (is_again or key in sent.forwarded):
-                self._unsent.wait(*key, (due.incident.since_wall, now.context.now.wall))
-            is_again |= now.ledger.may_cover(due)
-            kind = due.channel != now.first, key in sent.forwarded, due.step, is_again, due.channel
-            lacking.setdefault(kind, []).append(service)
-        for (_, is_forwarded, step, is_again, channel), services in sorted(lacking.items()):
-            yield _Wanted(Content.DOWN, channel, tuple(dict.fromkeys(services)), step, is_again, is_forwarded)
-
-    def _due(self, now: _Now, sent: unconfirmed.Sent) -> Iterator[Due]:
-        """The primary channel also gets every outage that was not announced before the loss."""
-        for due in self._incidents.due(now.own, sent.first_wall):
-            if self._standing.is_behind or due.incident.number not in now.ledger.incidents:
-                yield Due(due.incident, now.first, 0)
-            yield due
 
     # Outages that ended before their message
 
-    def _summaries(self, now: _Now) -> Iterator[Outgoing]:
+    def _summaries(self, now: Situation) -> Iterator[Outgoing]:
         """One message a minute for each channel."""
         unsent = self._unsent
         for channel in unsent.channels:
@@ -657,12 +570,12 @@ class QuorumLoss:
                         message,
                         channels=tuple(name for name in message.channels if name not in self._pagers),
                         periods=periods,
-                        seen=self._seen(now, tuple(periods)),
+                        seen=now.seen(tuple(periods)),
                         is_again=channel in self._retries or is_doubted,
                     ),
                 )
 
-    def _note_missed(self, now: _Now) -> None:
+    def _note_missed(self, now: Situation) -> None:
         """An outage waits no longer once it is in an alert, is an incident in the ledger, or has ended."""
         alerts = [alert for alert in self._alerts.values() if alert.taken_by]
         alerted = {(one, alert.taken_by) for alert in alerts for one in unconfirmed.unended(alert)}
@@ -673,31 +586,11 @@ class QuorumLoss:
         }
         for service, channel, since_wall in self._unsent.waiting:
             target = summary_channel(now.settings, channel, is_mentioned=service in anywhere)
-            is_in_ledger = self._standing.is_back(now.boot) and now.context.state.service(service).open
+            is_in_ledger = now.is_back and now.context.state.service(service).open
             if not target or (service, target) in alerted or (service, channel) in routed or is_in_ledger:
                 self._unsent.forget(service, channel)
-            elif service not in sending and self._is_resolved(now, service):
+            elif service not in sending and now.is_resolved(service):
                 is_reported = max(now.context.state.service(service).turns, default=0.0) >= since_wall
                 self._unsent.end(service, channel, target, is_doubted=is_reported)
             elif service in now.own.down:
                 self._unsent.prolong(service, channel, now.context.now.wall)
-
-
-class _Wanted(Struct, frozen=True):
-    """A message that a channel lacks. `is_forwarded`: another channel has got it as a last resort."""
-
-    content: Content
-    channel: str
-    subjects: tuple[str, ...]
-    step: int = 0
-    is_again: bool = False
-    is_forwarded: bool = False
-
-
-def _has_critical(now: _Now, subjects: Iterable[str]) -> bool:
-    return any(severity(one, Level.DOWN, now.settings) is Severity.CRITICAL for one in subjects)
-
-
-def _is_agreed_up(now: _Now, subject: str) -> bool:
-    held = now.context.view.held_verdicts.get(subject)
-    return subject != CLUSTER_SUBJECT and held is not None and held.level is held.verdict.level is Level.UP

@@ -137,7 +137,7 @@ class Standing:
             stall=status.stall.reason if status.stall and (status.can_write or not missing) else "",
         )
 
-    def is_my_turn(self, boot: float, alert: Alert | None = None) -> bool:
+    def is_my_turn(self, boot: float, alert: Alert | None = None, *, of_posted: bool = False) -> bool:
         """True on the first peer by name that can notify and knows `alert` (None: for new alerts)."""
         present = self.others.present(boot)
         sender = present.get(alert.by) if alert else None
@@ -149,18 +149,19 @@ class Standing:
             peer: reply.answer
             for peer, reply in present.items()
             if reply.answer.has_quorum is self.has_quorum and (alert is None or alert.id in reply.knows)
+            if not of_posted or reply.answer.kept is not None
         }
         if able := [peer for peer, answer in rivals.items() if answer.can_notify]:
             return boot - self._able_boot >= HANDOVER_S and self._me < min(able)
         reserve = [peer for peer, answer in rivals.items() if answer.is_reserve]
         return not reserve or self._able_boot < math.inf or (self._is_reserve and self._me < min(reserve))
 
-    def is_sender(self, boot: float, after_s: float) -> bool:
+    def is_sender(self, boot: float, after_s: float, *, of_posted: bool) -> bool:
         """True if there has been no quorum for `after_s`, and new alerts are this peer's to send."""
         is_due = not self.has_quorum and self.without_s >= after_s
         # First ask the other peers whether they have a quorum.
         has_asked = self.others.answered_boot >= self._lost_boot + LOST_S
-        return is_due and has_asked and self.is_my_turn(boot)
+        return is_due and has_asked and self.is_my_turn(boot, of_posted=of_posted)
 
     def _follow_log(self, context: Context) -> None:
         boot = context.now.boot

@@ -12,6 +12,7 @@ from typing import Annotated, Final, Protocol
 
 from msgspec import Meta, Struct, field
 
+from watchtower.core.alerts import Alert as PostedAlert
 from watchtower.core.archive import Archive
 from watchtower.core.commands import Answer, Command
 from watchtower.core.formatting import listed
@@ -296,6 +297,7 @@ class Alert(Struct, frozen=True, kw_only=True):
     `key`: their page or mail thread. `at_wall`: when it was delivered, or at last its recovery.
     `attempts`: how often each peer has begun to send it.
     `may_cross`: the ledger may have sent what it replaces unknown to this peer. Older releases do not say.
+    `has_posted`: it is about posted alerts. Older releases would end those as removed, and never see it.
     """
 
     id: str
@@ -312,6 +314,7 @@ class Alert(Struct, frozen=True, kw_only=True):
     key: str = ""
     attempts: dict[str, int] = field(default_factory=dict)
     may_cross: bool = True
+    has_posted: bool = False
 
     @property
     def thread(self) -> str:
@@ -379,6 +382,7 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     `elsewhere`: the peers that have a quorum.
     `is_confirmed`: a quorum agrees with the recovery; `goes_on`: what still fails and passes to the ledger.
     `is_again`: the channel may know of it under another id. `periods`: of the missed outages.
+    `posted`: the posted alerts among its subjects.
     """
 
     id: str
@@ -395,6 +399,7 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     goes_on: tuple[str, ...] = ()
     is_again: bool = False
     periods: Mapping[str, tuple[float, float]] = {}
+    posted: Mapping[str, PostedAlert] = {}
 
 
 PADDING_BYTES: Final = 10_000
@@ -402,12 +407,16 @@ PADDING_BYTES: Final = 10_000
 
 
 class QuorumDoc(Struct, frozen=True, kw_only=True):
-    """What other peers read in the answer of `/quorum`; `alerts` are sealed by watchtower/quorum_loss.py."""
+    """What other peers read in the answer of `/quorum`; `alerts` are sealed by watchtower/quorum_loss.py.
+
+    So is `posted`, which a release lacks that sends no posted alerts without a quorum.
+    """
 
     status: str
     can_notify: bool = field(default=False, name="can_speak")
     is_reserve: bool = field(default=False, name="reserve")
     alerts: str = ""
+    posted: str | None = None
     sync_s: Annotated[float, Meta(ge=0, le=1e9)] = 0.0
     disk_error: str = ""
     foreign_data: str = ""
@@ -419,6 +428,7 @@ class PeerAnswer(Struct, frozen=True, kw_only=True):
     `is_reserve`: it is unhealthy, but has probe results that count; it notifies if no peer can.
     `sync_s`, `disk_error`: as in ClusterStatus.
     `loses_large_packets`: it has answered only in small ones.
+    `kept`: the posted alerts that it could not write; None from a release that neither keeps nor sends any.
     """
 
     has_quorum: bool
@@ -428,6 +438,7 @@ class PeerAnswer(Struct, frozen=True, kw_only=True):
     sync_s: float = 0.0
     disk_error: str = ""
     loses_large_packets: bool = False
+    kept: Mapping[str, PostedAlert] | None = None
     foreign_data: str = ""
 
 
@@ -572,7 +583,8 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     watchdog: WatchdogStats = field(default_factory=WatchdogStats)
     is_only_resolver_at_fault: bool = False
     can_notify: bool = False
-    """This and the next three come from QuorumLoss; `alerts` are sealed for the other peers."""
+    """This and the next four come from QuorumLoss; `alerts` and `posted` are sealed for the other peers."""
     is_reserve: bool = False
     is_notice_undelivered: bool = False
     alerts: str = ""
+    posted: str = ""

@@ -75,7 +75,7 @@ def message_about(
     context: Context, content: Content, alerts: tuple[Alert, ...], subjects: tuple[str, ...]
 ) -> Outgoing:
     """A message about `alerts`, for the channel that accepted them or else the one they are routed to."""
-    id_ = alerts[0].id
+    id_, posted = alerts[0].id, context.state.alerts or {}
     if content is Content.RESOLVED:
         text = "\x1f".join((*(alert.id for alert in alerts), *subjects))
         id_ = hashlib.sha256(text.encode()).hexdigest()[:16]
@@ -85,6 +85,7 @@ def message_about(
         channels=fallback_chain(context, alerts[0].taken_by or alerts[0].channel),
         alerts=alerts,
         subjects=subjects,
+        posted={one: posted[one] for one in subjects if one in posted},
         may_repeat=any(alert.maybe_delivered for alert in alerts),
     )
 

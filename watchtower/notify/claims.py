@@ -35,6 +35,7 @@ from watchtower.core.alerting.delivery import (
 from watchtower.core.commands import Answer, Claim, Settle
 from watchtower.core.ledger.digests import can_split
 from watchtower.core.ledger.outbox import is_waiting
+from watchtower.core.local_incidents import is_outage
 from watchtower.core.model import (
     DEFERRED,
     REFUSED,
@@ -42,7 +43,6 @@ from watchtower.core.model import (
     Arrival,
     ChannelRow,
     Instant,
-    Level,
     NoticeKind,
     Notification,
     Outcome,
@@ -610,7 +610,7 @@ def _known_parts(
 
 
 def _is_known(item: Notification, notified: Notified) -> bool:
-    is_same = item.kind is NoticeKind.FIRING and item.notice.level is Level.DOWN
+    is_same = item.kind is NoticeKind.FIRING and is_outage(item.service, item.notice.level)
     return is_same and (item.service, item.channel) in notified
 
 

@@ -63,7 +63,7 @@ _ENDS: Final = {
     "EXPIRED": _End("Expired", "expired alert", "expired alerts"),
     "CLOSED": _End("No longer monitored", "closed incident", "closed incidents"),
 }
-_EXPIRY: Final = (
+EXPIRY: Final = (
     "Prometheus has neither sent them again nor ended them: it may be down, and they may still fire"
 )
 
@@ -119,8 +119,8 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
     since = utc_and_local(min(began), settings.alerting.timezone) if began else ""
     remarks = (
         ("Description", _descriptions(firing) if item.notice.group else ""),
-        ("Labels", _common_labels(rows)),
-        ("Expired", _EXPIRY * any(row.end == "EXPIRED" for row in rows)),
+        ("Labels", common_labels([row.labels for row in _alerts(rows)])),
+        ("Expired", EXPIRY * any(row.end == "EXPIRED" for row in rows)),
     )
     outline = (
         _led_by(by_cause[0], len(firing) - 1, state, settings)
@@ -299,25 +299,29 @@ def _alerts(rows: Iterable[_Row]) -> list[_Row]:
 
 
 def _set_apart(rows: list[_Row]) -> list[_Row]:
-    """Give each alert the labels that not all share, first those that vary most among its namesakes."""
-    alerts = _alerts(rows)
-    common = _shared(alerts) if len(alerts) > 1 else {}
-    values: dict[tuple[str, str], set[str]] = defaultdict(set)
-    for row in alerts:
-        for label, value in row.labels.items():
-            values[row.name, label].add(value)
+    apart = labels_apart({row.item.service: (row.name, row.labels) for row in _alerts(rows)})
+    return [replace(row, apart=apart.get(row.item.service, ())) for row in rows]
 
-    def apart(row: _Row) -> tuple[str, ...]:
+
+def labels_apart(alerts: Mapping[str, tuple[str, Mapping[str, str]]]) -> dict[str, tuple[str, ...]]:
+    """For each name with labels, those that not all share, first those that vary most among its namesakes."""
+    common = _shared([labels for _, labels in alerts.values()])
+    values: dict[tuple[str, str], set[str]] = defaultdict(set)
+    for name, labels in alerts.values():
+        for label, value in labels.items():
+            values[name, label].add(value)
+
+    def apart(name: str, labels: Mapping[str, str]) -> tuple[str, ...]:
         # A title is cut, so two that are equal may stand for different instances.
         own = [
             one
-            for one in row.labels
-            if one not in common and (one not in _IN_TITLE or len(values[row.name, one]) > 1)
+            for one in labels
+            if one not in common and (one not in _IN_TITLE or len(values[name, one]) > 1)
         ]
-        own.sort(key=lambda one: (-len(values[row.name, one]), _preference(one), one))
-        return tuple(_label(one, row.labels[one]) for one in own[:LABELS_MAX])
+        own.sort(key=lambda one: (-len(values[name, one]), _preference(one), one))
+        return tuple(_label(one, labels[one]) for one in own[:LABELS_MAX])
 
-    return [replace(row, apart=apart(row)) if wording.is_alert(row.item.service) else row for row in rows]
+    return {subject: apart(*alert) for subject, alert in alerts.items()}
 
 
 def _preference(label: str) -> int:
@@ -331,16 +335,14 @@ def _label(name: str, value: str) -> str:
     return f"{clean(name, half)}={clean(short, NAME_MAX)}"
 
 
-def _shared(alerts: Sequence[_Row]) -> dict[str, str]:
-    first = alerts[0].labels
-    return {
-        name: value for name, value in first.items() if all(row.labels.get(name) == value for row in alerts)
-    }
+def _shared(alerts: Sequence[Mapping[str, str]]) -> dict[str, str]:
+    first = alerts[0] if len(alerts) > 1 else {}
+    return {name: value for name, value in first.items() if all(one.get(name) == value for one in alerts)}
 
 
-def _common_labels(rows: list[_Row]) -> str:
-    alerts = _alerts(rows)
-    common = _shared(alerts) if len(alerts) > 1 else {}
+def common_labels(alerts: Sequence[Mapping[str, str]]) -> str:
+    """The labels that several alerts share."""
+    common = _shared(alerts)
     names = sorted(
         (name for name in common if name not in _IN_TITLE), key=lambda one: (_preference(one), one)
     )

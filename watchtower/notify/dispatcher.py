@@ -199,7 +199,12 @@ class Dispatcher:
             is_blind = outgoing.content is Content.NO_MAJORITY and not outgoing.elsewhere
             if is_blind or outgoing.content is Content.DOWN:
                 named = mentions.of_unconfirmed(
-                    name, outgoing.subjects, self._settings, now_wall, self._state.swaps
+                    name,
+                    outgoing.subjects,
+                    self._settings,
+                    now_wall,
+                    self._state.swaps,
+                    posted=outgoing.posted,
                 )
                 message = replace(message, mentions=named)
         except Exception:  # an alert without its details is better than none

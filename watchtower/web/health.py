@@ -104,6 +104,7 @@ class Health:
         snap = self._snapshot()
         # Peers without a quorum ask each other which alerts were already sent.
         more: dict[str, object] = {"alerts": snap.alerts} if "alerts" in request.query else {}
+        more |= {"posted": snap.posted} if "posted" in request.query else {}
         # They also try whether large packets pass.
         more |= {"padding": " " * PADDING_BYTES} if "padding" in request.query else {}
         more |= {"disk_error": snap.cluster.trouble} if snap.cluster.trouble else {}

@@ -18,6 +18,7 @@ from aiohttp import web
 from msgspec import Meta, Struct
 
 from watchtower.core.access_rules import HostToken, Knowledge
+from watchtower.core.alerts import Alert
 from watchtower.core.commands import Answer, Command
 from watchtower.core.editing import Editor
 from watchtower.core.examination import Examiner
@@ -158,6 +159,7 @@ class Control:
     drain: Callable[[float], Awaitable[str]]
     undrain: Callable[[], Awaitable[str]]
     share_history: Callable[[bytes], Awaitable[bytes]] | None = None
+    keep_alerts: Callable[[dict[str, Alert]], bool] = lambda _: True
     examiner: Examiner | None = None
     editor: Editor | None = None
     audit: Callable[[Snapshot], Struct] | None = None

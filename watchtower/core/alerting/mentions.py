@@ -5,16 +5,18 @@ They come from the configuration alone: from the channel, and from each route th
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from watchtower.core import matching, oncall
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import severity
+from watchtower.core.alerts import Alert
 from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.ledger import outbox
 from watchtower.core.matching import Facts
 from watchtower.core.model import Level, NoticeKind, Notification, State
+from watchtower.core.prometheus import alert_level, alert_severity
 from watchtower.core.rotations import Swaps
 from watchtower.core.settings import Settings
 
@@ -40,17 +42,27 @@ def of_notification(item: Notification, state: State, settings: Settings) -> tup
 
 
 def of_unconfirmed(
-    channel: str, services: Iterable[str], settings: Settings, at_wall: float, swaps: Swaps = ()
+    channel: str,
+    services: Iterable[str],
+    settings: Settings,
+    at_wall: float,
+    swaps: Swaps = (),
+    *,
+    posted: Mapping[str, Alert] | None = None,
 ) -> tuple[str, ...]:
     """The mentions of an alert that `services` or the cluster are down, from a peer without a majority."""
     named: list[str] = []
     for name in services:
         level, weight = Level.DOWN, severity(name, Level.DOWN, settings)
-        calls = routing.audience(name, level, weight, settings=settings, at_wall=at_wall, swaps=swaps).calls
+        if alert := (posted or {}).get(name):
+            level, weight = alert_level(alert), alert_severity(alert)
+        calls = routing.audience(
+            name, level, weight, alert=alert, settings=settings, at_wall=at_wall, swaps=swaps
+        ).calls
         meant = [settings.cluster.without_quorum.notify, *(call.channel for call in calls)]
         # Any other channel gets the alert only as a fallback.
         failed = [one for one in meant if channel not in meant and channel in reached([one], settings)]
-        found = matching.facts(name, level, weight, settings)
+        found = matching.facts(name, level, weight, settings, alert)
         named += of_facts(found, [channel, *failed], settings, at_wall, swaps)
     return _merged(named)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 import msgspec
@@ -26,6 +26,8 @@ ALERTS_MAX: Final = 5_000
 ALL_ALERTS_BYTES_MAX: Final = 6 * 2**20
 MISDATED_SINCE: Final = 5
 """The first command version in which a resend corrects the end that a wrong clock has seen."""
+_BATCH_BYTES: Final = 60_000
+"""Leaves room for the rest of the log entry."""
 NOT_YET: Final = "alerts are accepted once every peer runs this release"
 FULL: Final = f"the limit is {ALERTS_MAX} firing alerts of {ALL_ALERTS_BYTES_MAX // 2**20} MiB together"
 
@@ -102,6 +104,20 @@ def _put_at_limit(state: State, news: dict[str, Alert]) -> Applied:
 def _size_bytes(alerts: dict[str, Alert]) -> int:
     """The sum of their sizes: that of their list, without its brackets and commas."""
     return len(msgspec.json.encode(list(alerts.values()))) - 1 - max(1, len(alerts))
+
+
+def batches(alerts: dict[str, Alert]) -> Iterator[dict[str, Alert]]:
+    """The alerts in parts that each fit into one command."""
+    batch, used_bytes = dict[str, Alert](), 0
+    for subject, alert in alerts.items():
+        size_bytes = len(msgspec.json.encode({subject: alert}))
+        if used_bytes + size_bytes > _BATCH_BYTES:
+            yield batch
+            batch, used_bytes = {}, 0
+        batch[subject] = alert
+        used_bytes += size_bytes
+    if batch:
+        yield batch
 
 
 def has_ended(state: State, subject: str, at_wall: float) -> bool:

@@ -112,7 +112,8 @@ def of_alerts(
     """The held verdicts on these alerts from Prometheus."""
     watch = _watch(state, view, now)
     for name in subjects:
-        yield name, remember(view.held_verdicts.get(name), alert_verdict(state, name, watch, now.wall), now)
+        verdict = alert_verdict(state, name, watch, now.wall, now.boot - view.alone_boot)
+        yield name, remember(view.held_verdicts.get(name), verdict, now)
 
 
 def of_monitoring(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import secrets
-from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Final
 
@@ -23,6 +22,7 @@ from watchtower.core.commands import PutAlerts
 from watchtower.core.formatting import clean, plural, shown_key
 from watchtower.core.ledger import alerts as ledger
 from watchtower.core.received_alerts import ALERT_BYTES_MAX, LABELS_MAX, Reception
+from watchtower.core.verdicts.quorum import is_clock_off
 from watchtower.web.auth import Scope
 from watchtower.web.routes import (
     BadBody,
@@ -35,8 +35,6 @@ log = logging.getLogger(__name__)
 
 REQUEST_BYTES_MAX: Final = 4 * 2**20
 REQUEST_ALERTS_MAX: Final = 2 * ledger.ALERTS_MAX
-_BATCH_BYTES: Final = 60_000
-"""Leaves room for the rest of the log entry."""
 _OWN_KEY: Final = secrets.token_bytes(32)
 """Hashes the labels of a single peer that has no secret."""
 
@@ -85,9 +83,6 @@ class AlertmanagerApi(Resource):
         posted, snap = await _posted_alerts(request), self._snapshot()
         if snap.settings.prometheus is None:
             raise HttpError(409, "not accepted", "add `prometheus: {}` to the configuration to accept alerts")
-        await self._require_writable()
-        if self._snapshot().state.gate < ALERTS_SINCE:
-            raise HttpError(409, "not accepted", ledger.NOT_YET)
         sent, invalid = dict[str, Alert](), []
         reception = Reception(self._snapshot().state, signing_keys(snap.settings) or [_OWN_KEY])
         for one in posted:
@@ -98,13 +93,23 @@ class AlertmanagerApi(Resource):
                 sent[subject] = alert
             except BadBody as error:
                 invalid.append(f"{shown_key(one.labels.get('alertname', 'unnamed'))}: {error.detail}")
-        written = await self._write(sent)
+        try:
+            written = await self._write(sent)
+        except HttpError as error:
+            # Prometheus does not try again. A wrong clock would take alerts for their ends.
+            is_unwritten = error.status == 503 and not is_clock_off(snap.view.me, snap.view)
+            if is_unwritten and not self._control.keep_alerts(sent):
+                raise HttpError(503, "no majority", f"not all alerts are sent: {ledger.FULL}") from None
+            raise
         if invalid:
             raise BadBody(f"{plural(len(invalid), 'invalid alert')}, the first is {invalid[0]}")
         return AlertsAccepted(written)
 
     async def _write(self, sent: dict[str, Alert]) -> int:
         """Write what would change the ledger, so that neither resends nor a full ledger fill the log."""
+        await self._require_writable()
+        if self._snapshot().state.gate < ALERTS_SINCE:
+            raise HttpError(409, "not accepted", ledger.NOT_YET)
         state = self._snapshot().state
         after, answer = ledger.put(state, PutAlerts(alerts=sent))
         known, stored, refusal = state.alerts or {}, after.alerts or {}, answer.reason
@@ -115,7 +120,7 @@ class AlertmanagerApi(Resource):
             and stored[name] != known.get(name)
             and merged(known.get(name), one, with_texts=stored[name].annotations == one.annotations)
         }
-        for batch in _batches(news):
+        for batch in ledger.batches(news):
             refusal = (await self._propose(PutAlerts(alerts=batch), "not accepted")).reason or refusal
         if refusal:
             raise HttpError(409, "not all accepted", refusal)
@@ -160,16 +165,3 @@ def _parse_alert(
 def wall_of(at: datetime | None) -> float:
     """0.0 for none, which Go writes as the year 1."""
     return max(0.0, at.replace(tzinfo=at.tzinfo or UTC).timestamp()) if at else 0.0
-
-
-def _batches(alerts: dict[str, Alert]) -> Iterator[dict[str, Alert]]:
-    batch, used_bytes = dict[str, Alert](), 0
-    for subject, alert in alerts.items():
-        size_bytes = len(msgspec.json.encode({subject: alert}))
-        if used_bytes + size_bytes > _BATCH_BYTES:
-            yield batch
-            batch, used_bytes = {}, 0
-        batch[subject] = alert
-        used_bytes += size_bytes
-    if batch:
-        yield batch

@@ -1,0 +1,89 @@
+"""The messages that the channels lack while there is no quorum: its loss, then the outages, step by step."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from watchtower.core.alerts import is_posted
+from watchtower.core.local_incidents import Due
+from watchtower.core.model import Level
+from watchtower.core.settings import CLUSTER_SUBJECT
+from watchtower.core.situation import Situation
+from watchtower.core.status import Alert, Content
+from watchtower.core.unconfirmed import Sent
+from watchtower.core.unsent_outages import UnsentOutages
+
+
+class Wanted(Struct, frozen=True, kw_only=True):
+    """A message that a channel lacks. `is_forwarded`: another channel has got it as a last resort."""
+
+    content: Content
+    channel: str
+    subjects: tuple[str, ...] = ()
+    step: int = 0
+    is_again: bool = False
+    is_forwarded: bool = False
+    has_posted: bool = False
+
+
+def wanted(now: Situation, alerts: Iterable[Alert], unsent: UnsentOutages) -> Iterator[Wanted]:
+    """What is missing after these `alerts`. Each outage is noted in `unsent`, in case it ends first."""
+    standing = now.standing
+    if not (now.is_sender() or now.reported):
+        return
+    sent = Sent(now.context, alerts, standing.doubted)
+    notice = CLUSTER_SUBJECT, now.first
+    # The notice says where alerts come from, so it waits while that is known only from an earlier round.
+    is_known = all(peer == standing.alerter or standing.others.is_current(peer) for peer in now.elsewhere)
+    if (
+        now.first
+        and now.is_sender()
+        and is_known
+        and notice not in sent.steps
+        and notice not in sent.forwarded
+    ):
+        yield Wanted(
+            content=Content.NO_MAJORITY,
+            channel=now.first,
+            subjects=(CLUSTER_SUBJECT,),
+            is_again=notice in sent.perhaps,
+        )
+    lacking: dict[Wanted, dict[str, None]] = {}
+    for due in _due(now, sent):
+        subject, key = due.incident.service, (due.incident.service, due.channel)
+        is_announced = now.ledger.covers(due)
+        if sent.steps.get(key, -1) >= due.step or (is_announced and not standing.is_behind):
+            continue
+        is_again = is_announced or key in sent.perhaps
+        if not (is_again or key in sent.forwarded):
+            unsent.wait(*key, (due.incident.since_wall, now.context.now.wall))
+        kind = Wanted(
+            content=Content.DOWN,
+            channel=due.channel,
+            step=due.step,
+            is_again=is_again or now.ledger.may_cover(due),
+            is_forwarded=key in sent.forwarded,
+            has_posted=is_posted(subject),
+        )
+        lacking.setdefault(kind, {})[subject] = None
+    for kind in sorted(
+        lacking,
+        key=lambda one: (one.channel != now.first, one.is_forwarded, one.step, one.is_again, one.channel),
+    ):
+        yield replace(kind, subjects=tuple(lacking[kind]))
+
+
+def _due(now: Situation, sent: Sent) -> Iterator[Due]:
+    """The primary channel also gets all that is down and was not announced before the loss."""
+    reported = now.reported
+    for due in now.incidents.due(now.own, sent.first_wall) if reported else ():
+        incident = due.incident
+        if is_posted(incident.service) not in reported:
+            continue
+        is_new = now.standing.is_behind or incident.number not in now.ledger.incidents
+        if is_new and incident.level is Level.DOWN:
+            yield Due(incident, now.first, 0)
+        yield due

@@ -1,0 +1,149 @@
+"""What one step of quorum_loss.py knows, and what follows from that for a service or a posted alert."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from watchtower.core.alerting.context import Context, severity_now
+from watchtower.core.alerts import is_posted
+from watchtower.core.ledger import outbox
+from watchtower.core.local_incidents import Announced, LocalIncidents
+from watchtower.core.model import Level, Notification, Opinion, Severity, Verdict, Vote
+from watchtower.core.settings import CLUSTER_SUBJECT, Settings
+from watchtower.core.standing import Standing
+from watchtower.core.status import Alert, ClusterStatus, OwnVotes
+
+
+def with_posted(own: OwnVotes, verdicts: Mapping[str, Verdict]) -> OwnVotes:
+    """The votes, with every posted alert that fires as down and the others as up."""
+    firing = {
+        name: Vote(opinion=Opinion.DOWN, text=one.reason, since_wall=one.since_wall)
+        for name, one in verdicts.items()
+        if one.level is not Level.UP
+    }
+    return replace(own, down={**own.down, **firing}, up=own.up | (verdicts.keys() - firing.keys()))
+
+
+class Situation(Struct, frozen=True, kw_only=True):
+    """`first` is the primary channel, `elsewhere` as in Outgoing. `context` and `own` have the kept alerts."""
+
+    context: Context
+    status: ClusterStatus
+    own: OwnVotes
+    ledger: Announced
+    incidents: LocalIncidents
+    standing: Standing
+    first: str
+    elsewhere: tuple[str, ...]
+
+    @property
+    def settings(self) -> Settings:
+        """Those of the context."""
+        return self.context.settings
+
+    @property
+    def boot(self) -> float:
+        """The time of the step."""
+        return self.context.now.boot
+
+    @property
+    def is_back(self) -> bool:
+        """True once the quorum is stable."""
+        return self.standing.is_back(self.boot)
+
+    def is_sender(self, *, of_posted: bool = False) -> bool:
+        """True if new messages are this peer's to send."""
+        after_s = self.settings.cluster.without_quorum.after_s
+        return self.standing.is_sender(self.boot, after_s, of_posted=of_posted)
+
+    @property
+    def is_left_alone(self) -> bool:
+        """True if alerts are wanted without a quorum, and no peer within reach has one."""
+        return self.settings.cluster.without_quorum.policy == "alert" and not self.elsewhere
+
+    @property
+    def reported(self) -> list[bool]:
+        """What this peer reports, as values of `is_posted`: services, posted alerts, both or none."""
+        return [kind for kind in (False, True) if self.is_left_alone and self.is_sender(of_posted=kind)]
+
+    def lasts(self, subject: str) -> bool:
+        """True while an alert about it may still be sent from here."""
+        return not self.is_back and (subject == CLUSTER_SUBJECT or subject in self.own.down)
+
+    def is_agreed_up(self, subject: str) -> bool:
+        """By the verdict of the majority, unless that lacks a resend."""
+        if subject == CLUSTER_SUBJECT or (is_posted(subject) and subject in self.own.down):
+            return False
+        held = self.context.view.held_verdicts.get(subject)
+        if held is None:
+            return is_posted(subject)
+        return held.level is held.verdict.level is Level.UP
+
+    def is_resolved(self, subject: str) -> bool:
+        """By the verdict once the quorum is stable; without a quorum by what this peer sees."""
+        if subject == CLUSTER_SUBJECT:
+            return self.is_back
+        known = self.context.view.held_verdicts if self.status.has_quorum else self.settings.services
+        is_removed = subject not in known and not is_posted(subject)
+        if self.status.has_quorum:
+            return self.is_back and (is_removed or self.is_agreed_up(subject))
+        is_up = subject in self.own.up and not self.incidents.is_open(subject)
+        return (is_up or is_removed) and not self.elsewhere
+
+    def wants_end(self, subject: str, channel: str) -> bool:
+        """False if the channel is not told when the subject ends."""
+        return subject == CLUSTER_SUBJECT or self.settings.alerting.resolved
+
+    def has_critical(self, subjects: Iterable[str]) -> bool:
+        """True if the outage of one of them is critical."""
+        return any(severity_now(self.context, one, Level.DOWN) is Severity.CRITICAL for one in subjects)
+
+    def seen(self, subjects: Iterable[str]) -> dict[str, Vote]:
+        """The evidence for those that fail."""
+        votes = {one: self.own.down[one] for one in subjects if one in self.own.down}
+        return {
+            one: replace(vote, text=f"flapping; {vote.text}") if self.incidents.is_flapping(one) else vote
+            for one, vote in votes.items()
+        }
+
+    def ended_in_ledger(self, me: str, new_id: Callable[[], str]) -> Iterator[Alert]:
+        """Records that take over the end of the ledger's alerts whose subjects `me` has seen recover."""
+        state, settings, reported = self.context.state, self.settings, self.reported
+        if state.gate < outbox.RETRACTS_SINCE or not reported:
+            return
+        pages: dict[tuple[str, str, bool], list[Notification]] = {}
+        for channel, page, items in self.ledger.unended():
+            if settings.is_pager(channel):
+                if page:
+                    pages.setdefault((channel, page, False), []).extend(items)
+            elif channel in settings.alert_channels and self._has_ended(items, me):
+                pages.setdefault((channel, "", is_posted(items[0].service)), []).extend(items)
+        for (channel, page, _), items in pages.items():
+            has_posted = any(is_posted(item.service) for item in items)
+            if has_posted not in reported or not self._has_ended(items, me):
+                continue
+            is_single = len({item.incident for item in items}) == 1
+            yield Alert(
+                id=new_id(),
+                by=me,
+                channel=channel,
+                taken_by=channel,
+                subjects=tuple(dict.fromkeys(item.service for item in items)),
+                at_wall=self.context.now.wall,
+                replaces=tuple(item.id for item in items),
+                may_cross=any(outbox.is_unfinished(state, item) for item in items),
+                key=page or (outbox.incident_key(state, items[0].incident) if is_single else ""),
+                has_posted=has_posted,
+            )
+
+    def _has_ended(self, items: list[Notification], me: str) -> bool:
+        state = self.context.state
+        opened = (state.incidents[item.incident] for item in items if outbox.is_open(state, item))
+        return (
+            all(item.service in self.own.up and self.is_resolved(item.service) for item in items)
+            and any(self.wants_end(item.service, item.channel) for item in items)
+            and all(self.incidents.has_seen_failing(one, state, me) for one in opened)
+        )
