@@ -65,12 +65,14 @@ _CONTENT: Final = {
     Content.DOWN: "down",
     Content.RESOLVED: "resolved",
     Content.MISSED: "missed",
+    Content.FEED: "sign of life",
 }
 
 STEP_EVERY_S: Final = 1.0
 STEPS_SHARE: Final = 0.25
 STEP_EVERY_S_MAX: Final = 2.5
 """A step goes over all outages. With thousands, steps are spread out so that the peer still answers."""
+NEXT_GROUP_S: Final = 0.05
 PROBE_AGAIN_S: Final = 5.0
 TIMEOUT_S: Final = 2.0
 SLOW_TIMEOUT_S: Final = 12.0
@@ -87,7 +89,7 @@ _STATUS: Final = {200: "pass", 503: "fail"}
 
 
 class QuorumLossNotices:
-    """Drives QuorumLoss for one peer. `sealed` and `sealed_posted` hold its encrypted alerts for `/quorum`."""
+    """Drives QuorumLoss for one peer. `sealed` and `sealed_posted` are its alerts for `/quorum`."""
 
     def __init__(
         self,
@@ -178,7 +180,7 @@ class QuorumLossNotices:
         context = Context(self._cluster.state, self._settings(), self._view(), now)
         messages = loss.step(context, status, own)
         for outgoing in messages:
-            group.create_task(self._send(outgoing))
+            group.create_task(self._send(outgoing, group))
         if not messages and self._content() != self._saved:
             # What other peers have sent, or the ledger has taken over, must also survive a restart.
             group.create_task(self._save())
@@ -287,7 +289,7 @@ class QuorumLossNotices:
             loses_large_packets=loses_large,
         )
 
-    async def _send(self, outgoing: Outgoing) -> None:
+    async def _send(self, outgoing: Outgoing, group: asyncio.TaskGroup) -> None:
         """Send one message through the first channel that accepts it."""
         taken_by, maybe_delivered = "", list[str]()
         is_wanted = partial(self._is_wanted, outgoing, self._clock.now().boot)
@@ -312,6 +314,10 @@ class QuorumLossNotices:
         self._loss.sent(outgoing, taken_by, self._clock.now(), tuple(maybe_delivered))
         self._publish()
         await self._save()
+        if taken_by and outgoing.is_apart:  # the next group does not wait for a whole second
+            wait_s = max(0.0, self._next_step_boot - self._clock.now().boot)
+            await asyncio.sleep(wait_s + NEXT_GROUP_S)  # noqa: TID251 - steps keep to their share
+            self._step(group)
 
     def _is_wanted(self, outgoing: Outgoing, begun_boot: float) -> bool:
         """Once the quorum is back, the ledger alerts, and a later loss is decided anew.

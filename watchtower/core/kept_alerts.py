@@ -130,7 +130,7 @@ class KeptAlerts:
         self._offered |= alerts
 
     def tidy(self, needed: Iterable[str], state: State, now_wall: float, *, is_back: bool) -> None:
-        """Drop what is of no more use. The `needed` ones still get a message, even if the ledger drops them."""
+        """Drop what is outdated. The `needed` ones still get a message, even if the ledger drops them."""
         self._needed, stored = frozenset(needed), state.alerts or {}
         self.learn({name: one for name, one in stored.items() if name in self._needed}, state, now_wall)
         unwritten = self.unwritten(state, now_wall) if is_back else stored

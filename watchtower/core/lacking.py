@@ -7,7 +7,9 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core.alerting.groups import route_of
 from watchtower.core.alerts import is_posted
+from watchtower.core.local_groups import LocalGroups
 from watchtower.core.local_incidents import Due
 from watchtower.core.model import Level
 from watchtower.core.settings import CLUSTER_SUBJECT
@@ -27,9 +29,13 @@ class Wanted(Struct, frozen=True, kw_only=True):
     is_again: bool = False
     is_forwarded: bool = False
     has_posted: bool = False
+    is_apart: bool = False
+    """It is about a single group, and has its own limit."""
 
 
-def wanted(now: Situation, alerts: Iterable[Alert], unsent: UnsentOutages) -> Iterator[Wanted]:
+def wanted(
+    now: Situation, alerts: Iterable[Alert], unsent: UnsentOutages, groups: LocalGroups
+) -> Iterator[Wanted]:
     """What is missing after these `alerts`. Each outage is noted in `unsent`, in case it ends first."""
     standing = now.standing
     if not (now.is_sender() or now.reported):
@@ -38,13 +44,7 @@ def wanted(now: Situation, alerts: Iterable[Alert], unsent: UnsentOutages) -> It
     notice = CLUSTER_SUBJECT, now.first
     # The notice says where alerts come from, so it waits while that is known only from an earlier round.
     is_known = all(peer == standing.alerter or standing.others.is_current(peer) for peer in now.elsewhere)
-    if (
-        now.first
-        and now.is_sender()
-        and is_known
-        and notice not in sent.steps
-        and notice not in sent.forwarded
-    ):
+    if now.is_sender() and is_known and notice not in sent.steps and notice not in sent.forwarded:
         yield Wanted(
             content=Content.NO_MAJORITY,
             channel=now.first,
@@ -58,7 +58,7 @@ def wanted(now: Situation, alerts: Iterable[Alert], unsent: UnsentOutages) -> It
         if sent.steps.get(key, -1) >= due.step or (is_announced and not standing.is_behind):
             continue
         is_again = is_announced or key in sent.perhaps
-        if not (is_again or key in sent.forwarded):
+        if not (is_again or key in sent.forwarded) and _would_be_missed(now, due):
             unsent.wait(*key, (due.incident.since_wall, now.context.now.wall))
         kind = Wanted(
             content=Content.DOWN,
@@ -73,7 +73,17 @@ def wanted(now: Situation, alerts: Iterable[Alert], unsent: UnsentOutages) -> It
         lacking,
         key=lambda one: (one.channel != now.first, one.is_forwarded, one.step, one.is_again, one.channel),
     ):
-        yield replace(kind, subjects=tuple(lacking[kind]))
+        for group, some in groups.messages(now, kind.channel, lacking[kind], may_wait=not kind.step).items():
+            yield replace(kind, subjects=tuple(some), is_apart=bool(group))
+
+
+def _would_be_missed(now: Situation, due: Due) -> bool:
+    """In a group the summary stands for an end, and nobody wants to know what ends within the wait."""
+    subject = due.incident.service
+    route = route_of(now.group(subject, due.channel), now.settings)
+    if route and 0 <= now.context.now.wall - now.incidents.changed_wall(subject) < route.group_wait_s:
+        return False
+    return not (route or now.is_alertmanager(due.channel)) or now.wants_end(subject, due.channel)
 
 
 def _due(now: Situation, sent: Sent) -> Iterator[Due]:
@@ -81,9 +91,13 @@ def _due(now: Situation, sent: Sent) -> Iterator[Due]:
     reported = now.reported
     for due in now.incidents.due(now.own, sent.first_wall) if reported else ():
         incident = due.incident
-        if is_posted(incident.service) not in reported:
+        if is_posted(incident.service) not in reported or now.settings.is_switch(due.channel):
             continue
         is_new = now.standing.is_behind or incident.number not in now.ledger.incidents
-        if is_new and incident.level is Level.DOWN:
+        # As in Alertmanager, a group goes only to its receivers, and they get only their groups.
+        is_bound = incident.alert and (
+            now.group(incident.service, due.channel) or now.is_alertmanager(now.first)
+        )
+        if is_new and incident.level is Level.DOWN and not is_bound:
             yield Due(incident, now.first, 0)
         yield due

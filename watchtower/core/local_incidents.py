@@ -61,6 +61,16 @@ class LocalIncidents:
         self._due_boot: dict[int, float] = {}
         self._context: Context | None = None
         self._seen_down: set[str] = set()
+        self._changed_wall: dict[str, float] = {}
+
+    def opened(self, subject: str) -> Incident | None:
+        """Its open incident."""
+        return self._state.open_incident(subject)
+
+    def changed_wall(self, subject: str) -> float:
+        """When its incident last opened, closed, or was muted or unmuted."""
+        origin = (self._origin or {}).get(self._state.service(subject).incident)
+        return self._changed_wall.get(subject, origin.closed_wall or origin.opened_wall if origin else 0.0)
 
     def is_open(self, service: str) -> bool:
         """True until the service is seen up, and while it flaps."""
@@ -82,7 +92,8 @@ class LocalIncidents:
         """Open, change, close and mute incidents. A ledger that has moved on replaces them."""
         if context.state.incidents is not self._origin:
             self._origin, self._state, self._due_boot = context.state.incidents, context.state, {}
-        self._seen_down.update(own.down)
+        self._seen_down.update(one for one in own.down if not is_posted(one))
+        before = self._unmuted()
         self._held = self._verdicts(context, own)
         self._state = _applied(self._state, transitions(self._own(context)))
         local = self._own(context)
@@ -93,6 +104,19 @@ class LocalIncidents:
         }
         self._state = replace(self._state, incidents={**self._state.incidents, **muted})
         self._context = self._own(context)
+        self._changed_wall |= dict.fromkeys(sorted(before ^ self._unmuted()), context.now.wall)
+        self._forget_alerts(context.state)
+
+    def _unmuted(self) -> set[str]:
+        return {one.service for one in self._state.incidents.values() if one.is_open and one.muted is None}
+
+    def _forget_alerts(self, state: State) -> None:
+        """Unlike services, posted alerts come and go without end."""
+        rows, known = self._state.services, state.alerts or {}
+        kept = {name: row for name, row in rows.items() if row.open or name in known or not is_posted(name)}
+        if len(kept) < len(rows):
+            self._state = replace(self._state, services=kept)
+            self._changed_wall = {name: wall for name, wall in self._changed_wall.items() if name in kept}
 
     def due(self, own: OwnVotes, alerted_wall: Mapping[str, float]) -> Iterator[Due]:
         """What is down, not muted and due, the most severe first: a long message names only the first.
@@ -205,6 +229,11 @@ class Announced:
     def covers(self, due: Due) -> bool:
         """True if the channel, or its fallback, has got this step."""
         return self._steps.get((due.incident.number, due.channel), -1) >= due.step
+
+    def sent_wall(self, subject: str, channel: str) -> float:
+        """When the latest alert of its latest incident was made that the channel has got, or 0.0."""
+        items = self._left.get((self._state.service(subject).incident, channel), ())
+        return max((one.created_wall for one in items if outbox.has_arrived(self._state, one)), default=0.0)
 
     def may_cover(self, due: Due) -> bool:
         """True if a peer has claimed an alert of this incident for the channel, with an unknown result."""

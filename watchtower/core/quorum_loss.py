@@ -26,13 +26,15 @@ from watchtower.core import lacking, retraction, unconfirmed
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.missed import summary_channel
 from watchtower.core.alerts import Alert as PostedAlert
+from watchtower.core.alerts import is_posted
 from watchtower.core.commands import Retract
 from watchtower.core.kept_alerts import KeptAlerts
 from watchtower.core.lacking import Wanted
 from watchtower.core.last_words import LastWords
 from watchtower.core.ledger import outbox
+from watchtower.core.local_groups import LocalGroups
 from watchtower.core.local_incidents import Announced, LocalIncidents
-from watchtower.core.model import Instant, NoticeKind, State
+from watchtower.core.model import Instant, NoticeKind, Severity, State
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.situation import Situation, with_posted
 from watchtower.core.standing import Standing
@@ -84,6 +86,7 @@ class QuorumLoss:
         self._new_id = new_id
         self._alerts = {alert.id: alert for alert in alerts}
         self._pagers: frozenset[str] = frozenset()
+        self._groups = LocalGroups()
         self.posted = KeptAlerts()
         self._incidents = LocalIncidents()
         self._ledger = Announced(State(), frozenset())
@@ -91,10 +94,9 @@ class QuorumLoss:
         self._standing = Standing(me, away_s)
         self._has_outdated_alerts = False
         self._noticed_boot = -math.inf
-        # by a message's first channel: alerts in flight, both rate limits, which applies, failed attempts
+        # by a message's first channel: alerts in flight, both rate limits, failed attempts
         self._sending: dict[str, tuple[str, ...]] = {}
         self._limit_boot: dict[tuple[str, bool], float] = {}
-        self._is_critical: dict[str, bool] = {}
         self._retries: dict[str, tuple[int, float]] = {}
         self._forwarded: set[tuple[str, str]] = set()
         """Recoveries, by alert and subject, that another channel has got while their own one failed."""
@@ -257,13 +259,15 @@ class QuorumLoss:
         # After _note_missed, for which an alert that has just been accepted must still count.
         delivered = (one for one in self._alerts.values() if one.taken_by)
         self._alerts |= {one.id: self._in_doubt(now, one) for one in delivered}
+        self._groups.begin(now, self._alerts.values())
         # A pager takes one request for each page that is closed: new alerts do not wait for those.
-        wanted = tuple(lacking.wanted(now, self._alerts.values(), self._unsent))
+        wanted = tuple(lacking.wanted(now, self._alerts.values(), self._unsent, self._groups))
         return (
             *self._news(now, (one for one in wanted if one.channel in self._pagers)),
             *self._ends(now),
             *self._news(now, (one for one in wanted if one.channel not in self._pagers)),
             *self._summaries(now),
+            *self._feeds(now),
         )
 
     def _with_posted(self, context: Context, own: OwnVotes) -> tuple[Context, OwnVotes]:
@@ -280,7 +284,7 @@ class QuorumLoss:
     def tries(self, message: Outgoing, channel: str) -> None:
         """Record that `channel` may get the message, in case this process ends before `sent`."""
         self._last_words.tries(message, self._read(channel))
-        for original in () if message.content is Content.MISSED else message.alerts:
+        for original in message.recorded:
             alert = self._alerts.get(original.id, original)
             perhaps = dict.fromkeys((*alert.maybe_delivered, channel))
             self._alerts[alert.id] = replace(alert, maybe_delivered=tuple(perhaps))
@@ -303,7 +307,7 @@ class QuorumLoss:
             self._retries[first] = failures + 1, now.boot + RETRY_S[min(failures, len(RETRY_S) - 1)]
             if message.content is Content.NO_MAJORITY:
                 self._standing.note_refusal(now.boot)
-        for original in () if message.content is Content.MISSED else message.alerts:
+        for original in message.recorded:
             alert = self._alerts.get(original.id, original)
             perhaps = tuple(dict.fromkeys((*original.maybe_delivered, *maybe_delivered)))
             if not taken_by:
@@ -323,12 +327,16 @@ class QuorumLoss:
 
     def _note_accepted(self, message: Outgoing, now: Instant) -> None:
         first = message.channels[0]
-        self._standing.is_refused = False
+        self._standing.is_refused &= message.content is Content.FEED
         self._retries.pop(first, None)
         if message.content is Content.NO_MAJORITY:
             self._noticed_boot = now.boot
+        elif message.content is Content.FEED:
+            self._groups.note_fed(first, (one.service for one in message.incidents + message.rest), now.boot)
+        elif message.is_apart:
+            self._groups.note_sent(first, now.boot)
         elif message.content is Content.DOWN:
-            limit = first, self._is_critical[first]
+            limit = first, any(one.severity is Severity.CRITICAL for one in message.incidents)
             self._limit_boot[limit] = max(self._limit_boot.get(limit, 0.0), now.boot) + NEWS_EVERY_S
         elif message.content is Content.MISSED:
             self._unsent.summarized(first, message.periods, now.boot)
@@ -432,14 +440,13 @@ class QuorumLoss:
     def _begun(self, now: Situation, message: Outgoing) -> Outgoing:
         """Mark the message as in flight: until `sent`, it may have been delivered."""
         self._sending[message.channels[0]] = tuple(alert.id for alert in message.alerts)
-        self._is_critical[message.channels[0]] = now.has_critical(message.subjects)
         ends = message.subjects if message.content is Content.RESOLVED else ()
-        for alert in () if message.content is Content.MISSED else message.alerts:
+        for alert in message.recorded:
             attempt = {} if ends else {self._me: alert.attempts.get(self._me, 0) + 1}
             begun = replace(alert, attempts=alert.attempts | attempt)
             self._alerts[alert.id] = unconfirmed.with_ending(begun, ends)
         self.tries(message, message.channels[0])
-        return replace(message, obstacles=self._standing.obstacles(now.status, now.own, now.boot))
+        return now.described(message)
 
     # Recoveries
 
@@ -470,7 +477,7 @@ class QuorumLoss:
                 yield self._begun(now, message)
 
     def _end(self, now: Situation, channel: str, alerts: list[Alert]) -> Outgoing | None:
-        """One message with all recoveries for one channel.
+        """One message with the recoveries that are due on one channel.
 
         If that has failed before, other channels get those that none has got yet. A pager would show nothing.
         """
@@ -483,15 +490,20 @@ class QuorumLoss:
         unsent = [(alert, one) for alert, one in pairs if (alert.id, one) not in self._forwarded]
         falls_back = bool(unsent) and channel in self._retries
         pairs = unsent if falls_back else pairs
-        if not pairs:
+        due = self._groups.messages(now, channel, dict.fromkeys(one for _, one in pairs), may_wait=True)
+        if not due:
             return None
-        pairs = [pair for pair in pairs if pair[0].has_posted is pairs[0][0].has_posted]
+        group = next(iter(due))
+        chosen = {one for one in due[group] if is_posted(one) is is_posted(due[group][0])}
+        pairs = [(alert, one) for alert, one in pairs if one in chosen]
         about = tuple({alert.id: alert for alert, _ in pairs}.values())
         message = unconfirmed.message_about(
             now.context, Content.RESOLVED, about, tuple(dict.fromkeys(one for _, one in pairs))
         )
         others = (name for name in message.channels[1:] if falls_back and name not in self._pagers)
-        return replace(message, is_confirmed=self._has_quorum, channels=(channel, *others))
+        return replace(
+            message, is_confirmed=self._has_quorum, channels=(channel, *others), is_apart=bool(group)
+        )
 
     def _would_cross_again(self, alert: Alert, subject: str) -> bool:
         """True if it has a new incident: the alerts and ends of a flapping service would keep crossing."""
@@ -513,7 +525,7 @@ class QuorumLoss:
             ahead_s = self._limit_boot.get(limit, -math.inf) - now.boot
             is_cut_off = now.own.is_cut_off and not one.has_posted
             is_unproven = is_cut_off and now.boot - self._noticed_boot < PROBED_S
-            is_early = is_unproven or ahead_s > (NEWS_BURST - 1) * NEWS_EVERY_S
+            is_early = is_unproven or (ahead_s > (NEWS_BURST - 1) * NEWS_EVERY_S and not one.is_apart)
             if (one.content is Content.DOWN and is_early) or not self._is_free(now, one.channel):
                 continue
             alert = self._draft(now, one)
@@ -523,6 +535,7 @@ class QuorumLoss:
                 is_cut_off=is_cut_off,
                 elsewhere=now.elsewhere,
                 is_again=one.is_again,
+                is_apart=one.is_apart,
             )
             yield self._begun(
                 now,
@@ -551,6 +564,21 @@ class QuorumLoss:
             has_posted=wanted.has_posted,
         )
 
+    def _feeds(self, now: Situation) -> Iterator[Outgoing]:
+        for channel, subject in self._groups.unfed(now):
+            if self._is_free(now, channel):
+                message = self._unrecorded(now, Content.FEED, channel, (subject,))
+                yield self._begun(now, replace(message, channels=(channel,)))
+
+    def _unrecorded(
+        self, now: Situation, content: Content, channel: str, subjects: Iterable[str]
+    ) -> Outgoing:
+        alert = Alert(
+            id=self._new_id(), by=self._me, channel=channel, subjects=(), at_wall=now.context.now.wall
+        )
+        message = unconfirmed.message_about(now.context, content, (alert,), tuple(subjects))
+        return replace(message, seen=now.seen(message.subjects))
+
     # Outages that ended before their message
 
     def _summaries(self, now: Situation) -> Iterator[Outgoing]:
@@ -561,16 +589,15 @@ class QuorumLoss:
                 unsent.redirect(channel, summary_channel(now.settings, channel, is_mentioned=False))
         for channel, periods, is_doubted in unsent.summaries(now.boot, NEWS_EVERY_S):
             if self._is_free(now, channel):
-                at_wall = now.context.now.wall
-                alert = Alert(id=self._new_id(), by=self._me, channel=channel, subjects=(), at_wall=at_wall)
-                message = unconfirmed.message_about(now.context, Content.MISSED, (alert,), tuple(periods))
+                apart = self._groups.messages(now, channel, periods, may_wait=False).values()
+                subjects = next(iter(apart)) if now.is_alertmanager(channel) else list(periods)
+                message = self._unrecorded(now, Content.MISSED, channel, subjects)
                 yield self._begun(
                     now,
                     replace(
                         message,
                         channels=tuple(name for name in message.channels if name not in self._pagers),
-                        periods=periods,
-                        seen=now.seen(tuple(periods)),
+                        periods={one: periods[one] for one in subjects},
                         is_again=channel in self._retries or is_doubted,
                     ),
                 )

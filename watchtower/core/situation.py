@@ -4,17 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from watchtower.core.alerting import groups, routing
 from watchtower.core.alerting.context import Context, severity_now
 from watchtower.core.alerts import is_posted
 from watchtower.core.ledger import outbox
 from watchtower.core.local_incidents import Announced, LocalIncidents
-from watchtower.core.model import Level, Notification, Opinion, Severity, Verdict, Vote
+from watchtower.core.model import (
+    Incident,
+    Level,
+    Notice,
+    Notification,
+    Opinion,
+    Severity,
+    Step,
+    Verdict,
+    Vote,
+)
+from watchtower.core.prometheus import alert_level
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.standing import Standing
-from watchtower.core.status import Alert, ClusterStatus, OwnVotes
+from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes
+from watchtower.core.verdicts.alerts import EXPIRED
 
 
 def with_posted(own: OwnVotes, verdicts: Mapping[str, Verdict]) -> OwnVotes:
@@ -28,7 +41,7 @@ def with_posted(own: OwnVotes, verdicts: Mapping[str, Verdict]) -> OwnVotes:
 
 
 class Situation(Struct, frozen=True, kw_only=True):
-    """`first` is the primary channel, `elsewhere` as in Outgoing. `context` and `own` have the kept alerts."""
+    """`first` is the primary channel, `elsewhere` as in Outgoing. All parts include the kept alerts."""
 
     context: Context
     status: ClusterStatus
@@ -38,6 +51,8 @@ class Situation(Struct, frozen=True, kw_only=True):
     standing: Standing
     first: str
     elsewhere: tuple[str, ...]
+    keys: dict[tuple[str, str], str] = {}
+    """The results of `group`."""
 
     @property
     def settings(self) -> Settings:
@@ -95,7 +110,67 @@ class Situation(Struct, frozen=True, kw_only=True):
 
     def wants_end(self, subject: str, channel: str) -> bool:
         """False if the channel is not told when the subject ends."""
-        return subject == CLUSTER_SUBJECT or self.settings.alerting.resolved
+        incident = self.incident(subject)
+        at_wall = incident.since_wall
+        notice = Notice(
+            level=incident.level, reason="", since_wall=at_wall, at_wall=at_wall, severity=incident.severity
+        )
+        return self.settings.alerting.resolved and routing.wants_end(self.context, incident, channel, notice)
+
+    def incident(self, subject: str, *, has_ended: bool = False) -> Incident:
+        """Its outage in the form that routes, groups and messages take."""
+        alert, vote = (self.context.state.alerts or {}).get(subject), self.own.down.get(subject)
+        level, now_wall = alert_level(alert) if alert else Level.DOWN, self.context.now.wall
+        is_expired = is_posted(subject) and not (alert and alert.is_resolved)
+        return Incident(
+            number=0,
+            service=subject,
+            level=level,
+            reason=vote.text if vote else "",
+            since_wall=alert.starts_wall if alert else vote.since_wall if vote else now_wall,
+            opened_wall=now_wall,
+            closed_wall=now_wall if has_ended else 0.0,
+            timeline=(Step(at_wall=now_wall, level=Level.UP, reason=EXPIRED * is_expired),) * has_ended,
+            severity=severity_now(self.context, subject, level),
+            alert=alert or UNSET,
+        )
+
+    def unmuted(self) -> list[str]:
+        """The subjects that fail and are not muted."""
+        opened = self.context.state.open_incident if self.status.has_quorum else self.incidents.opened
+        return [one.service for one in filter(None, map(opened, self.own.down)) if one.muted is None]
+
+    def group(self, subject: str, channel: str) -> str:
+        """The key of its group on the channel, or ""."""
+        if self.settings.grouping_routes and (subject, channel) not in self.keys:
+            self.keys[subject, channel] = groups.of(self.context, self.incident(subject), channel)
+        return self.keys.get((subject, channel), "")
+
+    def is_alertmanager(self, channel: str) -> bool:
+        """True if the channel takes Alertmanager's JSON, where a message is about one group."""
+        return channel in self.settings.channels and self.settings.channels[channel].is_alertmanager
+
+    def described(self, message: Outgoing) -> Outgoing:
+        """The message with its incidents, the rest of their group, and why there is no quorum."""
+        channel, skipped = message.alerts[0].channel, {CLUSTER_SUBJECT, *message.goes_on}
+        subjects = dict.fromkeys(one for one in message.subjects if one not in skipped)
+        keys = {self.group(one, channel) for one in subjects}
+        key = keys.pop() if len(keys) == 1 else ""
+        rest = [one for one in self.unmuted() if self.group(one, channel) == key] if key else []
+        is_end = message.content in (Content.RESOLVED, Content.MISSED)
+        return replace(
+            message,
+            incidents=tuple(
+                self.incident(
+                    one,
+                    has_ended=is_end and (message.content is Content.RESOLVED or one not in self.own.down),
+                )
+                for one in subjects
+            ),
+            group=key,
+            rest=tuple(self.incident(one) for one in rest if one not in subjects),
+            obstacles=self.standing.obstacles(self.status, self.own, self.boot),
+        )
 
     def has_critical(self, subjects: Iterable[str]) -> bool:
         """True if the outage of one of them is critical."""

@@ -16,7 +16,7 @@ from watchtower.core.alerts import Alert as PostedAlert
 from watchtower.core.archive import Archive
 from watchtower.core.commands import Answer, Command
 from watchtower.core.formatting import listed
-from watchtower.core.model import SLOW_DISK, Instant, Result, State, Vote
+from watchtower.core.model import SLOW_DISK, Incident, Instant, Result, State, Vote
 from watchtower.core.settings import Service, Settings
 from watchtower.core.uptime import Uptime
 from watchtower.core.view import View
@@ -351,6 +351,8 @@ class Content(StrEnum):
     DOWN = "down"
     RESOLVED = "over"
     MISSED = "missed"
+    FEED = "feed"
+    """The sign of life for a dead man's switch."""
 
 
 class Obstacles(Struct, frozen=True, kw_only=True):
@@ -382,7 +384,9 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     `elsewhere`: the peers that have a quorum.
     `is_confirmed`: a quorum agrees with the recovery; `goes_on`: what still fails and passes to the ledger.
     `is_again`: the channel may know of it under another id. `periods`: of the missed outages.
-    `posted`: the posted alerts among its subjects.
+    `incidents`: its subjects as this peer sees them, without numbers.
+    `group`: the key of their group, if they share one; `rest`: what else fires in it.
+    `is_apart`: other groups may be waiting for messages of their own.
     """
 
     id: str
@@ -399,7 +403,20 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     goes_on: tuple[str, ...] = ()
     is_again: bool = False
     periods: Mapping[str, tuple[float, float]] = {}
-    posted: Mapping[str, PostedAlert] = {}
+    incidents: tuple[Incident, ...] = ()
+    group: str = ""
+    rest: tuple[Incident, ...] = ()
+    is_apart: bool = False
+
+    @property
+    def recorded(self) -> tuple[Alert, ...]:
+        """Its `alerts`, unless it is of a kind that no recovery follows."""
+        return () if self.content in (Content.MISSED, Content.FEED) else self.alerts
+
+    @property
+    def posted(self) -> dict[str, PostedAlert]:
+        """The posted alerts among its subjects."""
+        return {one.service: one.alert for one in self.incidents if one.alert}
 
 
 PADDING_BYTES: Final = 10_000

@@ -75,7 +75,7 @@ def message_about(
     context: Context, content: Content, alerts: tuple[Alert, ...], subjects: tuple[str, ...]
 ) -> Outgoing:
     """A message about `alerts`, for the channel that accepted them or else the one they are routed to."""
-    id_, posted = alerts[0].id, context.state.alerts or {}
+    id_ = alerts[0].id
     if content is Content.RESOLVED:
         text = "\x1f".join((*(alert.id for alert in alerts), *subjects))
         id_ = hashlib.sha256(text.encode()).hexdigest()[:16]
@@ -85,7 +85,6 @@ def message_about(
         channels=fallback_chain(context, alerts[0].taken_by or alerts[0].channel),
         alerts=alerts,
         subjects=subjects,
-        posted={one: posted[one] for one in subjects if one in posted},
         may_repeat=any(alert.maybe_delivered for alert in alerts),
     )
 
@@ -115,7 +114,8 @@ def primary_channel(context: Context) -> str:
     """The primary channel, which gets every message; "" if there is no channel."""
     settings, swaps = context.settings, context.state.swaps
     named = oncall.channel_of(settings.cluster.without_quorum.notify, settings, swaps, context.now.wall)
-    return named if named in settings.alert_channels else next(iter(read_by_people(settings)), "")
+    is_usable = named in settings.alert_channels and not settings.is_switch(named)
+    return named if is_usable else next(iter(read_by_people(settings)), "")
 
 
 def merged(mine: Alert, other: Alert) -> Alert:

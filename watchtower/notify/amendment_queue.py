@@ -169,7 +169,7 @@ class AmendmentQueue:
                 self._end(
                     one, {*outgoing.subjects} - {*outgoing.goes_on}, now, is_confirmed=outgoing.is_confirmed
                 )
-        elif outgoing.content is not Content.MISSED and is_receipt(receipt):
+        elif outgoing.recorded and is_receipt(receipt):
             opened = Opened(delivery_id=outgoing.id, receipt=receipt)
             self._unconfirmed.append(_Unconfirmed(outgoing, channel, opened, set(outgoing.subjects)))
             del self._unconfirmed[:-QUEUED_MAX]

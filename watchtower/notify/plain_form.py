@@ -132,12 +132,13 @@ def of_outgoing(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_r
     )
     if outgoing.content is Content.NO_MAJORITY:
         return of_message(message)
-    is_down = outgoing.content is Content.DOWN
+    is_down = outgoing.content in (Content.DOWN, Content.FEED)
     kind, level = (NoticeKind.FIRING, Level.DOWN) if is_down else (NoticeKind.RESOLVED, Level.UP)
     kind = NoticeKind.MISSED if outgoing.content is Content.MISSED else kind
     goes_on = set(outgoing.goes_on)
     names = [name for name in outgoing.subjects if name not in goes_on]
     severities = {name: settings.services[name].severity.value for name in names if name in settings.services}
+    severities |= {one.service: one.severity.value for one in outgoing.incidents if one.alert}
     members = tuple(
         Member(
             incident=0, service=name, kind=kind.value, level=level.value, severity=severities.get(name, "")
@@ -159,6 +160,8 @@ def of_outgoing(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_r
             )
         )
     state = "DOWN" if is_down else "RECOVERED" if members else "CLOSED"
+    if not (is_down or all(alert.is_resolved for alert in outgoing.posted.values())):
+        state = "EXPIRED"
     title = "a confirmed alert has taken over"
     return of_message(
         replace(message, state=state, tone=_TONES[level], level=level.value, title=title, members=members)

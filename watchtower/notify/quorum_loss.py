@@ -11,10 +11,12 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core.alerts import Alert, is_posted
 from watchtower.core.formatting import listed, plural, utc_and_local
-from watchtower.core.model import Level, NoticeKind, Severity, Vote
+from watchtower.core.model import Level, NoticeKind, Severity, State, Vote
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Content, Outgoing
+from watchtower.notify import alertmanager
 from watchtower.notify.layout import WHY
 from watchtower.notify.message import (
     LINE_MAX,
@@ -28,12 +30,14 @@ from watchtower.notify.message import (
     clean,
 )
 from watchtower.notify.render import UNDELIVERED_NOTE
+from watchtower.notify.unconfirmed_alerts import MEMBERS_MAX, about_alerts, names_of
 from watchtower.notify.wording import (
     NAME_MAX,
     NAMED_MAX,
     address_of,
     and_more,
     ending,
+    level_word,
     links,
     name_of,
     overview,
@@ -43,7 +47,6 @@ from watchtower.notify.wording import (
 )
 
 NOTICE: Final = "notice"
-MEMBERS_MAX: Final = 1_000
 LISTED_WHEN_CUT_OFF_MAX: Final = 3
 """If every probe fails, the peer's own network is the likely cause, and a long list would mislead."""
 HINDERING_SYNC_S: Final = 0.4
@@ -54,8 +57,15 @@ AGAIN_NOTE: Final = "This may be a repeat: this peer cannot know what the last m
 
 def describe(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_repeat: bool) -> Message:
     """The message for `outgoing`. Never raises."""
-    builders = {Content.NO_MAJORITY: _no_majority, Content.DOWN: _down, Content.MISSED: _missed}
-    message = builders.get(outgoing.content, _resolved)(outgoing, settings)
+    builders = {Content.NO_MAJORITY: _no_majority, Content.MISSED: _missed, Content.RESOLVED: _resolved}
+    is_of_alerts = outgoing.content is not Content.MISSED and any(
+        is_posted(one.service) for one in outgoing.incidents
+    )
+    message = (about_alerts if is_of_alerts else builders.get(outgoing.content, _down))(outgoing, settings)
+    channels = filter(None, map(settings.channels.get, outgoing.channels))
+    if outgoing.incidents and any(channel.is_alertmanager for channel in channels):
+        alerts = [alertmanager.alert_of(one, State(), settings) for one in outgoing.incidents + outgoing.rest]
+        message = replace(message, alert_group=alertmanager.group_of(outgoing.group, alerts, settings))
     repeat = (REPEAT_NOTE,) if may_repeat else (AGAIN_NOTE,) if outgoing.is_again else ()
     me, cluster = settings.me, settings.cluster.name
     return replace(
@@ -82,7 +92,7 @@ def in_place_of_alert(end: Outgoing, settings: Settings, at_wall: float) -> Mess
     was = end.seen[names[0]].text if len(names) == 1 and end.seen else ""
     if CLUSTER_SUBJECT in names:
         was = _causes(end, settings)[0].brief
-    elif len(names) > 1:
+    elif len(names) > 1 and not end.posted:
         lines = [_line(one, end, settings) for one in names]
         outline = replace(outline, groups=_listing("Were down", names, lines, settings))
     began = [vote.since_wall for vote in end.seen.values()]
@@ -294,8 +304,9 @@ def _resolved(outgoing: Outgoing, settings: Settings) -> Message:
 def _missed(outgoing: Outgoing, settings: Settings) -> Message:
     """Outages that ended while their alert waited for the channel."""
     names, much = outgoing.subjects, plural(len(outgoing.subjects), "outage")
+    shown, posted = names_of(outgoing, settings), outgoing.posted
     lines = [
-        f"{name_of(one, settings)} DOWN {period(*outgoing.periods[one], settings)}"
+        f"{shown[one]} {level_word(one, Level.DOWN)} {period(*outgoing.periods[one], settings)}"
         + ", and fails again now" * (one in outgoing.seen)
         for one in names
     ]
@@ -306,11 +317,20 @@ def _missed(outgoing: Outgoing, settings: Settings) -> Message:
         subject=subject_line([f"[MISSED] {headline},", _unconfirmed(settings)], settings),
         summary=f"All of these have ended. Seen by peer {settings.me} alone: there was no majority.",
         groups=_listing("Outages", names, lines, settings),
-        members=_members(names, NoticeKind.MISSED, Level.UP, settings),
+        members=tuple(
+            _with_posted(one, posted.get(one.service))
+            for one in _members(names, NoticeKind.MISSED, Level.UP, settings)
+        ),
         links=overview(settings),
         level=Level.UP.value,
         severity=Severity.INFO.value,
     ).headed(headline)
+
+
+def _with_posted(member: Member, alert: Alert | None) -> Member:
+    if alert is None:
+        return member
+    return replace(member, labels=alert.labels, state="RESOLVED" if alert.is_resolved else "EXPIRED")
 
 
 def _unconfirmed(settings: Settings) -> str:
