@@ -93,7 +93,7 @@ class LocalGroups:
         return [one for one in subjects if changed[one] <= sent_wall]
 
     def unfed(self, now: Situation) -> Iterator[tuple[str, str]]:
-        """Each dead man's switch whose `repeat` has passed, with what feeds it. That does not wait for `after`."""
+        """Each dead man's switch whose `repeat` has passed, with what feeds it. None waits for `after`."""
         context, settings = now.context, now.settings
         self._fed_boot = {pair: boot for pair, boot in self._fed_boot.items() if pair[1] in now.own.down}
         is_mine = now.is_left_alone and now.standing.is_sender(now.boot, 0.0, of_posted=True)

@@ -1,0 +1,164 @@
+"""An imported file of kube-prometheus' shape, with Debian's Prometheus, while peers die and return."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+import requests
+from ruamel.yaml import YAML
+from support.cluster.processes import ADMIN_TOKEN, Cluster, running, wait_for
+from support.servers.prometheus import serving
+from support.sinks.http import HttpSink
+
+pytestmark = pytest.mark.timeout(400)
+
+ALERTMANAGER = """
+route:
+  receiver: default
+  group_by: [namespace]
+  group_wait: 2s
+  group_interval: 2s
+  repeat_interval: 12h
+  routes:
+    - {matchers: [alertname = Watchdog], receiver: watchdog, repeat_interval: 2s}
+    - {matchers: [alertname = InfoInhibitor], receiver: "null"}
+    - {matchers: [severity = critical], receiver: critical}
+inhibit_rules:
+  - source_matchers: [severity = critical]
+    target_matchers: [severity =~ warning|info]
+    equal: [namespace, alertname]
+  - source_matchers: [severity = warning]
+    target_matchers: [severity = info]
+    equal: [namespace, alertname]
+  - source_matchers: [alertname = InfoInhibitor]
+    target_matchers: [severity = info]
+    equal: [namespace]
+receivers:
+  - {name: watchdog, webhook_configs: [{url: "HOOK/watchdog"}]}
+  - {name: default, webhook_configs: [{url: "HOOK/default"}]}
+  - {name: critical, webhook_configs: [{url: "HOOK/critical"}]}
+  - {name: "null"}
+"""
+RULES = [
+    {"alert": "Watchdog", "expr": "vector(1)", "labels": {"severity": "none"}},
+    {
+        "alert": "InfoInhibitor",
+        "expr": 'count by (namespace) (up{namespace="quiet"})',
+        "labels": {"severity": "none"},
+    },
+    {
+        "alert": "PodCrashes",
+        "expr": "count by (namespace, pod, severity) (up)",
+        "annotations": {"summary": "{{ $labels.pod }} crashes"},
+    },
+]
+
+
+def _imported(folder: Path, hook: HttpSink) -> Cluster:
+    source = folder / "alertmanager.yml"
+    source.write_text(ALERTMANAGER.replace("HOOK", f"http://127.0.0.1:{hook.port}"))
+    command = [sys.executable, "-m", "watchtower", "import", str(source)]
+    done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60, cwd=folder)
+    file = YAML(typ="safe").load(done.stdout)
+    sections = (name for name in file if name not in ("notify", "services", "http"))
+    return Cluster(
+        folder,
+        services="{}",
+        notify=json.dumps(file["notify"]),
+        extra="\n".join(f"{name}: {json.dumps(file[name])}" for name in sections),
+        cluster_extra="without_quorum: {after: 5s}",
+    )
+
+
+def _prometheus_config(cluster: Cluster) -> str:
+    (cluster.folder / "rules.json").write_text(json.dumps({"groups": [{"name": "all", "rules": RULES}]}))
+    peers = [{"targets": [f"127.0.0.1:{port}" for port in cluster.http.values()]}]
+    config = {
+        "global": {"scrape_interval": "500ms", "evaluation_interval": "500ms"},
+        "rule_files": ["rules.json"],
+        "alerting": {
+            "alertmanagers": [{"static_configs": peers, "authorization": {"credentials": ADMIN_TOKEN}}]
+        },
+        "scrape_configs": [{"job_name": "pods", "file_sd_configs": [{"files": ["targets.json"]}]}],
+    }
+    return json.dumps(config)
+
+
+def _crash(cluster: Cluster, *pods: str) -> None:
+    """Each is `namespace pod severity`."""
+    target = {"targets": [f"127.0.0.1:{cluster.http['c']}"]}
+    labels = (dict(zip(("namespace", "pod", "severity"), one.split(), strict=True)) for one in pods)
+    groups = [target | {"labels": one | {"__metrics_path__": "/healthz"}} for one in labels]
+    (cluster.folder / "targets.new").write_text(json.dumps(groups))
+    (cluster.folder / "targets.new").replace(cluster.folder / "targets.json")
+
+
+def _bodies(hook: HttpSink, alertname: str) -> list[Any]:
+    return [one.json for one in hook.log.items if one.json["commonLabels"].get("alertname") == alertname]
+
+
+def _told(hook: HttpSink) -> list[str]:
+    """`default shop firing: +web -db`: the receiver, the group and its status, what fires and has ended."""
+    return [
+        f"{body['receiver']} {body['groupLabels']['namespace']} {body['status']}: "
+        + " ".join("-+"[one["status"] == "firing"] + one["labels"]["pod"] for one in body["alerts"])
+        for body in _bodies(hook, "PodCrashes")
+    ]
+
+
+def test_the_receivers_get_each_change_once_with_three_peers_two_one_and_three(tmp_path: Path) -> None:
+    """Groups, inhibitions and the dead man's switch work the same throughout."""
+    with HttpSink() as hook, running(_imported(tmp_path, hook), timeout_s=90) as cluster:
+        expected: list[str] = []
+
+        def expect(*more: str) -> None:
+            expected.extend(more)
+            fed = len(_bodies(hook, "Watchdog"))
+            wait_for(lambda: len(_told(hook)) >= len(expected), 90, f"{more} are sent")
+            wait_for(lambda: len(_bodies(hook, "Watchdog")) >= fed + 2, 60, "the switch is fed")
+            assert sorted(_told(hook)) == sorted(expected)
+
+        _crash(cluster, "shop web warning", "shop cart info", "quiet cron info")
+        with serving("prometheus", tmp_path, _prometheus_config(cluster)):
+            expect("default shop firing: +web")
+
+            cluster.kill("a")
+            _crash(cluster, "shop web warning", "shop cart info", "shop api warning", "mail smtp warning")
+            expect("default shop firing: +api +web", "default mail firing: +smtp")
+
+            cluster.kill("b")
+            lasting = (
+                "shop api warning",
+                "shop cart info",
+                "bank db critical",
+                "bank ui warning",
+                "quiet job info",
+            )
+            _crash(cluster, *lasting, "lab gpu info")
+            expect(
+                "default shop firing: +api -web",
+                "default mail resolved: -smtp",
+                "critical bank firing: +db",
+                "default lab firing: +gpu",
+            )
+            url = f"http://127.0.0.1:{cluster.http['c']}/api/v2/alerts"
+            headers = {"Authorization": f"Bearer {ADMIN_TOKEN}"}
+            assert requests.post(url, json=[], headers=headers, timeout=30).status_code == 503
+
+            cluster.start("a", "b")
+            wait_for(lambda: _bodies(hook, "WatchtowerNotice")[-1]["status"] == "resolved", 90, "a majority")
+            _crash(cluster, *lasting)
+            expect("default lab resolved: -gpu")
+    pods = _bodies(hook, "PodCrashes")
+    assert len({one["groupKey"] for one in pods}) == len({one["groupLabels"]["namespace"] for one in pods})
+    for alert in (alert for body in pods for alert in body["alerts"]):
+        assert alert["annotations"] == {"summary": f"{alert['labels']['pod']} crashes"}
+    switch = [one.json for one in hook.log.items if one.json["receiver"] == "watchdog"]
+    assert switch == _bodies(hook, "Watchdog")
+    assert {(one["status"], one["groupKey"]) for one in switch} == {("firing", switch[0]["groupKey"])}
+    assert not _bodies(hook, "InfoInhibitor")
