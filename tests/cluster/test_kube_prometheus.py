@@ -62,7 +62,7 @@ RULES = [
 def _imported(folder: Path, hook: HttpSink) -> Cluster:
     source = folder / "alertmanager.yml"
     source.write_text(ALERTMANAGER.replace("HOOK", f"http://127.0.0.1:{hook.port}"))
-    command = [sys.executable, "-m", "watchtower", "import", str(source)]
+    command = [sys.executable, "-m", "watchtower", "import", "alertmanager", str(source)]
     done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60, cwd=folder)
     file = YAML(typ="safe").load(done.stdout)
     sections = (name for name in file if name not in ("notify", "services", "http"))

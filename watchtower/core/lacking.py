@@ -14,7 +14,7 @@ from watchtower.core.local_incidents import Due
 from watchtower.core.model import Level
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.situation import Situation
-from watchtower.core.status import Alert, Content
+from watchtower.core.status import Alert, Content, Outgoing
 from watchtower.core.unconfirmed import Sent
 from watchtower.core.unsent_outages import UnsentOutages
 
@@ -75,6 +75,16 @@ def wanted(
     ):
         for group, some in groups.messages(now, kind.channel, lacking[kind], may_wait=not kind.step).items():
             yield replace(kind, subjects=tuple(some), is_apart=bool(group))
+
+
+def with_news(now: Situation, end: Outgoing, lacking: Iterable[Wanted]) -> Outgoing:
+    """In Alertmanager's JSON an end has all that fires in its group, so new alerts need no second message."""
+    channel = end.channels[0]
+    if not (end.rest and now.is_alertmanager(channel)):
+        return end
+    first = (one for one in lacking if one.channel == channel and one.has_posted and not one.step)
+    due = {subject for one in first for subject in one.subjects}
+    return replace(end, news=tuple(one.service for one in end.rest if one.service in due))
 
 
 def _would_be_missed(now: Situation, due: Due) -> bool:

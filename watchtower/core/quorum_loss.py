@@ -264,7 +264,7 @@ class QuorumLoss:
         wanted = tuple(lacking.wanted(now, self._alerts.values(), self._unsent, self._groups))
         return (
             *self._news(now, (one for one in wanted if one.channel in self._pagers)),
-            *self._ends(now),
+            *(lacking.with_news(now, end, wanted) for end in self._ends(now)),
             *self._news(now, (one for one in wanted if one.channel not in self._pagers)),
             *self._summaries(now),
             *self._feeds(now),
@@ -335,11 +335,18 @@ class QuorumLoss:
             self._groups.note_fed(first, (one.service for one in message.incidents + message.rest), now.boot)
         elif message.is_apart:
             self._groups.note_sent(first, now.boot)
+            self._note_told(message, now)
         elif message.content is Content.DOWN:
             limit = first, any(one.severity is Severity.CRITICAL for one in message.incidents)
             self._limit_boot[limit] = max(self._limit_boot.get(limit, 0.0), now.boot) + NEWS_EVERY_S
         elif message.content is Content.MISSED:
             self._unsent.summarized(first, message.periods, now.boot)
+
+    def _note_told(self, end: Outgoing, now: Instant) -> None:
+        if end.news:
+            id_, channel = self._new_id(), end.channels[0]
+            alert = Alert(id=id_, by=self._me, channel=channel, subjects=end.news, at_wall=now.wall)
+            self._alerts[id_] = replace(alert, taken_by=channel, may_cross=False, has_posted=True)
 
     def _note_copies(self, alert: Alert, channels: tuple[str, ...]) -> None:
         """Record a copy for each channel that may have got the alert, so that it gets the recovery."""

@@ -386,6 +386,7 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     `is_again`: the channel may know of it under another id. `periods`: of the missed outages.
     `incidents`: its subjects as this peer sees them, without numbers.
     `group`: the key of their group, if they share one; `rest`: what else fires in it.
+    `news`: those of the rest whose alert this end also is.
     `is_apart`: other groups may be waiting for messages of their own.
     """
 
@@ -406,6 +407,7 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     incidents: tuple[Incident, ...] = ()
     group: str = ""
     rest: tuple[Incident, ...] = ()
+    news: tuple[str, ...] = ()
     is_apart: bool = False
 
     @property
