@@ -1096,6 +1096,12 @@ def _(patch):
     patch(situation.Situation, "ended_in_ledger", lambda *_: ())
 
 
+@fault("keeps-no-alerts", PlanFile("posted-without-a-majority"))
+def _(patch):
+    """Alerts that are posted without a majority are dropped."""
+    patch(notices.QuorumLossNotices, "keep", lambda *_: True)
+
+
 @fault("retracts-nothing", PlanFile("fails-again-during-the-loss"))
 def _(patch):
     """The ledger does not learn that a peer has reported the end of its alert."""

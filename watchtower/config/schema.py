@@ -490,7 +490,15 @@ def build_settings(values: Keys, me: str, config_hash: str) -> Settings:
         inhibitions=tuple(_inhibition(one, key) for one in inhibitions),
         maintenance=tuple(_window(one, timezone, key) for one in windows),
     )
-    return with_switches(settings)
+    settings = with_switches(settings)
+    return _with_primary_channel(settings) if "cluster" in values else settings
+
+
+def _with_primary_channel(settings: Settings) -> Settings:
+    cluster = settings.cluster
+    people = (one for one in settings.alert_channels if not settings.is_switch(one))
+    quorum = replace(cluster.without_quorum, notify=cluster.without_quorum.notify or next(people, ""))
+    return replace(settings, cluster=replace(cluster, without_quorum=quorum))
 
 
 def _cluster(values: Keys, me: str) -> ClusterSettings:
@@ -500,11 +508,7 @@ def _cluster(values: Keys, me: str) -> ClusterSettings:
         peer = PeerSettings(name=me, raft_host="127.0.0.1", raft_port=0, http_url=url)
         return ClusterSettings(name=SINGLE_CLUSTER, secrets=(), peers=(peer,))
     cluster: ClusterSettings = values["cluster"]
-    public = {name for page in values["status_pages"].values() for name in page.notify}
-    notify = cluster.without_quorum.notify or next(
-        (one for one in values["channels"] if one not in public), ""
-    )
-    return replace(cluster, without_quorum=replace(cluster.without_quorum, notify=notify))
+    return cluster
 
 
 def peer_services(cluster: ClusterSettings) -> dict[str, Service]:

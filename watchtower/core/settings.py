@@ -141,8 +141,8 @@ class WithoutQuorum(Struct, frozen=True, kw_only=True):
         str,
         Key(
             one_of("alert", "hold"),
-            "`alert`: from then on one peer also reports the outages that it sees, see [without a "
-            "majority](#without-a-majority). `hold`: alerts about services wait until there is a "
+            "`alert`: from then on one peer also reports the outages that it sees and posted alerts, see "
+            "[without a majority](#without-a-majority). `hold`: alerts wait until there is a "
             "majority again",
         ),
     ] = "alert"
@@ -152,7 +152,7 @@ class WithoutQuorum(Struct, frozen=True, kw_only=True):
             CHANNEL,
             "channel for the notice that there is no majority, and for every outage that has a route"
             " while there is none",
-            unset="the first channel",
+            unset="the first channel that is no dead man's switch",
         ),
     ] = ""
 

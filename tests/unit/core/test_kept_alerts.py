@@ -17,7 +17,7 @@ from watchtower.core.alerts import Alert, alert_subject, fingerprint
 from watchtower.core.commands import PutAlerts
 from watchtower.core.kept_alerts import KeptAlerts
 from watchtower.core.ledger.alerts import ALERTS_MAX
-from watchtower.core.model import Instant, Matcher, Silence, State
+from watchtower.core.model import Instant, Matcher, Silence, SilenceKind, State
 from watchtower.core.quorum_loss import QuorumLoss
 from watchtower.core.status import ClusterStatus, OwnVotes, PeerAnswer
 from watchtower.notify.quorum_loss import describe
@@ -150,14 +150,23 @@ def test_an_old_copy_does_not_reopen_what_the_majority_has_ended(peers: Peers) -
     peers.keep("A", team="plain")
     peers.post("A", team="plain")
     peers.until(50).post("A", team="plain", lasts_s=0)
-    assert not peers.until(500).book.state.alerts
-    assert peers.live(550, WELL).received() == ["0 A", "50 -A"]
+    assert not peers.until(800).book.state.alerts
+    assert peers.live(850, WELL).received() == ["0 A", "50 -A"]
 
 
 def test_muted_alerts_are_not_sent_until_their_reason_ends(peers: Peers) -> None:
     """The source of the inhibition has no route, and is known to the other peer."""
     matchers = (Matcher(label="alertname", patterns=("Silent",)),)
-    silence = Silence(id="s", matchers=matchers, starts_wall=WALL, ends_wall=WALL + 80, author="", reason="")
+    silence = Silence(
+        id="s",
+        kind=SilenceKind.SILENCE,
+        created_wall=WALL,
+        matchers=matchers,
+        starts_wall=WALL,
+        ends_wall=WALL + 80,
+        author="",
+        reason="",
+    )
     peers.book.state = replace(peers.book.state, silences={"s": silence})
     peers.keep("Cause", to="c", team="none", lasts_s=120)
     peers.keep("Effect", "Silent", team="plain")
