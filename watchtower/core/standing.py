@@ -163,6 +163,13 @@ class Standing:
         has_asked = self.others.answered_boot >= self._lost_boot + LOST_S
         return is_due and has_asked and self.is_my_turn(boot, of_posted=of_posted)
 
+    def feeds_switches(self, boot: float, after_s: float) -> bool:
+        """True on the sender of posted alerts. A switch cannot wait for that, so names decide first."""
+        if self.has_quorum or self.without_s >= after_s + HANDOVER_S:
+            return self.is_sender(boot, after_s, of_posted=True)
+        rivals = (peer for peer, one in self.others.present(boot).items() if one.answer.kept is not None)
+        return self.others.answered_boot > self._lost_boot + LOST_S and all(self._me < one for one in rivals)
+
     def _follow_log(self, context: Context) -> None:
         boot = context.now.boot
         if boot - self._applied_boot > min(STILL_S, context.settings.cluster.without_quorum.after_s / 2):

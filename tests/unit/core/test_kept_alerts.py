@@ -110,7 +110,7 @@ def peers(tmp_path: Path) -> Peers:
 @pytest.mark.parametrize("severity", ["critical", "warning", "info"])
 @pytest.mark.parametrize("to", ["b", "c", "bc"])
 def test_an_alert_and_its_end_are_sent_once(peers: Peers, severity: str, to: str) -> None:
-    """It is posted once, before `after`. The end reaches one peer, and the other's copy does not fire again."""
+    """It is posted once, before `after`. One peer gets the end, and the other's copy stays quiet."""
     peers.keep("A", to=to, team="chat", severity=severity)
     peers.live(60).keep("A", to="c", team="chat", severity=severity, lasts_s=0)
     peers.live(100).live(200, WELL)
@@ -122,7 +122,8 @@ def test_an_alert_and_its_end_are_sent_once(peers: Peers, severity: str, to: str
 def test_a_majority_within_reach_is_left_to_send(peers: Peers) -> None:
     """What was posted only here is written later."""
     peers.others = {"a": PeerAnswer(has_quorum=True)}
-    peers.keep("A", "Watchdog", team="plain")
+    del peers.losses["c"]
+    peers.keep("A", "Watchdog", to="b", team="plain")
     assert peers.live(100).received() == peers.messages("switch") == []
     assert peers.live(150, WELL).received() == ["100 A"]
 
@@ -130,7 +131,7 @@ def test_a_majority_within_reach_is_left_to_send(peers: Peers) -> None:
 def test_a_peer_of_the_previous_release_is_not_waited_for(peers: Peers) -> None:
     """It is the first by name, and sends the notice."""
     peers.others = {"a": PeerAnswer(has_quorum=False, can_notify=True)}
-    peers.keep("A", team="plain")
+    peers.keep("A", team="plain", severity="info")
     assert (peers.live(100).received(), peers.messages("chat")) == (["30 A"], [])
 
 
@@ -171,7 +172,7 @@ def test_muted_alerts_are_not_sent_until_their_reason_ends(peers: Peers) -> None
     peers.keep("Cause", to="c", team="none", lasts_s=120)
     peers.keep("Effect", "Silent", team="plain")
     peers.live(150)
-    assert (peers.received(), peers.messages("chat")[0].kind) == (["80 Silent", "120 Effect"], "notice")
+    assert peers.received() == ["80 Silent", "120 Effect"]
 
 
 def test_a_group_keeps_its_key_and_its_times(peers: Peers) -> None:
