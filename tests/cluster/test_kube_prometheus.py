@@ -132,6 +132,7 @@ def test_the_receivers_get_each_change_once_with_three_peers_two_one_and_three(t
             expect("default shop firing: +api +web", "default mail firing: +smtp")
 
             cluster.kill("b")
+            wait_for(lambda: _bodies(hook, "WatchtowerNotice"), 60, "the notice of the loss")
             lasting = (
                 "shop api warning",
                 "shop cart info",

@@ -95,7 +95,8 @@ class LocalIncidents:
         self._seen_down.update(one for one in own.down if not is_posted(one))
         before = self._unmuted()
         self._held = self._verdicts(context, own)
-        self._state = _applied(self._state, transitions(self._own(context)))
+        local = self._own(context)
+        self._state = _applied(local.state, transitions(local))
         local = self._own(context)
         muted = {
             number: incidents.with_muting(one, announce.mute_reason(local, one), context.now.wall)

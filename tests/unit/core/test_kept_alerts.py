@@ -125,7 +125,7 @@ def test_a_majority_within_reach_is_left_to_send(peers: Peers) -> None:
     del peers.losses["c"]
     peers.keep("A", "Watchdog", to="b", team="plain")
     assert peers.live(100).received() == peers.messages("switch") == []
-    assert peers.live(150, WELL).received() == ["100 A"]
+    assert peers.live(110, WELL).received() == ["100 A"]
 
 
 def test_a_peer_of_the_previous_release_is_not_waited_for(peers: Peers) -> None:
@@ -169,7 +169,7 @@ def test_muted_alerts_are_not_sent_until_their_reason_ends(peers: Peers) -> None
         reason="",
     )
     peers.book.state = replace(peers.book.state, silences={"s": silence})
-    peers.keep("Cause", to="c", team="none", lasts_s=120)
+    peers.live(10).keep("Cause", to="c", team="none", lasts_s=110)
     peers.keep("Effect", "Silent", team="plain")
     peers.live(150)
     assert peers.received() == ["80 Silent", "120 Effect"]
