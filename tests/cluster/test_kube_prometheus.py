@@ -45,7 +45,7 @@ receivers:
   - {name: "null"}
 """
 RULES = [
-    {"alert": "Watchdog", "expr": "vector(1)", "labels": {"severity": "none"}},
+    {"alert": "Watchdog", "expr": "count(count_over_time(up[1h]))", "labels": {"severity": "none"}},
     {
         "alert": "InfoInhibitor",
         "expr": 'count by (namespace) (up{namespace="quiet"})',
@@ -123,8 +123,11 @@ def test_the_receivers_get_each_change_once_with_three_peers_two_one_and_three(t
             wait_for(lambda: len(_bodies(hook, "Watchdog")) >= fed + 2, 60, "the switch is fed")
             assert sorted(_told(hook)) == sorted(expected)
 
-        _crash(cluster, "shop web warning", "shop cart info", "quiet cron info")
-        with serving("prometheus", tmp_path, _prometheus_config(cluster)):
+        _crash(cluster)
+        with serving("prometheus", tmp_path, _prometheus_config(cluster)) as prometheus:
+            # What fires before it knows the peers is posted only a minute later.
+            wait_for(lambda: prometheus.api("alertmanagers")["activeAlertmanagers"], 60, "it knows the peers")
+            _crash(cluster, "shop web warning", "shop cart info", "quiet cron info")
             expect("default shop firing: +web")
 
             cluster.kill("a")

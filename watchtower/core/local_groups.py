@@ -81,13 +81,11 @@ class LocalGroups:
         sent_wall = max(own_wall, flushed_wall(now.context.state, key, channel, now_wall))
         changed = {one: unless_ahead(now.incidents.changed_wall(one), now_wall) for one in subjects}
         if held := [one for one in subjects if changed[one] > sent_wall]:
-            first = min(held, key=changed.__getitem__)
+            first_wall = min(changed[one] for one in held)
             if row in self._known_wall or row in self._flushed_wall:
-                due_wall = groups.next_tick_wall(sent_wall, changed[first], route.group_interval_s)
+                due_wall = groups.next_tick_wall(sent_wall, first_wall, route.group_interval_s)
             else:
-                incident = now.context.state.open_incident(first) or now.incidents.opened(first)
-                is_old = incident and incident.alert and groups.was_old(incident.alert, route)
-                due_wall = changed[first] + (groups.GATHER_S if is_old else route.group_wait_s)
+                due_wall = first_wall + route.group_wait_s
             if due_wall <= now_wall:
                 sent_wall = self._flushed_wall[row] = now_wall
         return [one for one in subjects if changed[one] <= sent_wall]

@@ -122,8 +122,9 @@ class Situation(Struct, frozen=True, kw_only=True):
         alert, vote = (self.context.state.alerts or {}).get(subject), self.own.down.get(subject)
         level, now_wall = alert_level(alert) if alert else Level.DOWN, self.context.now.wall
         is_expired = is_posted(subject) and not (alert and alert.is_resolved)
+        known = self.context.state.open_incident(subject)
         return Incident(
-            number=0,
+            number=known.number if known else 0,
             service=subject,
             level=level,
             reason=vote.text if vote else "",

@@ -384,7 +384,7 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     `elsewhere`: the peers that have a quorum.
     `is_confirmed`: a quorum agrees with the recovery; `goes_on`: what still fails and passes to the ledger.
     `is_again`: the channel may know of it under another id. `periods`: of the missed outages.
-    `incidents`: its subjects as this peer sees them, without numbers.
+    `incidents`: its subjects as this peer sees them.
     `group`: the key of their group, if they share one; `rest`: what else fires in it.
     `news`: those of the rest whose alert this end also is.
     `is_apart`: other groups may be waiting for messages of their own.

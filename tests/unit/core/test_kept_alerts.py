@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import count
 from pathlib import Path
-from random import Random
+from secrets import token_hex
 
 import pytest
 from msgspec import json
@@ -199,6 +199,15 @@ def test_an_end_and_an_alert_of_one_interval_share_a_message(peers: Peers) -> No
     assert peers.live(350).received() == ["30 A", "130 B -A", "230 -B"]
 
 
+def test_the_ledger_takes_a_group_over_before_its_next_interval(peers: Peers) -> None:
+    """Otherwise both would report an end in that time."""
+    peers.post("A")
+    peers.live(40, WELL).live(50).keep("B")
+    peers.live(130).live(160, WELL).got.clear()
+    peers.post("B", lasts_s=0)
+    assert peers.live(400, WELL).received() == ["230 A -B"]
+
+
 def test_the_next_sender_goes_on_with_a_group(peers: Peers) -> None:
     """It has learned both the alert and when that was sent."""
     peers.keep("A", to="b")
@@ -257,8 +266,8 @@ def test_at_the_limit_known_alerts_go_on_and_ended_ones_make_room() -> None:
 
 def test_too_many_alerts_for_an_answer_leave_the_critical_ones_in_it() -> None:
     """A longer answer would be ignored, and two peers would send."""
-    seal, random, critical = Seal(settings().cluster), Random(1), alerts("A")
-    mild = alerts(*(random.randbytes(900).hex() for _ in range(2_000)), severity="info")
+    seal, critical = Seal(settings().cluster), alerts("A")
+    mild = alerts(*(token_hex(900) for _ in range(2_000)), severity="info")
     token = seal.encrypt_posted(Posted(kept=mild | critical))
     assert len(token) < ANSWER_BYTES_MAX / 2
     assert critical.items() <= seal.decrypt_posted(token).kept.items()

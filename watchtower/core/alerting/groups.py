@@ -24,6 +24,7 @@ from watchtower.core.matching import Facts
 from watchtower.core.model import Incident, Notice, NoticeKind, Notification, State, unless_ahead
 from watchtower.core.routes import ALL_LABELS, Route
 from watchtower.core.settings import Settings
+from watchtower.core.verdicts.alerts import KEPT_WRITTEN_S
 
 GATHER_S: Final = 1.0
 GATHER_MAX_S: Final = 10.0
@@ -126,17 +127,19 @@ def due_wall(context: Context, row: str) -> float:
         return now_wall  # its message names the whole group
     walls = [unless_ahead(item.created_wall, now_wall) for item in items]
     sent_wall = flushed_wall(state, key, channel, now_wall)
-    tick_wall = _next_tick_wall(sent_wall, min(walls), route.group_interval_s)
+    tick_wall = next_tick_wall(sent_wall, min(walls), route.group_interval_s)
     if _has_fired_since(context, row, tick_wall - route.group_interval_s):
         regular_wall, is_late = tick_wall, any(_was_left_out(state, item, sent_wall) for item in items)
     else:
         regular_wall, is_late = min(walls) + route.group_wait_s, False
+    is_late |= any(_is_from_loss(context, item, route) for item in items)
     if is_late or any(item.kind.is_follow_up or item.kind is NoticeKind.WORSENED for item in items):
         return min(regular_wall, max(walls) + GATHER_S, min(walls) + GATHER_MAX_S)
     return regular_wall
 
 
-def _next_tick_wall(sent_wall: float, after_wall: float, interval_s: float) -> float:
+def next_tick_wall(sent_wall: float, after_wall: float, interval_s: float) -> float:
+    """When a change at `after_wall` is sent, if the latest message of its group was at `sent_wall`."""
     if not interval_s or not sent_wall or after_wall < sent_wall:
         return after_wall
     return sent_wall + ((after_wall - sent_wall) // interval_s + 1) * interval_s
@@ -148,6 +151,17 @@ def _has_fired_since(context: Context, row: str, since_wall: float) -> bool:
         return False
     members = (context.state.incidents.get(item.incident) for item in flushed(context).get(row, ()))
     return any(one.is_open or one.closed_wall >= since_wall for one in members if one)
+
+
+def _is_from_loss(context: Context, item: Notification, route: Route) -> bool:
+    """True if it has had its wait without a quorum. One peer may have sent it, and would send its end too."""
+    incident = context.state.incidents.get(item.incident)
+    resumed_wall = context.now.wall - (context.now.boot - context.view.resumed_boot)
+    if incident is None or not incident.alert or abs(incident.opened_wall - resumed_wall) > KEPT_WRITTEN_S:
+        return False
+    return (
+        item.created_wall == incident.opened_wall and incident.since_wall + route.group_wait_s < resumed_wall
+    )
 
 
 def _was_left_out(state: State, item: Notification, sent_wall: float) -> bool:
@@ -192,7 +206,7 @@ def reminder_wall(
     sent_wall = max(own_wall, 0.0 if channel.is_pager else flushed_wall(state, key, channel.name, now_wall))
     if channel.is_alertmanager and sent_wall > own_wall and incidents.was_muted(incident, sent_wall):
         # The receiver last saw the group without it.
-        return _next_tick_wall(
+        return next_tick_wall(
             sent_wall, unless_ahead(incident.timeline[-1].at_wall, now_wall), route.group_interval_s
         )
     return sent_wall + repeat_s
