@@ -118,8 +118,9 @@ def test_the_receivers_get_each_change_once_with_three_peers_two_one_and_three(t
 
         def expect(*more: str) -> None:
             expected.extend(more)
-            fed = len(_bodies(hook, "Watchdog"))
             wait_for(lambda: len(_told(hook)) >= len(expected), 90, f"{more} are sent")
+            # Meanwhile their delivery is recorded. A peer that dies before that causes a repeat.
+            fed = len(_bodies(hook, "Watchdog"))
             wait_for(lambda: len(_bodies(hook, "Watchdog")) >= fed + 2, 60, "the switch is fed")
             assert sorted(_told(hook)) == sorted(expected)
 
