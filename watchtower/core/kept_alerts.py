@@ -19,15 +19,21 @@ from watchtower.core.progress import PAUSED_S
 from watchtower.core.verdicts.alerts import judged, lifetime_s
 
 ENDED_KEPT_S: Final = 900.0
-"""Without a quorum an end is kept for this long, so that no older copy of another peer fires again."""
+"""An end is kept for this long, so that the older copy of a peer that was away does not fire again."""
+KEPT_MAX: Final = 2 * ALERTS_MAX
+"""With those that have ended."""
 _MOMENT_S: Final = 0.001
 
 
 class KeptAlerts:
-    """`kept` is by subject, and is replaced when it changes. It has the limits of the ledger."""
+    """`kept` is by subject, and is replaced when it changes. It has the limits of the ledger.
+
+    `is_settled`: there is a quorum, and nothing is left to write.
+    """
 
     def __init__(self) -> None:
         self.kept: dict[str, Alert] = {}
+        self.is_settled = True
         self._sizes_bytes: dict[str, int] = {}
         self._offered: dict[str, Alert] = {}
         self._needed: frozenset[str] = frozenset()
@@ -55,24 +61,30 @@ class KeptAlerts:
             return True
         kept, sizes, stored, is_whole = dict(self.kept), self._sizes_bytes, state.alerts or {}, True
         free_bytes = ALL_ALERTS_BYTES_MAX - sum(sizes.values())
-        ended = (name for name, one in self.kept.items() if one.expires_wall <= now_wall)
+        firing = {name for name, one in kept.items() if one.expires_wall > now_wall}
+        ended = (name for name in self.kept if name not in firing)
         spare = (name for name in ended if not (name in news or name in stored or name in self._needed))
         for name, alert in news.items():
             old, size_bytes = kept.get(name) or stored.get(name), alert.size_bytes
+            fires = alert.expires_wall > now_wall
+            if fires and not old and len(firing) >= ALERTS_MAX:
+                is_whole = False
+                continue
             free_bytes += sizes.pop(name, 0)
-            while (len(sizes) >= ALERTS_MAX or size_bytes > free_bytes) and (gone := next(spare, "")):
+            while (len(sizes) >= KEPT_MAX or size_bytes > free_bytes) and (gone := next(spare, "")):
                 free_bytes += sizes.pop(gone)
                 del kept[gone]
-            if size_bytes <= free_bytes and (old or len(sizes) < ALERTS_MAX):
+            if size_bytes <= free_bytes and (old or len(sizes) < KEPT_MAX):
                 kept[name] = alert
             elif old:
                 kept[name] = replace(alert, annotations=old.annotations, url=old.url)
             else:
-                is_whole &= alert.is_resolved
+                is_whole &= not fires
                 continue
+            (firing.add if fires else firing.discard)(name)
             sizes[name] = kept[name].size_bytes
             free_bytes -= sizes[name]
-        self.kept = kept
+        self.kept, self.is_settled = kept, False
         return is_whole
 
     def over(self, state: State, now_wall: float) -> dict[str, Alert]:
@@ -132,15 +144,19 @@ class KeptAlerts:
     def tidy(self, needed: Iterable[str], state: State, now_wall: float, *, is_back: bool) -> None:
         """Drop what is outdated. The `needed` ones still get a message, even if the ledger drops them."""
         self._needed, stored = frozenset(needed), state.alerts or {}
-        self.learn({name: one for name, one in stored.items() if name in self._needed}, state, now_wall)
+        self.learn({name: stored[name] for name in sorted(self._needed) if name in stored}, state, now_wall)
         unwritten = self.unwritten(state, now_wall) if is_back else stored
         kept = {
             name: one
             for name, one in self.kept.items()
             if name in self._needed
             or name in unwritten
-            or (not is_back and now_wall < one.expires_wall + ENDED_KEPT_S)
+            or (
+                (not is_back or (one.is_resolved and name not in stored))
+                and now_wall < one.expires_wall + ENDED_KEPT_S
+            )
         }
+        self.is_settled = not kept or (is_back and not unwritten)
         if len(kept) < len(self.kept):
             self.kept, self._sizes_bytes = kept, {name: self._sizes_bytes[name] for name in kept}
             self._offered = {name: one for name, one in self._offered.items() if name in kept}

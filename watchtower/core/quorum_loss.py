@@ -229,7 +229,7 @@ class QuorumLoss:
         self._state = context.state
         self._note_crossed(context.now.boot)
         self._note_outdated(context)
-        self.posted.listen(context.now.boot)
+        self._tidy_posted(context.state, context.now)
         if self.is_idle:
             return ()
         for alert in [one for one in self._alerts.values() if one.replaces and self._has_quorum]:
@@ -270,11 +270,14 @@ class QuorumLoss:
             *self._feeds(now),
         )
 
-    def _with_posted(self, context: Context, own: OwnVotes) -> tuple[Context, OwnVotes]:
-        state, now = context.state, context.now
+    def _tidy_posted(self, state: State, now: Instant) -> None:
+        self.posted.listen(now.boot)
         needed = [one for alert in self._alerts.values() for one in alert.subjects]
         needed += [one.service for one in self.unsent]
         self.posted.tidy(needed, state, now.wall, is_back=self._standing.is_back(now.boot))
+
+    def _with_posted(self, context: Context, own: OwnVotes) -> tuple[Context, OwnVotes]:
+        state, now = context.state, context.now
         verdicts = self.posted.verdicts(state, now)
         known = replace(state, alerts=self.posted.over(state, now.wall))
         if not self._has_quorum:

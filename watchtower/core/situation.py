@@ -94,17 +94,18 @@ class Situation(Struct, frozen=True, kw_only=True):
             return False
         held = self.context.view.held_verdicts.get(subject)
         if held is None:
-            return is_posted(subject)
+            return is_posted(subject) and subject in self.own.up
         return held.level is held.verdict.level is Level.UP
 
     def is_resolved(self, subject: str) -> bool:
         """By the verdict once the quorum is stable; without a quorum by what this peer sees."""
         if subject == CLUSTER_SUBJECT:
             return self.is_back
-        known = self.context.view.held_verdicts if self.status.has_quorum else self.settings.services
-        is_removed = subject not in known and not is_posted(subject)
         if self.status.has_quorum:
+            is_kept = is_posted(subject) and subject in self.own.down
+            is_removed = subject not in self.context.view.held_verdicts and not is_kept
             return self.is_back and (is_removed or self.is_agreed_up(subject))
+        is_removed = subject not in self.settings.services and not is_posted(subject)
         is_up = subject in self.own.up and not self.incidents.is_open(subject)
         return (is_up or is_removed) and not self.elsewhere
 

@@ -155,6 +155,15 @@ def test_an_old_copy_does_not_reopen_what_the_majority_has_ended(peers: Peers) -
     assert peers.live(850, WELL).received() == ["0 A", "50 -A"]
 
 
+def test_a_peer_that_returns_late_does_not_reopen_what_another_has_ended(peers: Peers) -> None:
+    """The ledger has never had the alert."""
+    peers.keep("A", team="plain")
+    late = peers.live(50).losses.pop("c")
+    peers.keep("A", to="b", team="plain", lasts_s=0)
+    peers.live(70).live(200, WELL).losses["c"] = late
+    assert [one for one in peers.live(250, WELL).received() if "A" in one] == ["30 A", "50 -A"]
+
+
 def test_muted_alerts_are_not_sent_until_their_reason_ends(peers: Peers) -> None:
     """The source of the inhibition has no route, and is known to the other peer."""
     matchers = (Matcher(label="alertname", patterns=("Silent",)),)
@@ -261,7 +270,7 @@ def test_at_the_limit_known_alerts_go_on_and_ended_ones_make_room() -> None:
     assert not kept.receive(alerts("New"), state, WALL)
     assert kept.receive(alerts("0", at_s=5, lasts_s=0), state, WALL + 5)
     assert kept.receive(alerts("New", at_s=6), state, WALL + 6)
-    assert len(kept.kept) == ALERTS_MAX
+    assert sum(not one.is_resolved for one in kept.kept.values()) == ALERTS_MAX
 
 
 def test_too_many_alerts_for_an_answer_leave_the_critical_ones_in_it() -> None:
