@@ -130,7 +130,7 @@ class QuorumLoss:
         """True while there is a quorum and nothing is left to do from its loss."""
         is_left = any(alert.subjects or alert.replaces for alert in self.alerts)
         return self._has_quorum and not (
-            self._standing.is_asking or is_left or self._unsent or self.posted.kept
+            self._standing.is_asking or is_left or self._unsent or not self.posted.is_settled
         )
 
     @property

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Final
 
 from msgspec import Struct
@@ -118,7 +119,7 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
     began = [row.item.notice.since_wall for row in firing or rows]
     since = utc_and_local(min(began), settings.alerting.timezone) if began else ""
     remarks = (
-        ("Description", _descriptions(firing) if item.notice.group else ""),
+        ("Description", descriptions((row.brief, row.alert) for row in firing) if item.notice.group else ""),
         ("Labels", common_labels([row.labels for row in _alerts(rows)])),
         ("Expired", EXPIRY * any(row.end == "EXPIRED" for row in rows)),
     )
@@ -179,12 +180,12 @@ def with_rest_of_group(message: Message, item: Notification, state: State, setti
     return replace(message, outline=outline, facts=(*message.facts, *facts), groups=(*message.groups, *rest))
 
 
-def _descriptions(rows: list[_Row]) -> str:
+def descriptions(named: Iterable[tuple[str, Alert | None]]) -> str:
     """Those of the first alerts, each once: the members of a group have no message of their own."""
     texts: dict[str, str] = {}
-    for row in rows[:NAMED_MAX]:
-        if row.alert and (text := row.alert.annotations.get("description")):
-            texts.setdefault(text, f"{row.brief}: {text}")
+    for name, alert in islice(named, NAMED_MAX):
+        if alert and (text := alert.annotations.get("description")):
+            texts.setdefault(text, f"{name}: {text}")
     return clean_lines("\n".join(texts.values()))
 
 

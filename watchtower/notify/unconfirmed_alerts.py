@@ -36,10 +36,12 @@ def about_alerts(outgoing: Outgoing, settings: Settings) -> Message:
         lists.setdefault(_HEADINGS.get(words[one.service][0], "Ended"), []).append(one)
     lists["Still firing in this group"] = list(outgoing.rest)
     groups = tuple(_listing(title, some, names) for title, some in lists.items() if some)
+    described = ((names[one.service], one.alert or None) for one in incidents if others and not is_end)
     facts = (
         (WHY, why),
         ("Began" if is_end else "Since", utc_and_local(lead.since_wall, settings.alerting.timezone)),
         ("Expired", digests.EXPIRY * any(word == "EXPIRED" for word, _ in words.values())),
+        ("Description", digests.descriptions(described)),
         ("Labels", digests.common_labels([one.alert.labels for one in incidents if one.alert])),
     )
     alone = "" if outgoing.is_confirmed else f"Sent by peer {settings.me} alone: there is no majority."
