@@ -36,6 +36,7 @@ class Alert(Struct, frozen=True, kw_only=True, omit_defaults=True):
     `slack_s`: resends that move the end by no more than this are not written, so it lasts that much longer.
     `resolved_wall`: the latest end that a sender has reported. It is kept when the alert fires again.
     `keyed_hashes`: of the labels that are not stored as they were sent, by name.
+    `reason`: for its open incident. The ledger cannot clean a text: that differs between versions of Python.
     """
 
     labels: dict[str, str]
@@ -47,6 +48,7 @@ class Alert(Struct, frozen=True, kw_only=True, omit_defaults=True):
     slack_s: float = 0.0
     resolved_wall: float = 0.0
     keyed_hashes: dict[str, str] = {}
+    reason: str = ""
 
     @property
     def expires_wall(self) -> float:
@@ -114,11 +116,7 @@ def merged(known: Alert | None, sent: Alert, *, with_texts: bool = True) -> Aler
     if known is None or is_misdated(known, sent):
         return sent if valid_s > 0 else None
     if valid_s <= 0 or (valid_s <= AHEAD_S and sent.ends_wall < known.ends_wall - AHEAD_S):
-        # Prometheus repeats an end for 15 minutes, in which the alert may fire again.
-        is_old = sent.ends_wall < known.starts_wall or sent.ends_wall <= known.resolved_wall
-        if known.is_resolved or is_old:
-            return None
-        return replace(sent, starts_wall=known.starts_wall, resolved_wall=sent.ends_wall)
+        return _ended(known, sent, with_texts=with_texts)
     sent = replace(sent, resolved_wall=known.resolved_wall)
     if known.is_resolved:
         is_late = sent.starts_wall < known.ends_wall and sent.received_wall < known.received_wall + LATE_S
@@ -127,6 +125,18 @@ def merged(known: Alert | None, sent: Alert, *, with_texts: bool = True) -> Aler
         return _reworded(known, sent) if with_texts else None
     starts_wall = known.starts_wall if sent.starts_wall <= known.expires_wall else sent.starts_wall
     return replace(sent, starts_wall=starts_wall, slack_s=min(valid_s / 2, SLACK_MAX_S))
+
+
+def _ended(known: Alert, sent: Alert, *, with_texts: bool) -> Alert | None:
+    # Prometheus repeats an end for 15 minutes, in which the alert may fire again.
+    if sent.ends_wall < known.starts_wall or sent.ends_wall <= known.resolved_wall:
+        return None
+    ended = replace(sent, starts_wall=known.starts_wall, resolved_wall=sent.ends_wall)
+    if not known.is_resolved:
+        return ended
+    # A later end may bring the last texts, but a sender that keeps reporting ends fills no log.
+    is_news = sent.annotations != known.annotations and sent.received_wall < known.received_wall + LATE_S
+    return replace(ended, received_wall=known.received_wall) if with_texts and is_news else None
 
 
 def _reworded(known: Alert, sent: Alert) -> Alert | None:

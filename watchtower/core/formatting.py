@@ -26,9 +26,11 @@ _READ_MAX: Final = 16_384
 _JOINERS: Final = "\u200c\u200d"
 _BIDI: Final = "\u202a\u202b\u202c\u202d\u202e\u2066\u2067\u2068\u2069"
 """Embeddings, overrides and isolates, which reorder the displayed text."""
+NO_DIGEST: Final = r"(?!sha\d+:)"
+"""Follows the at sign of credentials. The image `api:1.4@sha256:…` has none."""
 # Each part of a pattern begins at a token's edge, so that a long hostile text costs linear time.
-_URL_CREDENTIALS: Final = re.compile(r"(?<=://)[^\s/?#]*@")
-_BARE_CREDENTIALS: Final = re.compile(r"(?<![^\s/:@'\"(])[^\s/:@'\"(]+:[^\s/@]+@")
+_URL_CREDENTIALS: Final = re.compile(r"(?<=://)[^\s/?#]*@" + NO_DIGEST)
+_BARE_CREDENTIALS: Final = re.compile(r"(?<![^\s/:@'\"(])[^\s/:@'\"(]+:[^\s/@]+@" + NO_DIGEST)
 _QUERY_SECRETS: Final = re.compile(
     r"([?&](?:[a-z0-9]+[_-]){0,4}"
     r"(?:token|key|apikey|secret|password|passwd|pwd|sig|signature|credential|session|ticket|code|jwt)=)[^&#\s]+",

@@ -145,7 +145,7 @@ def accepts(matcher: Matcher, value: str, keyed_hash: str = "") -> bool:
     """Whether it holds for a stored value, which is "" for a missing label."""
     pattern = matcher.patterns[0]
     if matcher.syntax is Syntax.REGEX:
-        is_found = (_remembered if len(value) <= NAME_MAX else _is_match)(pattern, value)
+        is_found = (_remembered if len(pattern) + len(value) <= NAME_MAX else _is_match)(pattern, value)
     else:
         is_found = value == pattern and not passwords.differ(matcher.keyed_hash or "", keyed_hash)
     return is_found != matcher.is_not

@@ -9,24 +9,27 @@ import hmac
 import re
 from typing import Final
 
-from watchtower.core.formatting import HIDDEN
+from watchtower.core.formatting import HIDDEN, NO_DIGEST
 
-_NO_DIGEST: Final = r"(?!sha\d+:)"
-"""The image `api:1.4@sha256:…` has no password."""
 _PARAMETER: Final = (
     r"(?i:(?:[a-z0-9]+[_-]){0,4}"
-    r"(?:password|passwd|pwd|secret|token|api[_-]?key|sig|signature|credential|jwt))="
+    r"(?:(?:password|passwd|pwd|secret|token|api[_-]?key|sig|signature|credential|jwt)="
+    r"|(?:key|code|session|ticket)=(?=[\w%+/=-]{16})))"  # `code=EUR` is no secret
 )
 _IN_TEXT: Final = (
-    re.compile(rf"(://[^\s/?#:]*:)[^\s/?#]+(?=@{_NO_DIGEST})"),
+    re.compile(rf"(://[^\s/?#:]*:)[^\s/?#]+(?=@{NO_DIGEST})"),
+    re.compile(rf"(://[^\s/?#:@\[]*:)(?!\d+[?#])[^\s/@]+(?=@{NO_DIGEST})"),  # with an unescaped ? or #
     re.compile(r"(https?://)[\w-]{20,}+(?=@)"),  # a token in the place of the user
-    # Exporters of databases leave out the scheme.
-    re.compile(rf"((?<!\S)(?!sips?:)[\w.-]+:)[^\s/]+(?=@{_NO_DIGEST}(?:\w*\(|[\w.-]+(?::\d|/)))"),
+    # Exporters of databases leave out the scheme, and their errors put the address in quotes.
+    re.compile(
+        r"""((?<!\S)(?>\S*?(?<![^\s"'`(=,\[])(?!sips?:|mailto:)[\w.-]++:))"""
+        rf"[^\s/]+(?=@{NO_DIGEST}(?:\w*\(|/|[\w.-]+(?::\d|/)))"
+    ),
     re.compile(rf"([?&;]{_PARAMETER})[^&#\s]+"),
 )
 _LITERAL: Final = r"(?:\\[^\w/]|[^\s\\/?#*+|()\[\]{}&])+"
 _IN_REGEX: Final = (
-    re.compile(rf"(:\\?/\\?/[^\s/?#:\[]*:){_LITERAL}(?=@{_NO_DIGEST})"),
+    re.compile(rf"(:\\?/\\?/[^\s/?#:\[]*:){_LITERAL}(?=@{NO_DIGEST})"),
     re.compile(rf"([?&;]{_PARAMETER}){_LITERAL}?(?=$|[&|)$]|\.[*+])"),
 )
 

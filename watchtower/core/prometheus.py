@@ -44,6 +44,11 @@ def shown_labels(alert: Alert) -> dict[str, str]:
     return {_shown(name): _shown(value) for name, value in alert.labels.items()}
 
 
+def shown_annotations(alert: Alert) -> dict[str, str]:
+    """Each as `shown_text`."""
+    return {_shown(name): shown_text(text) for name, text in alert.annotations.items()}
+
+
 def shown_text(text: str) -> str:
     """An annotation for people: with its line breaks, without anything that looks like a secret."""
     lines = (clean(line, LINE_MAX) for line in text.splitlines())

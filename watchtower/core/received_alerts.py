@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from watchtower.core import passwords
 from watchtower.core.alerts import AS_SENT_SINCE, SHORT_MAX, Alert, alert_subject, fingerprint, shortened
-from watchtower.core.formatting import clean
+from watchtower.core.formatting import clean, redact
 from watchtower.core.ledger.peers import version_of_all
 from watchtower.core.model import State
-from watchtower.core.prometheus import shown_labels
+from watchtower.core.prometheus import alert_summary, shown_labels
 
 LABELS_MAX: Final = 100
 ALERT_BYTES_MAX: Final = 32_768
@@ -34,8 +34,8 @@ class Reception:
         labels = {name: passwords.masked(value) for name, value in sorted(sent.labels.items())}
         alert = replace(sent, labels=labels, annotations=annotations)
         # Releases before command version 13 hash the password too, and their alerts may still be firing.
-        named = {name: value for name, value in sent.labels.items() if name in ("alertname", "instance")}
-        unkeyed = alert_subject(replace(sent, labels=_cleaned(named)), fingerprint(sent.labels))
+        named = {name: _in_subject(sent.labels[name]) for name in ("alertname", "instance") if name in labels}
+        unkeyed = alert_subject(replace(sent, labels=named), fingerprint(sent.labels))
         if self._gate < AS_SENT_SINCE:
             return unkeyed, _fitted(replace(sent, labels=_cleaned(labels), annotations=_cleaned(annotations)))
         if replace(alert, annotations={}).size_bytes > ALERT_BYTES_MAX - SHORT_MAX:
@@ -44,7 +44,7 @@ class Reception:
         hashes = [
             {name: passwords.keyed_hash(key, changed[name]) for name in sorted(changed)} for key in self._keys
         ]
-        alert = _fitted(replace(alert, keyed_hashes=hashes[0]))
+        alert = _fitted(replace(alert, keyed_hashes=hashes[0], reason=alert_summary(alert)))
         return unkeyed if not changed or unkeyed in self._known else self._keyed_subject(alert, hashes), alert
 
     def _keyed_subject(self, alert: Alert, hashes: list[dict[str, str]]) -> str:
@@ -76,6 +76,11 @@ class Reception:
 
 def _joined(hashes: Mapping[str, str]) -> str:
     return " ".join(value for _, value in sorted(hashes.items()))
+
+
+def _in_subject(text: str) -> str:
+    """Every release must choose the same subject, and earlier ones take `api:1@sha256:…` for credentials."""
+    return redact(clean(text, SHORT_MAX).replace("@sha", "@\0sha")).replace("\0", "")
 
 
 def _cleaned(texts: Mapping[str, str]) -> dict[str, str]:

@@ -56,11 +56,12 @@ def alert_of(incident: Incident, state: State, settings: Settings) -> GroupedAle
     alert = state.alert_of(incident)
     if alert is None:
         return _of_probe(incident, settings)
+    is_reported = alert.is_resolved and not incident.is_open
     return GroupedAlert(
         labels=alert.labels,
         annotations=alert.annotations,
         starts_wall=incident.since_wall,
-        ends_wall=min(incident.closed_wall, alert.ends_wall),
+        ends_wall=alert.ends_wall if is_reported else min(incident.closed_wall, alert.ends_wall),
         url=alert.url,
         fingerprint=api_fingerprint(incident.service),
         is_expired=any(step.reason == EXPIRED for step in incident.timeline[-1:]),

@@ -21,7 +21,7 @@ from watchtower.core.alerts import SHORT_MAX, Alert
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Incident, Level, NoticeKind, Notification, State
-from watchtower.core.prometheus import alert_summary
+from watchtower.core.prometheus import alert_summary, shown_labels
 from watchtower.core.settings import Settings
 from watchtower.notify import wording
 from watchtower.notify.layout import ACKNOWLEDGE, WHY
@@ -332,7 +332,8 @@ def _preference(label: str) -> int:
 def _label(name: str, value: str) -> str:
     """A long value keeps its end, where the names of pods and hosts differ."""
     half, value = NAME_MAX // 2, clean(value, SHORT_MAX)  # half a secret would not be recognized
-    short = value if len(value) <= NAME_MAX else f"{value[: half - 1]}…{value[-half:]}"
+    start = value[: half - 1].partition("@")[0]  # and `api:1@sh…` would be taken for one
+    short = value if len(value) <= NAME_MAX else f"{start}…{value[-half:]}"
     return f"{clean(name, half)}={clean(short, NAME_MAX)}"
 
 
@@ -363,7 +364,7 @@ def _member(row: _Row) -> Member:
         severity=item.notice.severity.value,
         cause=clean(row.root, LINE_MAX) if row.root != item.service else "",
         state=row.end or wording.level_word(item.service, item.notice.level),
-        labels=dict(row.labels),
+        labels=shown_labels(row.alert) if row.alert else dict(row.labels),
     )
 
 

@@ -213,9 +213,13 @@ def markdown(message: Message, limit: int = UNLIMITED) -> str:
     subject = f"**{escaped(message.subject, defuser(message))}**"
     if len(subject) > limit:
         return cut(escaped(message.subject)[: max(limit, 0)].rstrip("\\"), limit)
-    return _within(
-        layout_of(message), limit, lambda one: [Part(Rank.SUBJECT, subject), *_markdown(message, one)]
-    )
+    layout = layout_of(message)
+    # The body of a template is one paragraph, which would be dropped whole.
+    while (
+        message.body and layout.text and len(f"{subject}\n\n{_markdown_text(layout.text, message)}") > limit
+    ):
+        layout = replace(layout, text=cut(layout.text, room) if (room := len(layout.text) * 9 // 10) else "")
+    return _within(layout, limit, lambda one: [Part(Rank.SUBJECT, subject), *_markdown(message, one)])
 
 
 def _markdown(message: Message, layout: Layout) -> list[Part]:

@@ -54,7 +54,8 @@ from watchtower.outbound.threads import Threads
 
 log = logging.getLogger(__name__)
 
-BODY_LINE_MAX: Final = 1_000
+BODY_LINE_MAX: Final = templating.OUTPUT_MAX * 3 // 4
+"""Also of a variable, so that the long description of an alert does not make a template fail."""
 _TEXTS: Final = (
     "subject", "summary", "state", "kind", "level", "severity", "service", "title", "reason", "cluster",
     "peer", "delivery_id",
@@ -382,11 +383,11 @@ def values_of(message: Message) -> dict[str, Any]:
         "attempt": message.attempt,
         **{name: urls.get(name.capitalize(), "") for name in _LINKED},
         "status": urls.get("Status", urls.get("All incidents", "")),
-        "standard": plain(message),
+        "standard": plain(message, BODY_LINE_MAX),
         "evidence": [
             {name: getattr(vote, name) for name in templating.LISTS["evidence"]} for vote in message.evidence
         ],
-        "facts": [{"label": label, "value": value} for label, value in message.facts],
+        "facts": [{"label": label, "value": cut(value, BODY_LINE_MAX)} for label, value in message.facts],
         "groups": [{"title": group.title, "lines": list(group.lines)} for group in message.groups],
         "links": [{"label": link.label, "url": link.url} for link in message.links],
         "notes": [{"text": note} for note in message.notes],

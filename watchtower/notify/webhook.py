@@ -15,6 +15,7 @@ from apprise.plugins.custom_json import NotifyJSON
 from msgspec import to_builtins
 
 from watchtower.core.formatting import rfc3339
+from watchtower.core.prometheus import shown_annotations, shown_labels
 from watchtower.core.settings import Channel
 from watchtower.notify import recorder
 from watchtower.notify.alertmanager import alertmanager_body
@@ -84,7 +85,7 @@ def _incident(message: Message) -> Json | None:
         "reason": message.reason,
         "since": rfc3339(message.since_wall),
         "at": rfc3339(message.at_wall),
-        **({"labels": alert.labels, "annotations": alert.annotations} if alert else {}),
+        **({"labels": shown_labels(alert), "annotations": shown_annotations(alert)} if alert else {}),
     }
 
 

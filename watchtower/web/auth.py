@@ -280,15 +280,15 @@ class Access:
                 return _holder_of(token)
             unknown = "unknown token; check http.tokens in the configuration"
             raise Denied(401, unknown if self.has_ledger else NO_LEDGER, is_undecided=not self.has_ledger)
-        password = self._basic_token(request)
-        tokens = (
-            self._token_of_cookie(request.cookies.get(COOKIE, "")),
-            self._token_of(password) if password else None,
-        )
+        basic = self._token_of(password) if (password := self._basic_token(request)) else None
+        tokens = (self._token_of_cookie(request.cookies.get(COOKIE, "")), basic)
         callers = filter(None, (self.proxy_user(request), *(_holder_of(one) for one in tokens if one)))
         caller = max(callers, key=lambda one: one.scope, default=None)
         if caller is None or self.is_same_origin(request):
             return caller
+        # karma's proxy adds the password, and passes on its own Origin with the browser's verdict on it.
+        if basic and request.headers.get("Sec-Fetch-Site") == "same-origin":
+            return _holder_of(basic)
         if request.method in _READS:
             return None
         raise Denied(403, FOREIGN_PAGE)

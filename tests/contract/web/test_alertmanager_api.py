@@ -85,7 +85,9 @@ def test_listings() -> None:
     ]
     assert groups == [("null", {}, 1), ("team/db", {"team": "a"}, 2), ("team/db", {"team": "b"}, 1)]
     assert _get(made, "receivers") == [{"name": "team/db", "labels": {"name": "team/db"}}]
-    assert _get(made, "status")["config"] == {"original": ""}
+    assert _get(made, "status")["config"] == {
+        "original": "route: {receiver: not-shown}\nreceivers: [{name: not-shown}]\n"
+    }
 
 
 @pytest.mark.parametrize(
@@ -188,3 +190,11 @@ def test_a_token_as_the_password(call: str, password: str, origin: str, status: 
     headers = {"Authorization": "Basic " + base64.b64encode(f"any:{password}".encode()).decode()}
     headers |= {"Origin": origin} if origin else {}
     assert _call(_world(), *call.split(), headers=headers, json=[])[0] == status
+
+
+@pytest.mark.parametrize(("site", "status"), [("same-origin", 200), ("same-site", 403), ("cross-site", 403)])
+def test_the_proxy_of_karma(site: str, status: int) -> None:
+    """It rewrites Host and adds the password. The other headers are the browser's."""
+    headers = {"Origin": "https://karma.example", "Sec-Fetch-Site": site}
+    headers["Authorization"] = "Basic " + base64.b64encode(f"karma:{WRITE}".encode()).decode()
+    assert _call(_world(), "POST", "v2/alerts", headers=headers, json=[])[0] == status

@@ -10,6 +10,7 @@ from watchtower.core.commands import PutAlerts
 from watchtower.core.ledger import alerts as ledger
 from watchtower.core.model import State
 from watchtower.core.passwords import masked
+from watchtower.core.prometheus import shown_labels
 from watchtower.core.received_alerts import ALERT_BYTES_MAX, Reception
 
 EMPTY = State(gate=AS_SENT_SINCE)
@@ -32,6 +33,11 @@ def _put(state: State, keys: list[bytes], *alerts: Alert) -> State:
         "redis://:{}@db",
         "u:{}@tcp(db:3306)/",
         "http://a/?x=1&password={}&y",
+        'dsn="u:{}@tcp(db:3306)/"',
+        '{{"dsn":"u:{}@db:3306"}}',
+        "no login (u:{}@/shop)",
+        "http://a:80?to=b@c",
+        "http://[::1]:80?to=b@c",
         "docker://api:1.4@sha256:0a",
         "http://a/?code=EUR",
         "mailto:a@b.example",
@@ -83,3 +89,33 @@ def test_the_title_of_an_ipv6_instance() -> None:
     """The subject cannot have brackets."""
     (subject,) = _put(EMPTY, [b"k"], _alert("[2001:db8::1]:9100")).alerts
     assert alert_title(subject) == "unnamed on [2001:db8::1]:9100"
+
+
+def test_other_forms_of_secrets() -> None:
+    """A password that nobody escaped, and a key that is too long to be a word."""
+    assert masked("pg://u:p#s?s@db/x") == "pg://u:***@db/x"
+    assert masked("http://a/?key=0123456789abcdef&code=EUR") == "http://a/?key=***&code=EUR"
+
+
+def test_an_image_is_shown_and_keeps_its_released_subject() -> None:
+    """With another subject, an older peer would make a second incident of it."""
+    ((subject, alert),) = _put(EMPTY, [b"k"], _alert("docker://api:1.4@sha256:0a")).alerts.items()
+    assert shown_labels(alert) == {"instance": "docker://api:1.4@sha256:0a"}
+    assert subject.startswith("alert/unnamed/docker://_sha256:0a/")
+
+
+def test_the_receiving_peer_cleans_the_reason() -> None:
+    """Only once every peer knows the field."""
+    sent = _alert("a", summary="full\x1b.")
+    states = EMPTY, State(gate=AS_SENT_SINCE - 1)
+    assert [Reception(one, [b"k"]).stored(sent)[1].reason for one in states] == ["full", ""]
+
+
+@pytest.mark.parametrize(("gate", "last"), [(AS_SENT_SINCE - 1, 10), (AS_SENT_SINCE, 30)])
+def test_a_later_end_brings_the_last_texts(gate: int, last: int) -> None:
+    """But only soon after the first."""
+    state = _put(State(gate=gate), [b"k"], _alert("a"))
+    for wall in (10, 30, 50):
+        state = _put(state, [b"k"], replace(_alert("a", at=str(wall)), ends_wall=wall, received_wall=wall))
+    (one,) = state.alerts.values()
+    assert (one.is_resolved, one.ends_wall, one.annotations) == (True, last, {"at": str(last)})

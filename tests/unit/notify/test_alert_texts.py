@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 
 import pytest
+from support.core.alerter import Alerter
 
 from watchtower.core.alerts import Alert
 from watchtower.core.model import Incident, Level
 from watchtower.notify.message import Message, Tone
 from watchtower.notify.slack_blocks import BLOCKS_SIZE_MAX, SECTION_MAX, slack_payload
 from watchtower.notify.text_formats import markdown, plain
+from watchtower.notify.transport import apply_template
+from watchtower.notify.webhook import webhook_body
 from watchtower.notify.wording import with_alert
 
 
@@ -56,3 +60,42 @@ def test_slack_takes_several_sections(words: int) -> None:
     assert len(json.dumps(blocks, ensure_ascii=False)) <= BLOCKS_SIZE_MAX
     assert ("END" in texts[-1]) is (words == 700)
     assert "pod=a b" in texts[-1]
+
+
+FILE = """
+notify:
+  chat: {url: "json://chat.test", template: {body: "Ours: {{ standard }}"}}
+  hook: {url: "json://hook.test", format: alertmanager}
+routes: [{notify: [chat, hook], group_by: [team], group_wait: 5s, group_interval: 20s, repeat: 20s}]
+inhibitions: [{source: {alertname: Cause}, target: {alertname: Effect}}]
+"""
+
+
+@pytest.mark.parametrize("words", [700, 4_000])
+def test_a_template_is_cut_and_not_dropped(words: int, tmp_path: Path) -> None:
+    """Neither for the limit of the channel nor for that of templates."""
+    text = markdown(apply_template(_message(words), Alerter(tmp_path, FILE).settings.channels["chat"]), 2_000)
+    assert "Ours" in text
+    assert 1_700 < len(text) <= 2_000
+
+
+@pytest.mark.parametrize("names", ["A", "AB"])
+def test_our_webhook_hides_what_may_be_a_secret(names: str, tmp_path: Path) -> None:
+    """An image is none, also where its digest is cut."""
+    it = Alerter(tmp_path, FILE)
+    it.annotations = {"description": "as app:hunter2@db"}
+    it.post(*names, url="http://a/?key=hunter2", image="registry.example/api:1.4@sha256:" + "0a" * 32)
+    (message,) = it.until(10).messages("chat")
+    assert "hunter2" not in json.dumps(webhook_body(message))
+    assert "image=registry.example/api:1.4" in plain(message)
+
+
+def test_an_unmuted_alert_returns_with_the_end_of_its_source(tmp_path: Path) -> None:
+    """At the next interval, and with the time that the sender gave."""
+    it = Alerter(tmp_path, FILE)
+    it.post("Effect")
+    it.until(10).post("Cause")
+    it.until(35).post("Cause", lasts_s=5)
+    assert it.until(55).received() == ["5 Effect", "25 Cause", "45 Effect -Cause"]
+    ended = it.messages("hook")[-1].alert_group.alerts[-1]
+    assert ended.ends_wall - ended.starts_wall == 30

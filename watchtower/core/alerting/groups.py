@@ -205,8 +205,7 @@ def reminder_wall(
     # A message to a pager is about one page, and says nothing of the group's others.
     sent_wall = max(own_wall, 0.0 if channel.is_pager else flushed_wall(state, key, channel.name, now_wall))
     if channel.is_alertmanager and sent_wall > own_wall and incidents.was_muted(incident, sent_wall):
-        # The receiver last saw the group without it.
-        return next_tick_wall(
-            sent_wall, unless_ahead(incident.timeline[-1].at_wall, now_wall), route.group_interval_s
-        )
+        # The receiver last saw the group without it. The pass that unmutes it does not see that step yet.
+        unmuted_wall = now_wall if incident.muted else unless_ahead(incident.timeline[-1].at_wall, now_wall)
+        return next_tick_wall(sent_wall, unmuted_wall, route.group_interval_s)
     return sent_wall + repeat_s

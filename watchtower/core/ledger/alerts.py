@@ -20,7 +20,6 @@ from watchtower.core.alerts import (
 from watchtower.core.commands import Answer, PutAlerts, SweepAlerts
 from watchtower.core.ledger.peers import DONE, Applied, refuse
 from watchtower.core.model import Level, State
-from watchtower.core.prometheus import alert_summary
 
 ALERTS_MAX: Final = 5_000
 ALL_ALERTS_BYTES_MAX: Final = 6 * 2**20
@@ -81,7 +80,7 @@ def _with_latest_texts(state: State, subjects: Iterable[str]) -> State:
             keyed_hashes=latest.keyed_hashes,
         )
         if alert != incident.alert:
-            reason = incident.reason if incident.level is Level.UP else alert_summary(alert)
+            reason = incident.reason if incident.level is Level.UP else latest.reason or incident.reason
             changed[incident.number] = replace(incident, alert=alert, reason=reason)
     return replace(state, incidents=state.incidents | changed) if changed else state
 
@@ -93,7 +92,7 @@ def _put_at_limit(state: State, news: dict[str, Alert]) -> Applied:
     for name, alert in news.items():
         old = alerts.get(name)
         if old:  # with its old text, so that it does not grow
-            alerts[name] = replace(alert, annotations=old.annotations, url=old.url)
+            alerts[name] = replace(alert, annotations=old.annotations, url=old.url, reason=old.reason)
         elif len(alerts) < ALERTS_MAX and alert.size_bytes <= free_bytes:
             alerts[name], free_bytes = alert, free_bytes - alert.size_bytes
         else:

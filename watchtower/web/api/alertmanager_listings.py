@@ -50,6 +50,8 @@ API_VERSION: Final = "0.34.0"
 """The release of Alertmanager whose API this is. Clients choose their requests by it."""
 NO_RECEIVER: Final = "null"
 """Of the group of alerts that notify nobody. karma shows only what is in a group."""
+_NO_CONFIG: Final = "route: {receiver: not-shown}\nreceivers: [{name: not-shown}]\n"
+"""Grafana parses the configuration in the status, and fails on one without a route."""
 _RECEIVER_MATCHERS: Final = Param(
     "receiver_matchers", "Matchers for the label `name` of a receiver.", list[str], ['name="chat"']
 )
@@ -123,7 +125,7 @@ class AlertmanagerCluster(Struct, frozen=True):
 
 
 class AlertmanagerStatus(Struct, frozen=True, rename="camel"):
-    """`config.original` is always empty. `uptime` is when this peer started."""
+    """`config.original` is a constant. `uptime` is when this peer started."""
 
     cluster: AlertmanagerCluster
     version_info: dict[str, str]
@@ -197,7 +199,7 @@ class AlertmanagerListings(Resource):
                 f"{cluster.name}/{me}", "ready" if snap.cluster.has_quorum else "settling", peers
             ),
             version_info={"version": API_VERSION, "revision": f"watchtower {snap.version}", **unknown},
-            config={"original": ""},
+            config={"original": _NO_CONFIG},
             uptime=to_datetime(round(snap.now.wall - (snap.now.boot - snap.view.started_boot))),
         )
 

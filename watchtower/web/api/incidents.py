@@ -36,7 +36,7 @@ from watchtower.core.model import (
     Severity,
     State,
 )
-from watchtower.core.prometheus import alert_links, shown_labels, shown_text
+from watchtower.core.prometheus import alert_links, shown_annotations, shown_labels
 from watchtower.core.status import Snapshot
 from watchtower.core.values import parse_duration
 from watchtower.web.api.notifications import (
@@ -418,8 +418,7 @@ def incident_detail(snap: Snapshot, number: int) -> IncidentDetail | None:
 
 
 def _alert_doc(alert: Alert) -> AlertDoc:
-    annotations = {clean(name): shown_text(text) for name, text in alert.annotations.items()}
-    return AlertDoc(shown_labels(alert), annotations, alert_links(alert))
+    return AlertDoc(shown_labels(alert), shown_annotations(alert), alert_links(alert))
 
 
 def _note_doc(note: Note) -> NoteDoc:
