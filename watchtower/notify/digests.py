@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import islice
 from typing import Final
 
 from msgspec import Struct
@@ -37,8 +36,10 @@ from watchtower.notify.message import (
     clean,
     clean_lines,
 )
+from watchtower.notify.text_formats import cut
 from watchtower.notify.wording import NAME_MAX, NAMED_MAX, and_more, name_of, subject_line
 
+DESCRIPTIONS_MAX: Final = 32_000
 GROUPS_MAX: Final = 10
 LABELS_MAX: Final = 4
 """Labels in one line."""
@@ -181,12 +182,16 @@ def with_rest_of_group(message: Message, item: Notification, state: State, setti
 
 
 def descriptions(named: Iterable[tuple[str, Alert | None]]) -> str:
-    """Those of the first alerts, each once: the members of a group have no message of their own."""
-    texts: dict[str, str] = {}
-    for name, alert in islice(named, NAMED_MAX):
-        if alert and (text := alert.annotations.get("description")):
-            texts.setdefault(text, f"{name}: {text}")
-    return clean_lines("\n".join(texts.values()))
+    """Each once, with the summaries that a line cuts: the members of a group have no message of their own."""
+    texts, room = dict[str, str](), DESCRIPTIONS_MAX
+    for name, alert in named:
+        given = alert.annotations if alert else {}
+        summary = given.get("summary") or given.get("message", "")
+        for text in (summary * (len(summary) > wording.CAUSE_MAX), given.get("description")):
+            if text and text not in texts and room >= 0:
+                texts[text] = clean_lines(f"{name}: {text}")
+                room -= len(texts[text])
+    return cut("\n".join(texts.values()), DESCRIPTIONS_MAX)
 
 
 def _led_by(group: list[_Row], others: int, state: State, settings: Settings) -> Outline:
@@ -422,7 +427,7 @@ def _ended_group(end: _End, rows: list[_Row], again: set[str], *, with_cause: bo
 
 
 def _cause(row: _Row) -> str:
-    reason = alert_summary(row.alert) if row.alert else row.item.notice.reason
+    reason = alert_summary(row.alert) if row.alert and row.alert.annotations else row.item.notice.reason
     return wording.cause_or_reason(row.item.service, row.item.notice.evidence, reason)
 
 

@@ -7,6 +7,7 @@ from typing import Final
 
 from watchtower.core.formatting import plural, utc_and_local
 from watchtower.core.model import Incident, Level, NoticeKind
+from watchtower.core.prometheus import shown_labels
 from watchtower.core.settings import Settings
 from watchtower.core.status import Content, Outgoing
 from watchtower.notify import digests, wording
@@ -41,6 +42,8 @@ def about_alerts(outgoing: Outgoing, settings: Settings) -> Message:
         (WHY, why),
         ("Began" if is_end else "Since", utc_and_local(lead.since_wall, settings.alerting.timezone)),
         ("Expired", digests.EXPIRY * any(word == "EXPIRED" for word, _ in words.values())),
+    )
+    details = (
         ("Description", digests.descriptions(described)),
         ("Labels", digests.common_labels([one.alert.labels for one in incidents if one.alert])),
     )
@@ -52,8 +55,8 @@ def about_alerts(outgoing: Outgoing, settings: Settings) -> Message:
         tone=Tone.SUCCESS if is_end else Tone.FAILURE if lead.level is Level.DOWN else Tone.WARNING,
         subject=subject_line([" ".join(filter(None, parts)) + (alone and ", unconfirmed")], settings),
         summary=clean(f"{headline}. {alone}", LINE_MAX),
-        outline=Outline(headline=headline, text=alone, facts=facts, groups=groups),
-        facts=tuple(fact for fact in facts if fact[1]),
+        outline=Outline(headline=headline, text=alone, facts=facts, groups=groups, details=details),
+        facts=tuple(fact for fact in (*facts, *details) if fact[1]),
         groups=groups,
         members=tuple(
             Member(
@@ -63,7 +66,7 @@ def about_alerts(outgoing: Outgoing, settings: Settings) -> Message:
                 level=(Level.UP if is_end else one.level).value,
                 severity=one.severity.value,
                 state=words[one.service][0],
-                labels=one.alert.labels if one.alert else {},
+                labels=shown_labels(one.alert) if one.alert else {},
             )
             for one in incidents[:MEMBERS_MAX]
         ),

@@ -99,3 +99,16 @@ def test_an_unmuted_alert_returns_with_the_end_of_its_source(tmp_path: Path) -> 
     assert it.until(55).received() == ["5 Effect", "25 Cause", "45 Effect -Cause"]
     ended = it.messages("hook")[-1].alert_group.alerts[-1]
     assert ended.ends_wall - ended.starts_wall == 30
+
+
+@pytest.mark.parametrize(
+    ("name", "words", "whole"), [("description", 1, 12), ("summary", 20, 12), ("description", 2_000, 3)]
+)
+def test_a_group_has_the_text_of_each_alert(name: str, words: int, whole: int, tmp_path: Path) -> None:
+    """Up to a limit for all together."""
+    it = Alerter(tmp_path, FILE)
+    for number in range(12):
+        it.annotations = {name: f"{number} {'word ' * words}END"}
+        it.post(f"A{number}")
+    (message,) = it.until(10).messages("chat")
+    assert dict(message.facts)["Description"].count("END") == whole

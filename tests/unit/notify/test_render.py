@@ -240,7 +240,7 @@ def test_the_reference_lists_every_kind_and_every_field_of_a_webhook() -> None:
     text = (Path(__file__).parents[3] / "docs" / "reference" / "messages.md").read_text(encoding="utf-8")
     for kind in NoticeKind:
         assert f"| `{kind.value}` | `[" in text
-    rows = text.partition("| field | meaning |")[2].splitlines()[2:]
+    rows = text.partition("| field | meaning |")[2].partition("\n\n")[0].splitlines()[2:]
     listed = [name for row in rows for name in re.findall(r"`(\w+)`", row.split("|")[1])]
     body = webhook_body(render(made.notification(), made.state(), made.settings()))
     assert sorted(listed) == sorted(body)
