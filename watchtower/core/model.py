@@ -933,4 +933,6 @@ class State(Struct, frozen=True, kw_only=True):
     def alert_of(self, incident: Incident) -> Alert | None:
         """The latest copy of its alert, but none of a later incident."""
         is_latest = incident.alert and self.service(incident.service).incident == incident.number
-        return ((self.alerts or {}).get(incident.service) if is_latest else None) or incident.alert or None
+        copy = (self.alerts or {}).get(incident.service) if is_latest else None
+        fires_again = copy and not copy.is_resolved and 0 < incident.closed_wall < copy.received_wall
+        return (None if fires_again else copy) or incident.alert or None

@@ -112,3 +112,13 @@ def test_a_group_has_the_text_of_each_alert(name: str, words: int, whole: int, t
         it.post(f"A{number}")
     (message,) = it.until(10).messages("chat")
     assert dict(message.facts)["Description"].count("END") == whole
+
+
+def test_an_end_has_no_text_of_the_next_incident(tmp_path: Path) -> None:
+    """Not even before that is opened."""
+    it = Alerter(tmp_path, FILE)
+    it.post("A")
+    it.until(10).post("A", lasts_s=0)
+    it.annotations = {"summary": "again"}
+    it.until(15).post("A")
+    assert it.book.state.alert_of(it.incident("A")).annotations == {}
