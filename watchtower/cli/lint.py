@@ -23,7 +23,7 @@ from watchtower.config.values import weakness
 from watchtower.core import matching
 from watchtower.core.alerting import muting, routing
 from watchtower.core.alerting.context import severity
-from watchtower.core.channels import read_by_people
+from watchtower.core.channels import has_other_use, read_by_people
 from watchtower.core.formatting import listed
 from watchtower.core.ledger.peers import HEARTBEATS_MAX_AT_FIRST
 from watchtower.core.model import Level, Matcher, Severity, State
@@ -78,6 +78,8 @@ def warnings(settings: Settings) -> list[str]:
         *_channel_options(settings),
         *_ended_maintenance(settings),
         *_unused_matchers(settings),
+        *_wide_inhibitions(settings),
+        *_misused_switches(settings),
         *_failover_loops(settings),
         *_http_access(settings),
         *_weak_tokens(settings),
@@ -211,6 +213,8 @@ def _unused_matchers(settings: Settings) -> Iterator[str]:
     rules: tuple[tuple[str, tuple[Matcher, ...]], ...] = (
         *((f"routes[{index}]", route.match) for index, route in enumerate(settings.routes)),
         *((f"maintenance[{index}]", window.match) for index, window in enumerate(settings.maintenance)),
+        *((f"inhibitions[{index}].source", one.source) for index, one in enumerate(settings.inhibitions)),
+        *((f"inhibitions[{index}].target", one.target) for index, one in enumerate(settings.inhibitions)),
     )
     of_alerts = (
         {*USUAL_LABELS, *settings.prometheus.labels, "severity", "level"} if settings.prometheus else ()
@@ -221,6 +225,34 @@ def _unused_matchers(settings: Settings) -> Iterator[str]:
             continue
         if matchers and not any(matching.fits(matchers, facts) for facts in possible):
             yield f"{where} ({matching.shown(matchers)}) matches no service of this file."
+
+
+def _wide_inhibitions(settings: Settings) -> Iterator[str]:
+    """Rules whose `equal` does not keep services apart, because they have none of its labels."""
+    possible = _possible_facts(settings) if settings.inhibitions else []
+    services = [facts for facts in possible if settings.is_monitored(facts["service"])]
+    for index, rule in enumerate(settings.inhibitions):
+        if not (rule.probes and rule.equal):
+            continue
+        bare = [one for one in services if not any(matching.value_of(label, one) for label in rule.equal)]
+        sources = {one["service"] for one in bare if matching.fits(rule.source, one)}
+        targets = sorted({one["service"] for one in bare if matching.fits(rule.target, one)})
+        if targets and sources and len(sources.union(targets)) > 1:
+            yield (
+                f"inhibitions[{index}] can mute {listed(targets, _NAMES_SHOWN_MAX)} for another service: "
+                f"a label that both lack ({', '.join(rule.equal)}) is equal. Add labels, or `probes: false`."
+            )
+
+
+def _misused_switches(settings: Settings) -> Iterator[str]:
+    for name in filter(settings.is_switch, settings.alert_channels):
+        if has_other_use(name, settings) or any(
+            name in one.notify and not one.match for one in settings.routes
+        ):
+            yield (
+                f"notify.{name} is a dead man's switch and also gets other alerts, which feed it and which "
+                "nobody reads there: name it only in the route of the alert that always fires."
+            )
 
 
 def _possible_facts(settings: Settings) -> list[matching.Facts]:

@@ -30,7 +30,7 @@ def with_switches(settings: Settings) -> Settings:
         routes = [route for route in settings.routes if name in route.notify]
         seems_so = channel.schema in _WEBHOOKS and routes and all(map(_is_always_firing, routes))
         if channel.dead_mans_switch or (
-            channel.dead_mans_switch is None and seems_so and not _has_other_use(name, settings)
+            channel.dead_mans_switch is None and seems_so and not has_other_use(name, settings)
         ):
             channels[name] = replace(channel, dead_mans_switch=True, resolved=False)
     return replace(settings, channels=channels)
@@ -52,11 +52,16 @@ def read_by_people(settings: Settings) -> tuple[str, ...]:
         routes = [route for route in settings.routes if name in route.notify]
         is_switch = all(map(_is_always_firing, routes))
         may_be_switch = channel.schema in _WEBHOOKS and all(map(_may_ping, routes))
-        if not routes or not (is_switch or may_be_switch) or _has_other_use(name, settings):
+        if not routes or not (is_switch or may_be_switch) or has_other_use(name, settings):
             certain.append(name)
         elif not is_switch:
             possible.append(name)
     return (*certain, *possible)
+
+
+def first_channel(settings: Settings) -> tuple[str, ...]:
+    """The one that gets what no rule directs, if there is any. A switch would show that to nobody."""
+    return next(((name,) for name in settings.alert_channels if not settings.is_switch(name)), ())
 
 
 def _address(url: Secret) -> str:
@@ -80,9 +85,9 @@ def _may_ping(route: Route) -> bool:
     return is_selected or 0 < (route.repeat_s or 0) <= _PING_REPEAT_MAX_S
 
 
-def _has_other_use(name: str, settings: Settings) -> bool:
+def has_other_use(name: str, settings: Settings) -> bool:
     """True if anything but a route sends alerts to the channel."""
-    default = tuple(settings.alert_channels)[:1] if settings.default_alert is None else settings.default_alert
+    default = first_channel(settings) if settings.default_alert is None else settings.default_alert
     if any(not route.match and not route.active for route in settings.routes):
         default = ()
     return (

@@ -119,6 +119,10 @@ def _of_incident(
         return
     if not is_supported(context, incident):
         return
+    for item in items:
+        is_held = item.is_held and outbox.is_waiting(item)
+        if is_held and item.channel not in routing.in_charge(context, incident, item):
+            yield context.drop(item, "somebody else came on call while it waited for its group")
     missing = tuple(_missing(context, incident, items))
     for channel, kind in missing:
         # The channel's latest notification makes the id unique, however many were pruned.

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from watchtower.core import matching, oncall, schedules, selfcheck
 from watchtower.core.alerting.context import Context, per_pass, severity_now
 from watchtower.core.alerts import Alert
+from watchtower.core.channels import first_channel
 from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.formatting import clean
 from watchtower.core.hours import Hours
@@ -359,7 +360,7 @@ def _default(settings: Settings) -> _Match:
     if settings.default_alert is not None:
         reason = "no route matches, so `defaults.alert`" if settings.routes else "`defaults.alert`"
         return _named(reason, settings.default_alert, repeat_s)
-    first = tuple(settings.alert_channels)[:1]
+    first = first_channel(settings)
     reason = "no route matches, so the first channel" if settings.routes else "the first channel"
     return _Match(reason=reason if first else "no channel is configured", notify=first, repeat_s=repeat_s)
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from watchtower.core import oncall
 from watchtower.core.alerting import routing
+from watchtower.core.alerting.context import Context
 from watchtower.core.channels import read_by_people
 from watchtower.core.chaos.builtin import (
     BREAK_CHANNEL,
@@ -298,6 +299,10 @@ class _Seen:
         problem = ""
         if len(incidents) != 1:
             problem = f"{len(incidents)} incidents"
+        elif not items and kind is NoticeKind.RESOLVED and self._is_end_declined(incidents[0]):
+            return RunCheck(
+                expected=expected, held=True, observed="ended, and no message about that is wanted"
+            )
         elif not items:
             problem = "no notification: it is still open, muted, or no route selects a channel"
         elif lost:
@@ -306,6 +311,13 @@ class _Seen:
             problem = "sent more than once"
         observed = problem or f"once to {', '.join(channels)}"
         return RunCheck(expected=expected, held=not problem, observed=observed)
+
+    def _is_end_declined(self, incident: Incident) -> bool:
+        snap = self._snap
+        context = Context(snap.state, snap.settings, snap.view, snap.now)
+        alerts = (one for one in snap.state.notifications.values() if one.incident == incident.number)
+        is_wanted = any(routing.wants_end(context, incident, one.channel, one.notice) for one in alerts)
+        return not incident.is_open and not (is_wanted and snap.settings.alerting.resolved)
 
     def _within(self, items: list[Notification], limit_s: float, expected: str) -> RunCheck:
         """By the fastest channel, because the delays of providers are not guaranteed."""

@@ -116,14 +116,14 @@ class Judge:
 
     @property
     def has_recovered(self) -> bool:
-        """Whether the services are up again, and that has been notified."""
+        """Whether the services are up again, and that has been notified or waits for its group."""
         now = self._latest
         return (
             self.is_all_up
             and not any(
                 one.is_open and not one.is_flapping and one.service in self._steady for one in now.incidents
             )
-            and all(one.stage.finished for one in now.notifications if self._is_of_run(one))
+            and all(one.stage.finished or one.is_held for one in now.notifications if self._is_of_run(one))
         )
 
     def result(self) -> Judgement:

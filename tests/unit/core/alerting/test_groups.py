@@ -7,9 +7,13 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 from support.core.alerter import Alerter
+from support.core.builders import WALL
 
+from watchtower.cli.lint import warnings
 from watchtower.cli.main import main
 from watchtower.core.alerting import delivery
+from watchtower.core.commands import AddSwap
+from watchtower.core.rotations import Swap
 from watchtower.notify.text_formats import plain
 
 FILE = """
@@ -184,3 +188,45 @@ def test_route_test_shows_the_times(tmp_path: Path) -> None:
     )
     assert "10s hook every 2m" in " ".join(said.split()), said
     assert "hook: grouped by [team]; changes to the group are sent every 1m." in said
+
+
+def test_a_handover_during_the_wait(tmp_path: Path) -> None:
+    """Who has gone off duty is not woken."""
+    rotation = "rotations: {duty: {people: [pager, hook], every: monday 09:00}}"
+    it = Alerter(tmp_path, FILE % "notify: duty" + rotation)
+    swap = Swap(id="1", rotation="duty", person="hook", starts_wall=WALL + 30, ends_wall=WALL + 999)
+    it.book.must("a", AddSwap(swap=swap, at_wall=WALL))
+    it.post("A")
+    it.until(20).post("B")
+    assert it.until(100).received() == ["40 B"]
+    assert len(it.messages("pager")) == 1
+
+
+def test_a_switch_is_not_the_default_channel(tmp_path: Path) -> None:
+    """Not even as the first in the file."""
+    it = Alerter(
+        tmp_path, 'notify: {ping: {url: "json://p.test", dead_mans_switch: true}, chat: "json://c.test"}'
+    )
+    it.post("A")
+    assert [channel for _, channel, _ in it.until(5).got] == ["chat"]
+
+
+@pytest.mark.parametrize(
+    ("more", "expected"),
+    [
+        ("defaults: {alert: ping}", "also gets other alerts"),
+        ("routes: [{notify: [chat, ping]}]", "also gets other alerts"),
+        ("routes: [{match: {alertname: Watchdog}, notify: ping}]", ""),
+        ("inhibitions: [{source: {service: db}, target: {service: web}, equal: [team]}]", "can mute web"),
+        ("inhibitions: [{source: {service: db}, target: {service: web}}]", ""),
+    ],
+)
+def test_check_warns(tmp_path: Path, more: str, expected: str) -> None:
+    """Of a switch that swallows alerts, and of a rule that mutes more than it seems to."""
+    text = """
+notify: {chat: "json://c.test", ping: {url: "json://p.test", dead_mans_switch: true}}
+services: {web: "http://web.test", db: "tcp://db.test:1"}
+"""
+    found = warnings(Alerter(tmp_path, text + more).settings)
+    mine = [one for one in found if one.startswith(("notify.ping", "inhibitions"))]
+    assert [expected in one for one in mine] == [True] * bool(expected)

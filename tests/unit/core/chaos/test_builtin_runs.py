@@ -195,3 +195,13 @@ def test_only_the_thawed_peer_may_be_degraded_without_an_alert(
     book.state = replace(book.state, runs=(run,))
     commands, _ = book.decided(settings(*peer_services()), boot)
     assert any(isinstance(one, Open) and one.service == f"peer/{peer}" for one in commands) is is_opened
+
+
+@pytest.mark.parametrize(("resolved", "outcome"), [(True, "failed"), (False, "held")])
+def test_an_end_that_is_declined_is_not_missed(outcome: str, *, resolved: bool) -> None:
+    """Most channels that are imported from Alertmanager decline ends."""
+    snap = after()
+    alerts = {key: one for key, one in snap.state.notifications.items() if one.kind.is_alert}
+    channels = {name: replace(one, resolved=resolved) for name, one in snap.settings.channels.items()}
+    state, changed = replace(snap.state, notifications=alerts), replace(snap.settings, channels=channels)
+    assert progress(RUN, replace(snap, state=state, settings=changed)).outcome == outcome

@@ -166,3 +166,12 @@ def test_a_real_alert_that_cannot_be_sent_aborts(tmp_path: Path, service: str, *
     now = seen(notifications=(replace(_ALERT, service=service, stage=Stage.PENDING, failures=1),))
     assert bool(abort_reason(settings.chaos["trial"], settings, seen(), now)) is aborts
     assert not abort_reason(settings.chaos["trial"], settings, now, now)
+
+
+@pytest.mark.parametrize("is_held", [True, False])
+def test_the_interval_of_a_group_is_not_waited_for(tmp_path: Path, *, is_held: bool) -> None:
+    """It may be hours. Any other recovery is waited for."""
+    judge = _judged(tmp_path, "shop is up", seen("redis=down"))
+    end = replace(_ALERT, kind=NoticeKind.RESOLVED, stage=Stage.PENDING, is_held=is_held)
+    judge.see_restored(101, seen(notifications=(end,)))
+    assert judge.has_recovered is is_held
