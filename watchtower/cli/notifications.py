@@ -108,7 +108,8 @@ def _response(item: dict[str, Any]) -> str:
     is_said = last["outcome"] == item["stage"] or last["detail"].startswith((REFUSED, DEFERRED))
     outcome = "" if is_said else str(last["outcome"]).replace("_", " ")
     attempt = f"{outcome} {last['detail']}".strip()
-    return "; ".join(part for part in (attempt, reason) if part)
+    until = f"next attempt at {time_text(item['waits_until'])}" if item.get("waits_until") else ""
+    return "; ".join(part for part in (attempt, reason, until) if part)
 
 
 def _print_notification(item: dict[str, Any]) -> None:

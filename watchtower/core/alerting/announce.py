@@ -26,6 +26,7 @@ from watchtower.core.alerting.routing import Audience, Recipient
 from watchtower.core.chaos.builtin import wanted_fault
 from watchtower.core.commands import Command, Draft, Enqueue, Mute
 from watchtower.core.ledger import incidents, outbox, pages
+from watchtower.core.ledger.groups import row_of
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import (
     CLOCKS_DIFFER_S,
@@ -372,10 +373,12 @@ def due_steps(incident: Incident, audience: Audience, elapsed_s: float) -> list[
 
 def next_step(context: Context, incident: Incident) -> tuple[float, list[Recipient]] | None:
     """The wall time of the next escalation step if only time passes, and who is on duty for it then."""
-    first = first_alert(context, incident, notifications_of(context, incident))
-    if first is None or incident.muted or not is_supported(context, incident):
+    now, items = context.now, notifications_of(context, incident)
+    first = first_alert(context, incident, items)
+    held = [groups.due_wall(context, row_of(one)) for one in items if one.is_held and outbox.is_waiting(one)]
+    if not (first or held) or incident.muted or not is_supported(context, incident):
         return None
-    now, elapsed_s = context.now, elapsed_since_s(context, first)
+    elapsed_s = elapsed_since_s(context, first) if first else now.wall - min(held)
     calls = () if _is_only_seen_up(context, incident) else routing.of(context, incident).calls
     for after_s in sorted({call.after_s for call in calls if call.after_s > max(elapsed_s, 0)}):
         then = Instant(wall=now.wall + after_s - elapsed_s, boot=now.boot + after_s - elapsed_s)

@@ -11,8 +11,10 @@ from support.core.builders import WALL
 
 from watchtower.cli.lint import warnings
 from watchtower.cli.main import main
-from watchtower.core.alerting import delivery
+from watchtower.core.alerting import announce, delivery
+from watchtower.core.alerting.context import Context
 from watchtower.core.commands import AddSwap
+from watchtower.core.model import Instant
 from watchtower.core.rotations import Swap
 from watchtower.notify.text_formats import plain
 
@@ -230,3 +232,12 @@ services: {web: "http://web.test", db: "tcp://db.test:1"}
     found = warnings(Alerter(tmp_path, text + more).settings)
     mine = [one for one in found if one.startswith(("notify.ping", "inhibitions"))]
     assert [expected in one for one in mine] == [True] * bool(expected)
+
+
+def test_the_next_step_is_known_during_the_wait(tmp_path: Path) -> None:
+    """The incident's page shows it."""
+    it = Alerter(tmp_path, FILE % "notify: ladder")
+    it.post("A")
+    context = Context(it.until(5).book.state, it.settings, it.view, Instant(wall=WALL + 5, boot=5))
+    at_wall, (call,) = announce.next_step(context, it.incident("A"))
+    assert (at_wall - WALL, call.channel) == (pytest.approx(50, abs=1), "hook")
