@@ -29,6 +29,7 @@ from watchtower.core.alerting import (
     assignment,
     context,
     delivery,
+    groups,
     incidents,
     muting,
     queue,
@@ -918,6 +919,27 @@ def _(patch):
 def _(patch):
     """Dependents page after the limit although their cause is acknowledged."""
     patch(muting, "_by_acknowledgement", lambda *_: None)
+
+
+# ---- groups and inhibition
+
+
+@fault("groups-do-not-wait", PlanFile("groups-and-inhibitions"))
+def _(patch):
+    """What is held for a group is due at once."""
+    patch(groups, "due_wall", lambda *_: 0.0)
+
+
+@fault("inhibits-nothing", PlanFile("groups-and-inhibitions"))
+def _(patch):
+    """A target is sent while its source fires."""
+    patch(muting, "inhibited", lambda *_: None)
+
+
+@fault("first-end-resolves-the-group", PlanFile("groups-and-inhibitions"))
+def _(patch):
+    """Alertmanager's JSON has only the alerts that have changed."""
+    patch(groups, "still_firing", lambda *_: [])
 
 
 # ---- pages, and what digests say

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from msgspec import Struct
 from simulation import configuration
+from simulation.grouping import SOURCE_OF
 from simulation.history import History
-from simulation.plans import PODS, names
+from simulation.plans import NODES, PODS, names
 from simulation.prometheus import SEND_EVERY_S
 
 from watchtower.config.estimate import detection_s
+from watchtower.core.routes import Route
 from watchtower.core.settings import Settings
 from watchtower.core.targets import HeartbeatTarget
 
@@ -18,6 +20,8 @@ class Promise(Struct, frozen=True, kw_only=True):
 
     `channels`: one channel with its fallback, or the people of a rotation. `is_step`: a later step of an
     escalation. `cause`: the service that it needs. `is_probed`: also one peer alone can judge it.
+    Its group holds a change for up to `held_s`, and drops what ends within `wait_s`. It is inhibited while
+    `source` fails, and for `released_s` more.
     """
 
     service: str
@@ -26,6 +30,10 @@ class Promise(Struct, frozen=True, kw_only=True):
     is_step: bool = False
     cause: str = ""
     is_probed: bool = False
+    wait_s: float = 0.0
+    held_s: float = 0.0
+    source: str = ""
+    released_s: float = 0.0
 
 
 def settings_of(history: History) -> Settings:
@@ -56,13 +64,29 @@ def promises(history: History) -> list[Promise]:
                     is_probed=not is_job,
                 )
             )
-    found_s = SEND_EVERY_S + history.slower_s
-    for name in (name for route in settings.routes for name in route.notify):
-        found += [
-            Promise(service=pod, channels=_channels(name, settings), found_s=found_s, is_probed=True)
-            for pod in PODS
-        ]
+    for route in settings.routes:
+        for name in (name for name in (*PODS, *NODES) if _is_routed(name, route)):
+            service = settings.services.get(name)
+            found += [
+                Promise(
+                    service=name,
+                    channels=_channels(channel, settings),
+                    found_s=(detection_s(service, service.voters) if service else SEND_EVERY_S)
+                    + history.slower_s,
+                    is_probed=True,
+                    wait_s=route.group_wait_s,
+                    held_s=max(route.group_wait_s, route.group_interval_s),
+                    source=SOURCE_OF.get(name, "") if settings.inhibitions else "",
+                    released_s=service.interval_s + settings.alerting.hold_s if service else 0.0,
+                )
+                for channel in route.notify
+            ]
     return found
+
+
+def _is_routed(name: str, route: Route) -> bool:
+    (matcher,) = route.match
+    return (matcher.label == "pod") == (name in PODS) and not {name, "*"}.isdisjoint(matcher.patterns)
 
 
 def _steps(alert: tuple[str, ...], settings: Settings) -> list[tuple[float, str]]:

@@ -28,6 +28,7 @@ from watchtower.core.model import NoticeKind, Outcome, State
 from watchtower.core.secret import Secret
 from watchtower.core.settings import CLUSTER_SUBJECT, Channel
 from watchtower.notify import channels, pagers
+from watchtower.notify.alertmanager import alertmanager_body
 from watchtower.notify.mail_body import mail_parts
 from watchtower.notify.message import Message, Tone
 from watchtower.notify.recorder import Ending, Exchange, Fenced, Found, Recorder, Trace
@@ -282,6 +283,7 @@ class SimTransport:
             subject=message.subject,
             text=mail_parts(message).text if channel.schema == "mailto" else plain(message),
             everything=tuple(one.service for one in message.members),
+            body=alertmanager_body(message, channel) if channel.is_alertmanager else {},
         )
         tried.add(message.delivery_id)
         if self._channels[channel.name].way != "merging":

@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from msgspec.structs import replace
+from simulation import grouping
 from simulation.plans import NODES, Shape, names
 from support.core.builders import NEVER_FLAPS
 
@@ -46,12 +47,12 @@ PING_EVERY_S: Final = 4.0
 BEATS: Final = HeartbeatTarget(period_s=PING_EVERY_S * 2, grace_s=4.0)
 CHANNEL_KINDS: Final = {
     "chat": "plain", "hook": "searchable", "mail": "plain", "pager": "merging", "standby": "merging",
-    "boss": "plain",
+    "boss": "plain", **dict.fromkeys(grouping.CHANNELS, "plain"),
 }  # fmt: skip
-"""The channels, and what can be asked of each. The last two exist only with `features all`."""
+"""The channels, and what can be asked of each. Those after `pager` exist only with `features`."""
 SCHEMAS: Final = {
     "chat": "slack", "hook": "slack", "mail": "mailto", "pager": "goalert", "standby": "goalert",
-    "boss": "mailto",
+    "boss": "mailto", **dict.fromkeys(grouping.CHANNELS, "json"),
 }  # fmt: skip
 """Both Slack channels are bots; `chat` lacks the scope to read."""
 FIRST_CHANNEL: Final = "chat"
@@ -100,12 +101,14 @@ def shared(version: str) -> str:
 
 def channels(shape: Shape) -> tuple[str, ...]:
     """The channels of the file."""
-    return tuple(CHANNEL_KINDS)[: None if shape.features else -2]
+    return tuple(CHANNEL_KINDS)[: {"": 4, "all": 6, "groups": None}[shape.features]]
 
 
 def settings(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Settings:
     """What `me` reads from its file."""
     plain = _plain(me, peers, version, shape)
+    if shape.has_groups:
+        return grouping.with_groups(_with_all_features(plain))
     return _with_all_features(plain) if shape.features else plain
 
 

@@ -58,7 +58,8 @@ class Shape(Struct, frozen=True, kw_only=True):
     `partial`: so long a minority must see a service fail until that is notified. `older`: this peer runs the
     release before, until the fault `upgrade` strikes it. `repeat`: so often users are reminded; 0: as ever.
     `heartbeat`: this service is one in the file that the fault `config` rolls out, and is probed before.
-    `features`: with `all` the file has dependencies, pagers, an escalation, a rotation and Prometheus too.
+    `features`: with `all` the file has dependencies, pagers, an escalation, a rotation and Prometheus too;
+    with `groups` also what grouping.py adds.
     """
 
     witness: str = ""
@@ -70,6 +71,11 @@ class Shape(Struct, frozen=True, kw_only=True):
     repeat: int = 0
     heartbeat: str = ""
     features: str = ""
+
+    @property
+    def has_groups(self) -> bool:
+        """True with `features groups`."""
+        return self.features == "groups"
 
 
 class Plan(Struct, frozen=True, kw_only=True):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from simulation.grouping import GROUP_OF, WATCHDOG
 from simulation.plans import PODS
 from simulation.process import Process
 
@@ -26,6 +27,8 @@ class Prometheus:
         self._spans: dict[str, tuple[float, float]] = {}
         """By pod, in true time: since when it fires, and until when (0 while it does)."""
         self.is_dead = False
+        self.always_firing = (WATCHDOG,) * world.plan.shape.has_groups
+        self._spans |= dict.fromkeys(self.always_firing, (0.0, 0.0))
 
     def send(self) -> None:
         """Evaluate the rule and send, now and from now on."""
@@ -50,6 +53,8 @@ class Prometheus:
         sent = {}
         for pod, (since, until) in self._spans.items():
             labels = {"alertname": "PodRestarts", "instance": "exporter", "namespace": "shop", "pod": pod}
+            if self._world.plan.shape.has_groups:
+                labels["namespace"] = GROUP_OF.get(pod, "monitoring")
             alert = Alert(
                 labels=labels,
                 annotations={

@@ -16,6 +16,8 @@ OWN: Final = "watchtower"
 _OWN: Final = re.compile(r"peer |channel |the cluster|experiment |restore of |Monitoring has", re.IGNORECASE)
 _TAGGED: Final = re.compile(r"\[([A-Z ]+)\] (.*)")
 _POD: Final = re.compile(r"pod=(\w+)")
+_REST: Final = re.compile(r"^Still firing in this group.*(?:\n- .*)*", re.MULTILINE)
+"""An aside, which must not pass for the alert of any that it lists."""
 _MORE: Final = re.compile(r"and \d+ more(?:: (.*))?$")
 
 
@@ -44,6 +46,7 @@ class Delivery(Struct, frozen=True, kw_only=True):
     `posted_at`: when the sender began; `entries`: how much of the log it knew then.
     `is_first`: nothing was tried before under this `id`. `is_confirmed`: it was sent with a majority.
     `everything`: the services that a message means which says that nothing answers.
+    `body`: Alertmanager's JSON, which its receiver reads in place of subject and text.
     """
 
     at: float
@@ -59,10 +62,13 @@ class Delivery(Struct, frozen=True, kw_only=True):
     key: str = ""
     closes: bool = False
     everything: tuple[str, ...] = ()
+    body: dict = {}
 
 
 def read(delivery: Delivery) -> dict[str, Word]:
     """What the message says, by service. Of two words about one service, DOWN counts."""
+    if delivery.body:
+        return _of_alerts(delivery.body["alerts"])
     tagged = _TAGGED.match(delivery.subject)
     if tagged is None:
         return {OWN: Word.DOWN}  # monitoring is blind
@@ -71,15 +77,25 @@ def read(delivery: Delivery) -> dict[str, Word]:
         return {}
     if headline.startswith("Nothing answers"):
         return dict.fromkeys(delivery.everything, Word.DOWN)
-    words: dict[str, Word] = {}
+    words, text = dict[str, Word](), _REST.sub("", delivery.text)
     if tag not in ("DIGEST", "MISSED"):
-        words[_name(headline, delivery.text)] = _ENDS.get(tag, Word.DOWN)
+        words[_name(headline, text)] = _ENDS.get(tag, Word.DOWN)
     elif re.match(r"\d+ alerts?\b", headline):
-        first = delivery.text.partition("\n")[0]  # a digest opens with its first alert
+        first = text.partition("\n")[0]  # a digest opens with its first alert
         words[_name(first, first)] = Word.DOWN
-    for paragraph in delivery.text.split("\n\n"):
+    for paragraph in text.split("\n\n"):
         for name, word in _listed(paragraph, Word.PAST if tag == "MISSED" else Word.DOWN):
             words[name] = Word.DOWN if words.get(name) is Word.DOWN else word
+    return words
+
+
+def _of_alerts(alerts: list[dict]) -> dict[str, Word]:
+    words = {}
+    for alert in sorted(alerts, key=lambda one: one["status"] == "firing"):
+        labels, end = alert["labels"], Word.DROPPED if alert.get("expired") else Word.UP
+        name = labels["service"] if labels["alertname"] == "ServiceFailing" else labels.get("pod", OWN)
+        if labels["alertname"] != "WatchtowerNotice":
+            words[name] = Word.DOWN if alert["status"] == "firing" else end
     return words
 
 

@@ -55,6 +55,7 @@ class Item(Struct, frozen=True, kw_only=True):
     channel: str
     incident: int
     instead_of: str
+    group: str = ""
 
 
 class Claimed(Struct, frozen=True, kw_only=True):
@@ -238,6 +239,7 @@ class Replay:
                     channel=item.channel,
                     incident=item.incident,
                     instead_of=item.notice.instead_of,
+                    group=item.notice.group or "",
                 )
 
 

@@ -13,8 +13,9 @@ from msgspec.structs import replace
 from simulation.channels import Receipt
 from simulation.history import Ack, History, Outage, Tenure
 from simulation.outcome import CHECKERS, violations
-from simulation.plans import parse
+from simulation.plans import load, parse
 from simulation.replay import Replay
+from simulation.shrink import SEEDS
 from simulation.world import World
 
 from watchtower.core.chaos.runs import Run
@@ -299,6 +300,20 @@ def test_amendments_sees_what_is_missing_early_or_repeated() -> None:
     rest = [one for one in history.amended if one not in (reply, edit)]
     for wrong in ([reply], [edit], [reply, replace(reply, at=1.0), edit], [reply, replace(edit, at=1.0)]):
         assert who_objects(doctored(history, amended=rest + wrong)) == {"amendments"}
+
+
+def test_groups_sees_what_is_mixed_declined_or_unfed() -> None:
+    """The wait, the inhibition and the status have planted faults."""
+    history = World(load(SEEDS / "groups-and-inhibitions.txt")).run()
+    assert who_objects(history) == set()
+    sent = history.deliveries
+    one, other, *_, end = (one for one in sent if one.channel == "program")
+    mixed = replace(one, body={**one.body, "alerts": one.body["alerts"] + other.body["alerts"]})
+    for wrong in (mixed, replace(end, channel="tickets"), replace(one, channel="switch")):
+        assert "groups" in who_objects(doctored(history, deliveries=[*sent, wrong]))
+    for channel, checker in (("switch", "groups"), ("program", "pages")):
+        rest = [one for one in sent if one.channel != channel]
+        assert who_objects(doctored(history, deliveries=rest)) == {checker}
 
 
 def test_every_checker_is_tried_here() -> None:

@@ -8,7 +8,7 @@ from random import Random
 from typing import Final
 
 from msgspec.structs import replace
-from simulation import plans
+from simulation import grouping, plans
 from simulation.history import History
 from simulation.plans import FAULTS_S, FIRST_S, NODES, PODS, Draw, Fault, Plan
 
@@ -21,10 +21,12 @@ SPARED: Final = 0.25
 """The share of plans in which one peer sees a recovery that the others do not."""
 FILTERED: Final = 0.35
 """The share of plans in which a channel refuses some messages for their content."""
+GROUPED: Final = 0.5
+"""The share of plans with `features groups`."""
 NEEDS: Final = {"shop": "db", "login": "db", "cart": "cache"}
 FEATURES: Final = (
     "dependencies", "silences", "maintenance", "acknowledgements", "rotations", "heartbeats", "alerts",
-    "digests", "revisions", "experiments", "no majority",
+    "digests", "revisions", "experiments", "no majority", "groups", "inhibitions",
 )  # fmt: skip
 BRIEF_S: Final = 5.0
 """A digest or a revision counts as going on for this long before and after."""
@@ -45,9 +47,11 @@ def draw_plan(seed: int, peers: int, level: str) -> Plan:
     faults += _spared(Random(f"spared {seed}"), draw.peers, faults)  # noqa: S311 - as above
     faults += _filtered(Random(f"filtered {seed}"), faults)  # noqa: S311 - as above
     faults += _posts(Random(f"posts {seed}"), lasts)  # noqa: S311 - as above
+    of_groups = _of_groups(Random(f"groups {seed}"), lasts)  # noqa: S311 - as above
+    faults += of_groups
     shape = replace(
         plan.shape,
-        features="all",
+        features="groups" if of_groups else "all",
         hourly=random.choice((2, 4, 8)) if random.random() < SLOWED else 0,
         repeat=random.choice((0, 0, 40)),
     )
@@ -125,6 +129,26 @@ def _posts(random: Random, lasts: float) -> list[Fault]:
     return faults if random.random() < 0.4 else []
 
 
+def _of_groups(random: Random, lasts: float) -> list[Fault]:
+    """A target fails during or before its source, members come late, and the added channels have troubles."""
+    if random.random() >= GROUPED:
+        return []
+    target, source = random.choice(sorted(grouping.SOURCE_OF.items()))
+    at = random.uniform(FIRST_S + 5, lasts - 35)
+    faults = [
+        _at(at, "fail", (source, "refuses"), random.uniform(25, 50)),
+        _at(at + random.uniform(-5, 25), "fail", (target, "refuses"), random.uniform(10, 50)),
+    ]
+    faults += (
+        _at(random.uniform(FIRST_S, lasts - 5), "fail", (name, "refuses"), random.uniform(4, 30))
+        for name in random.sample(sorted(grouping.GROUP_OF), 3)
+    )
+    for channel in (one for one in grouping.CHANNELS if random.random() < 0.3):
+        kind = random.choice(plans.DELIVERY_KINDS)
+        faults.append(_at(random.uniform(FIRST_S, lasts - 15), kind, (channel,), random.uniform(2, 20), 8))
+    return faults
+
+
 def _others(draw: Draw, random: Random, lasts: float) -> list[Fault]:
     """The remaining features, and troubles of the pagers."""
     some = (*NODES, *PODS, "web", "shop")
@@ -170,9 +194,13 @@ def _spans(history: History) -> Iterator[tuple[str, float, float]]:
     yield from ((named[one.what], one.since, one.until) for one in history.spells if one.what in named)
     yield from (("heartbeats", *span) for span in history.failures("nightly"))
     yield from (("alerts", *span) for pod in PODS for span in history.failures(pod))
-    for name, cause in NEEDS.items():
+    linked = [("dependencies", *pair) for pair in NEEDS.items()]
+    if history.shape.has_groups:
+        linked += [("inhibitions", *pair) for pair in grouping.SOURCE_OF.items()]
+        yield from (("groups", *span) for name in grouping.GROUP_OF for span in history.failures(name))
+    for feature, name, cause in linked:
         both = ((max(a, c), min(b, d)) for a, b in history.failures(name) for c, d in history.failures(cause))
-        yield from (("dependencies", since, until) for since, until in both if since < until)
+        yield from ((feature, since, until) for since, until in both if since < until)
     yield from (("no majority", one.at - 1, one.at) for one in history.seconds[5:] if not one.has_majority)
     digests = (one.at for one in history.deliveries if one.subject.startswith("[DIGEST]"))
     yield from (("digests", at - BRIEF_S, at + BRIEF_S) for at in digests)

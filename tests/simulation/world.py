@@ -306,6 +306,7 @@ class World:
         targets, now, watchers = self.targets, self.time.now, self._watchers()
         failing = {name for name in targets.names if targets.true(name) != "well"}
         down = {name for name in failing if CONDITIONS[targets.true(name)][0] is Opinion.DOWN}
+        down.update(() if self.prometheus.is_dead else self.prometheus.always_firing)
         voters = [process for process in self.living if process.name != self.plan.shape.witness]
         # A peer whose wall clock has jumped distrusts its probes for a while.
         jumps = [

@@ -77,14 +77,30 @@ def wanted(
             yield replace(kind, subjects=tuple(some), is_apart=bool(group))
 
 
+def without_unsent(now: Situation, message: Outgoing, alerts: Iterable[Alert]) -> Outgoing:
+    """The rest of a group is only what the channel has been sent, because nothing else gets an end."""
+    channel = message.alerts[0].channel
+    if not message.rest or message.content is Content.FEED:
+        return message
+    sent = {
+        one
+        for alert in alerts
+        if channel in (alert.taken_by, *alert.maybe_delivered)
+        for one in alert.subjects
+    }
+    sent |= {items[0].service for name, _, items in now.ledger.unended() if name == channel}
+    return replace(message, rest=tuple(one for one in message.rest if one.service in sent))
+
+
 def with_news(now: Situation, end: Outgoing, lacking: Iterable[Wanted]) -> Outgoing:
     """In Alertmanager's JSON an end has all that fires in its group, so new alerts need no second message."""
     channel = end.channels[0]
-    if not (end.rest and now.is_alertmanager(channel)):
+    if not (end.group and now.is_alertmanager(channel)):
         return end
     first = (one for one in lacking if one.channel == channel and one.has_posted and not one.step)
-    due = {subject for one in first for subject in one.subjects}
-    return replace(end, news=tuple(one.service for one in end.rest if one.service in due))
+    news = tuple(name for one in first for name in one.subjects if now.group(name, channel) == end.group)
+    rest = {one.service: one for one in (*end.rest, *map(now.incident, news))}
+    return replace(end, news=news, rest=tuple(rest.values()))
 
 
 def _would_be_missed(now: Situation, due: Due) -> bool:

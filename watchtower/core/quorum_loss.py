@@ -34,7 +34,7 @@ from watchtower.core.last_words import LastWords
 from watchtower.core.ledger import outbox
 from watchtower.core.local_groups import LocalGroups
 from watchtower.core.local_incidents import Announced, LocalIncidents
-from watchtower.core.model import Instant, NoticeKind, Severity, State
+from watchtower.core.model import COMMAND_VERSION, Instant, NoticeKind, Severity, State
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.situation import Situation, with_posted
 from watchtower.core.standing import Standing
@@ -279,7 +279,9 @@ class QuorumLoss:
     def _with_posted(self, context: Context, own: OwnVotes) -> tuple[Context, OwnVotes]:
         state, now = context.state, context.now
         verdicts = self.posted.verdicts(state, now)
-        known = replace(state, alerts=self.posted.over(state, now.wall))
+        # A peer that has lost its ledger still groups and inhibits: none of that is written.
+        gate = state.gate if state.entries else COMMAND_VERSION
+        known = replace(state, alerts=self.posted.over(state, now.wall), gate=gate)
         if not self._has_quorum:
             self.posted.note_expired(verdicts, state, now.wall)
         return Context(known, context.settings, context.view, now), with_posted(own, verdicts)
@@ -456,7 +458,7 @@ class QuorumLoss:
             begun = replace(alert, attempts=alert.attempts | attempt)
             self._alerts[alert.id] = unconfirmed.with_ending(begun, ends)
         self.tries(message, message.channels[0])
-        return now.described(message)
+        return lacking.without_unsent(now, now.described(message), self._alerts.values())
 
     # Recoveries
 

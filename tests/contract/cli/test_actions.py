@@ -187,6 +187,15 @@ def test_notifications_are_filtered_and_shown_in_detail() -> None:
     assert "failing: 550 no such user" in run(made, "channels").stdout
 
 
+def test_a_notification_says_until_when_it_waits() -> None:
+    """As its page does."""
+    made = busy_cluster()
+    state = made.snap.state
+    item = replace(next(iter(state.notifications.values())), stage=Stage.PENDING, is_held=True)
+    made.snap = replace(made.snap, state=replace(state, notifications={item.id: item}))
+    assert "its group; next attempt at " in " ".join(run(made, "notifications").stdout.split())
+
+
 class Sending(World):
     """A cluster that applies tests and drills to the ledger, and settles each with a preset outcome."""
 

@@ -7,6 +7,7 @@ from typing import Final
 
 from simulation.checkers.revisions import is_text_lost
 from simulation.configuration import FALLBACKS
+from simulation.grouping import INTERVAL_S
 from simulation.history import History
 from simulation.plans import PODS
 from simulation.replay import Replay
@@ -63,7 +64,8 @@ def _unfinished(state: State, history: History) -> Iterator[str]:
             continue  # not tried for minutes, while its fallback is used
         if history.pause_s and item.notice.severity is not Severity.CRITICAL:
             continue  # slowed down for five minutes
-        if not item.stage.finished and newest_wall - item.created_wall > SETTLED_S + history.pause_s:
+        allowed_s = SETTLED_S + history.pause_s + INTERVAL_S * bool(item.is_held)
+        if not item.stage.finished and newest_wall - item.created_wall > allowed_s:
             yield (
                 f"{item.kind.value} #{item.incident} of {item.service} on {item.channel} is "
                 f"{item.stage.value}, sender {item.sender}, {item.failures} failures"

@@ -78,7 +78,7 @@ def _is_lost(history: History, peer: str, since: float) -> bool:
 
 
 def _may_be_muted(history: History, promise: Promise, since: float, until: float) -> bool:
-    """Whether it ended silenced, had a cause at any time, or ended while it waited for one."""
+    """Whether it ended silenced, had a cause or source at any time, or ended while it waited."""
     name = promise.service
     judged = [one.at for one in history.seconds if one.at < until and one.has_majority and name in one.down]
     spans = [
@@ -86,12 +86,11 @@ def _may_be_muted(history: History, promise: Promise, since: float, until: float
         for spell in history.mutes(name)
         if sum(at > max(since, spell.until) + history.slower_s for at in judged) < UNMUTED_S
     ]
-    if promise.cause:
-        spans += [(began, ended + EARLY_S) for began, ended in history.failures(promise.cause)]
-        spans += [
-            (began, ended + EARLY_S) for _, name, began, ended in history.misled if name == promise.cause
-        ]
+    if cause := promise.cause or promise.source:
+        spans += [(began, ended + EARLY_S) for began, ended in history.failures(cause)]
+        spans += [(began, ended + EARLY_S) for _, name, began, ended in history.misled if name == cause]
     is_short = bool(promise.cause) and until - since < promise.found_s
+    is_short |= bool(promise.wait_s) and until - since < promise.wait_s + history.slower_s
     return is_short or any(began <= until and ended + history.slower_s >= since for began, ended in spans)
 
 

@@ -16,7 +16,7 @@ def check(history: History, replay: Replay) -> Iterator[str]:
     youngest: dict[tuple[str, str], Item] = {}
     for receipt in history.receipts:
         for item in _latest_parts(receipt, replay):
-            lane = item.service, item.channel
+            lane = item.service or item.group, item.channel  # each group has its own summaries
             last = youngest.get(lane)
             if last is not None and item.order < last.order:
                 yield (

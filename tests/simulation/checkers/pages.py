@@ -12,8 +12,9 @@ from typing import Final
 
 from simulation import audience, configuration
 from simulation.audience import Promise
+from simulation.grouping import NO_ENDS, SWITCH
 from simulation.history import History, Second
-from simulation.plans import NODES
+from simulation.plans import NODES, PODS
 from simulation.receivers import OWN, Delivery, Pager, Reader, Word, read
 from simulation.replay import Replay
 
@@ -87,7 +88,10 @@ class _Ends:
                 continue
             counts = bool(second.watchers) and second.accepting.issuperset(channels)
             counts &= (promise.is_probed or second.has_majority) and not self._may_be_muted(promise, second)
-            more_s = [promise.found_s, self._suppress_s * (promise.cause in second.failing)]
+            more_s = [promise.found_s + promise.held_s, self._suppress_s * (promise.cause in second.failing)]
+            if promise.source in second.failing:
+                counts = False
+                more_s.append(promise.released_s)
             if (
                 not second.has_majority
                 and max(self._unconfirmed[one] for one in channels) >= UNCONFIRMED_BURST
@@ -112,6 +116,8 @@ class _Ends:
         probed = {promise.service for promise in self._promises if promise.is_probed}
         for channel, receiver in self._receivers.items():
             for named, by in receiver.claims():
+                if channel == SWITCH or (channel == NO_ENDS and named.issubset(PODS)):
+                    continue  # it declines these ends
                 if named & second.failing or (OWN in named and self._may_be_troubled(second)):
                     continue
                 if self._is_unreturned(by, second.at) or self._may_wait(channel, named):
@@ -119,7 +125,8 @@ class _Ends:
                 counts = channel in second.accepting and second.watchers >= second.needed
                 counts &= second.has_majority or (named <= probed and self._is_known(named, by, second.at))
                 what = f"all is well, and {channel} still shows {by.subject!r} of {by.at:.0f}"
-                yield what, counts, (found_s,)
+                held_s = max((one.held_s for one in self._promises if one.service in named), default=0.0)
+                yield what, counts, (found_s + held_s,)
 
     def _may_be_troubled(self, second: Second) -> bool:
         """Whether a peer, a channel or an experiment may still be in trouble. convergence.py judges that."""

@@ -62,6 +62,7 @@ def _begun_anew(history: History, replay: Replay) -> Iterator[str]:
 def _is_news(history: History, replay: Replay, service: str, earlier: Receipt, again: Receipt) -> bool:
     """Whether only some see it fail, or it has been anything but down in between."""
     opened = replay.opened.get(again.incident)
+    service = opened.name if opened else service
     truth = [(at, one) for at, name, one in history.truth if name == service and at <= again.at]
     # It may have recovered just before the earlier alert arrived.
     between = truth[-1 - sum(at > earlier.at for at, _ in truth) :]
