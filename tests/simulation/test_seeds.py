@@ -63,6 +63,15 @@ def test_all_features_together(place: int, measured: Callable[[str], None]) -> N
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("place", PLACES[:8])
+def test_groups_among_all_features(place: int, measured: Callable[[str], None]) -> None:
+    """The same with groups, inhibitions, declined ends and a dead man's switch."""
+    level = "raft" if place % 4 == 3 else "ideal"
+    drawn = (together.draw_plan(together.GROUPED_FROM + number, 3, level) for number in range(40))
+    must_be_good([outcome.run([one for one in drawn if one.shape.has_groups][place])], measured)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("path", REGRESSIONS, ids=lambda path: path.stem)
 def test_plans_that_once_failed(path: Path) -> None:
     """They pass now. Plans with a planted fault are run by tests/planted."""

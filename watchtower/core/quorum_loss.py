@@ -400,15 +400,13 @@ class QuorumLoss:
         """Drop undelivered alerts that are resolved, and subjects that need no recovery from here."""
         in_flight, present = self._in_flight, self._standing.others.present(now.boot)
         for alert in tuple(self._alerts.values()):
-            if alert.id in in_flight:
-                continue
-            if alert.taken_by:
-                self._alerts[alert.id] = unconfirmed.without(alert, self._settled(now, alert))
-            elif alert.by in present or any(now.lasts(subject) for subject in alert.subjects):
-                continue  # left to its sender
-            else:
+            is_left_to_sender = alert.by in present or any(map(now.lasts, alert.subjects))
+            if not (alert.id in in_flight or alert.taken_by or is_left_to_sender):
                 self._note_copies(alert, alert.maybe_delivered)
                 del self._alerts[alert.id]
+        for alert in tuple(self._alerts.values()):  # also the new copies, whose channels may decline ends
+            if alert.taken_by and alert.id not in in_flight:
+                self._alerts[alert.id] = unconfirmed.without(alert, self._settled(now, alert))
         ended = [alert.id for alert in self._alerts.values() if not (alert.subjects or alert.replaces)]
         for old in ended[: max(0, len(ended) - ENDED_KEPT)]:
             del self._alerts[old]

@@ -12,6 +12,7 @@ from typing import Final
 
 from simulation.channels import Receipt
 from simulation.configuration import CHANNEL_KINDS, WITHOUT_QUORUM_AFTER_S
+from simulation.grouping import SWITCH
 from simulation.history import History
 from simulation.replay import Replay
 
@@ -48,7 +49,9 @@ def _begun_anew(history: History, replay: Replay) -> Iterator[str]:
         for service, kind in receipt.about:
             key = receipt.channel, service
             earlier = notified.pop(key, None)
-            if kind == NoticeKind.FIRING and receipt.kind == NOTICE:
+            if (
+                kind == NoticeKind.FIRING and receipt.kind == NOTICE and receipt.channel != SWITCH
+            ):  # it is fed
                 notified[key] = receipt
             elif kind == NoticeKind.FIRING and is_new and earlier and _could_know(history, earlier, receipt):
                 if _is_news(history, replay, service, earlier, receipt):

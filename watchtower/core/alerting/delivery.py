@@ -264,7 +264,7 @@ def is_in_the_way(state: State, item: Notification) -> bool:
     return any(
         other.lane in lanes and outbox.is_open(state, other) and outbox.is_unfinished(state, other)
         for other in state.notifications.values()
-        if item.id not in (other.id, other.digest)
+        if item.id not in (other.id, other.digest) and not other.is_held
     )
 
 

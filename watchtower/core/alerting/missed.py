@@ -113,7 +113,8 @@ def _missed(context: Context) -> dict[tuple[str, str], list[Notification]]:
     ):
         known = mentions.setdefault(item.incident, set())
         name = summary_channel(settings, item.channel, is_mentioned=bool(known))
-        has_waited = item.created_wall <= state.incidents[item.incident].closed_wall - WAITED_S
+        made_wall = item.notice.at_wall if item.flush else item.created_wall  # a flush dates it anew
+        has_waited = made_wall <= state.incidents[item.incident].closed_wall - WAITED_S
         if name and name not in known and (has_waited or not known):
             known.add(name)
             missed.setdefault((name, _group(settings, item, name)), []).append(item)

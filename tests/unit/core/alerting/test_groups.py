@@ -241,3 +241,12 @@ def test_the_next_step_is_known_during_the_wait(tmp_path: Path) -> None:
     context = Context(it.until(5).book.state, it.settings, it.view, Instant(wall=WALL + 5, boot=5))
     at_wall, (call,) = announce.next_step(context, it.incident("A"))
     assert (at_wall - WALL, call.channel) == (pytest.approx(50, abs=1), "hook")
+
+
+def test_the_wait_counts_towards_a_missed_outage(tmp_path: Path) -> None:
+    """It ends just after its message has failed, and has lasted long enough to be mentioned."""
+    it = Alerter(tmp_path, FILE % "notify: [hook, chat]")
+    it.broken = {"chat"}
+    it.post("A", lasts_s=13)
+    it.until(20).broken = set()
+    assert [one.state for one in it.until(90).messages("chat")] == ["MISSED"]
