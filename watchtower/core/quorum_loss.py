@@ -234,7 +234,13 @@ class QuorumLoss:
             return ()
         for alert in [one for one in self._alerts.values() if one.replaces and self._has_quorum]:
             self._alerts[alert.id] = retraction.remaining(context.state, alert)
-            if again := retraction.ended_again(context.state, alert):
+            channel = context.settings.channels.get(alert.taken_by)
+            is_listed = (
+                channel and channel.is_alertmanager and retraction.is_listed_again(context.state, alert)
+            )
+            if again := retraction.ended_again(
+                context.state, replace(alert, may_cross=True) if is_listed else alert
+            ):
                 self._alerts.setdefault(again.id, again)
         self._ledger = Announced(context.state, retraction.replaced(self._alerts.values()))
         context, own = self._with_posted(context, own)

@@ -15,11 +15,21 @@ from msgspec.structs import replace
 
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
-from watchtower.core.model import Arrival, Attempt, Instant, Notification, Outcome, Stage, State
+from watchtower.core.model import (
+    Arrival,
+    Attempt,
+    Instant,
+    Notification,
+    Outcome,
+    Stage,
+    State,
+)
 from watchtower.core.status import Alert
 
 RETRACTED_MAX: Final = 500
 """Ids in one command, so that it fits into an entry."""
+CROSSES_S: Final = 5.0
+"""A message that was settled so shortly before an end may have arrived after it."""
 
 
 def replaced(alerts: Iterable[Alert]) -> set[str]:
@@ -78,6 +88,16 @@ def ended_again(state: State, alert: Alert) -> Alert | None:
         alert, id=f"{alert.id}-again-{named}", key=alert.thread, maybe_delivered=(alert.taken_by,)
     )
     return replace(again, subjects=subjects, ending=subjects, replaces=())
+
+
+def is_listed_again(state: State, alert: Alert) -> bool:
+    """True if a message about their group may have followed the end, and named the alerts as firing."""
+    keys = {state.notifications[id_].notice.group for id_ in alert.replaces if id_ in state.notifications}
+    return any(
+        item.stage is Stage.CLAIMED or item.settled_wall > alert.at_wall - CROSSES_S
+        for item in state.notifications.values()
+        if item.channel == alert.taken_by and item.attempt and item.notice.group and item.notice.group in keys
+    )
 
 
 def being_sent(state: State) -> set[tuple[str, str]]:
