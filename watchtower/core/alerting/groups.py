@@ -159,9 +159,12 @@ def _is_from_loss(context: Context, item: Notification, route: Route) -> bool:
     resumed_wall = context.now.wall - (context.now.boot - context.view.resumed_boot)
     if incident is None or not incident.alert or abs(incident.opened_wall - resumed_wall) > KEPT_WRITTEN_S:
         return False
-    return (
-        item.created_wall == incident.opened_wall and incident.since_wall + route.group_wait_s < resumed_wall
-    )
+    # If all peers have just started, it is merely old, and what inhibits it may be posted next.
+    rows = (row for row in context.state.peers.values() if row.reported_wall > resumed_wall - KEPT_WRITTEN_S)
+    listened_wall = min((incident.alert.received_wall, *(row.joined_wall for row in rows)))
+    is_kept = incident.alert.received_wall < resumed_wall - BEHIND_S
+    since_wall = incident.since_wall if is_kept else max(incident.since_wall, listened_wall)
+    return item.created_wall == incident.opened_wall and since_wall + route.group_wait_s < resumed_wall
 
 
 def _was_left_out(state: State, item: Notification, sent_wall: float) -> bool:
