@@ -1,8 +1,8 @@
 """Generated trees, inhibitions, silences and alerts go to a real Alertmanager and, imported, to a peer.
 
 After each step both must have sent the same alerts to the same receivers in the same groups. Of the
-differences in docs/guide/prometheus.md, two would show here: no receiver is reached by two routes at once,
-and the ends of alerts that have been muted are not compared.
+differences in docs/guide/prometheus.md, three would show here. So no receiver is reached by two routes at
+once, no inner route has `group_by: []`, and the ends of alerts that have been muted are not compared.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def _routes(random: Random, receivers: list[str], depth: int) -> Iterator[dict]:
             receivers.append(route.setdefault("receiver", f"Team {len(receivers)}"))
         if random.random() < 0.5:
             route["group_by"] = random.choice(
-                (["..."], [], *(random.sample(list(VALUES), n) for n in (1, 1, 2)))
+                (["..."], ["absent"], *(random.sample(list(VALUES), n) for n in (1, 1, 2)))
             )
         yield route | {"routes": list(_routes(random, receivers, depth - 1)) if depth > 1 else []}
 

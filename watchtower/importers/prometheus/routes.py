@@ -154,6 +154,11 @@ class Tree:
         receiver, labels = route.text("receiver"), tuple(route.texts("group_by"))
         if receiver and receiver not in self.receivers:
             raise CannotImport(f"there is no receiver `{shown(receiver)}`")
+        if parent.group_by and route.content.get("group_by") == []:
+            self.result.note(
+                "`group_by: []` on an inner route makes one group, as since Alertmanager 0.31. "
+                "Earlier versions used the labels of the outer route."
+            )
         return replace(
             parent,
             notify=self.receivers[receiver] if receiver else parent.notify,
