@@ -340,6 +340,7 @@ class Peer:
             is_notice_undelivered=self._notices.is_notice_undelivered,
             alerts=self._notices.sealed,
             posted=self._notices.sealed_posted,
+            kept_alerts=self._notices.kept_alerts,
         )
 
     def keep_alerts(self, sent: dict[str, Alert]) -> bool:

@@ -143,6 +143,11 @@ class QuorumLossNotices:
         """Whether the notification about the lost quorum cannot be delivered."""
         return self._loss.is_notice_undelivered
 
+    @property
+    def kept_alerts(self) -> Mapping[str, PostedAlert]:
+        """The posted alerts that this peer keeps, while the ledger may lack some."""
+        return {} if self._loss.posted.is_settled else self._loss.posted.kept
+
     def keep(self, sent: Mapping[str, PostedAlert]) -> bool:
         """Take posted alerts that could not be written. False if some found no room."""
         return self._loss.posted.receive(sent, self._cluster.state, self._clock.now().wall)

@@ -154,6 +154,11 @@ def test_the_receivers_get_each_change_once_with_three_peers_two_one_and_three(t
             url = f"http://127.0.0.1:{cluster.http['c']}/api/v2/alerts"
             headers = {"Authorization": f"Bearer {ADMIN_TOKEN}"}
             assert requests.post(url, json=[], headers=headers, timeout=30).status_code == 503
+            listed = requests.get(f"{url}?filter=alertname=PodCrashes", headers=headers, timeout=30).json()
+            assert {one["labels"]["pod"]: one["status"]["state"] for one in listed} == {
+                **dict.fromkeys(("api", "db", "gpu"), "active"),
+                **dict.fromkeys(("cart", "ui", "job"), "suppressed"),
+            }
 
             cluster.start("a", "b")
             wait_for(lambda: _bodies(hook, "WatchtowerNotice")[-1]["status"] == "resolved", 90, "a majority")

@@ -49,6 +49,12 @@ def test_a_restarted_peer_does_not_repeat_the_alert_of_another(seed: int) -> Non
     WALKS["quorum-loss-of-five"](seed).run()
 
 
+@pytest.mark.parametrize(("name", "seed"), [("quorum-loss", 105), ("quorum-loss-of-five", 65)])
+def test_what_the_ledger_has_sent_is_not_repeated_in_a_later_loss(name: str, seed: int) -> None:
+    """In these walks its incident is not the first one."""
+    WALKS[name](seed).run()
+
+
 def test_an_alert_without_answers_is_repeated_after_five_minutes() -> None:
     """The one case in which the muting walk comes to rest late."""
     events = [Event(at_s=5, what="loses answers", subject="mail"), Event(at_s=5, what="fails", subject="db")]

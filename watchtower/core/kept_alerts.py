@@ -41,7 +41,7 @@ class KeptAlerts:
 
     def receive(self, sent: Mapping[str, Alert], state: State, now_wall: float) -> bool:
         """Keep the news of one request. False if some found no room."""
-        known, news = self.over(state, now_wall), {}
+        known, news = overlaid(self.kept, state, now_wall), {}
         for name, alert in sent.items():
             if name not in known and alert.ends_wall <= alert.received_wall:
                 # Its beginning may have been posted to another peer.
@@ -87,15 +87,6 @@ class KeptAlerts:
         self.kept, self.is_settled = kept, False
         return is_whole
 
-    def over(self, state: State, now_wall: float) -> dict[str, Alert]:
-        """All alerts, each as the ledger or this peer has it, whichever is newer."""
-        stored = state.alerts or {}
-        return stored | {
-            name: one
-            for name, one in self.kept.items()
-            if name not in stored or _is_newer(one, stored[name], now_wall)
-        }
-
     def listen(self, boot: float) -> None:
         """Call in every step: a peer that did not run has missed the resends."""
         if boot - self._stepped_boot > PAUSED_S:
@@ -106,7 +97,7 @@ class KeptAlerts:
         """The verdicts on all alerts. Like the cluster, this peer waits for a resend after an absence."""
         since_wall = max(now.wall - (now.boot - self._listening_boot), min(state.watch.since_wall, now.wall))
         found = {}
-        for name, alert in self.over(state, now.wall).items():
+        for name, alert in overlaid(self.kept, state, now.wall).items():
             is_open = name in self.kept or state.service(name).open
             is_awaited = is_open and now.wall < since_wall + lifetime_s(alert)
             found[name] = judged(alert, now.wall, is_awaited=is_awaited)
@@ -115,7 +106,7 @@ class KeptAlerts:
     def note_expired(self, verdicts: Mapping[str, Verdict], state: State, now_wall: float) -> None:
         """Leave what has expired no lifetime, which a restart or the majority would grant it again."""
         news = {}
-        for name, alert in self.over(state, now_wall).items():
+        for name, alert in overlaid(self.kept, state, now_wall).items():
             is_open = name in self.kept or state.service(name).open
             if is_open and verdicts[name].level is Level.UP and not alert.is_resolved and lifetime_s(alert):
                 at_wall = alert.expires_wall
@@ -160,6 +151,16 @@ class KeptAlerts:
         if len(kept) < len(self.kept):
             self.kept, self._sizes_bytes = kept, {name: self._sizes_bytes[name] for name in kept}
             self._offered = {name: one for name, one in self._offered.items() if name in kept}
+
+
+def overlaid(kept: Mapping[str, Alert], state: State, now_wall: float) -> dict[str, Alert]:
+    """All alerts, each as the ledger has it or as it is kept, whichever is newer."""
+    stored = state.alerts or {}
+    return stored | {
+        name: one
+        for name, one in kept.items()
+        if name not in stored or _is_newer(one, stored[name], now_wall)
+    }
 
 
 def _is_newer(alert: Alert, known: Alert | None, now_wall: float) -> bool:

@@ -58,7 +58,7 @@ def wanted(
         if sent.steps.get(key, -1) >= due.step or (is_announced and not standing.is_behind):
             continue
         is_again = is_announced or key in sent.perhaps
-        if not (is_again or key in sent.forwarded) and _would_be_missed(now, due):
+        if not (is_again or key in sent.forwarded) and would_be_missed(now, due):
             unsent.wait(*key, (due.incident.since_wall, now.context.now.wall))
         kind = Wanted(
             content=Content.DOWN,
@@ -103,7 +103,7 @@ def with_news(now: Situation, end: Outgoing, lacking: Iterable[Wanted]) -> Outgo
     return replace(end, news=news, rest=tuple(rest.values()))
 
 
-def _would_be_missed(now: Situation, due: Due) -> bool:
+def would_be_missed(now: Situation, due: Due) -> bool:
     """In a group the summary stands for an end, and nobody wants to know what ends within the wait."""
     subject = due.incident.service
     route = route_of(now.group(subject, due.channel), now.settings)

@@ -94,9 +94,7 @@ class LocalGroups:
         """Each dead man's switch whose `repeat` has passed, with what feeds it."""
         context, settings = now.context, now.settings
         self._fed_boot = {pair: boot for pair, boot in self._fed_boot.items() if pair[1] in now.own.down}
-        is_mine = now.is_left_alone and now.standing.feeds_switches(
-            now.boot, settings.cluster.without_quorum.after_s
-        )
+        is_mine = now.is_left_alone and now.standing.feeds_switches(now.boot, settings.cluster)
         if not (is_mine and any(map(settings.is_switch, settings.channels))):
             return
         for subject in now.unmuted():

@@ -27,8 +27,9 @@ from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.missed import summary_channel
 from watchtower.core.alerts import Alert as PostedAlert
 from watchtower.core.alerts import is_posted
+from watchtower.core.brief_alerts import BriefAlerts
 from watchtower.core.commands import Retract
-from watchtower.core.kept_alerts import KeptAlerts
+from watchtower.core.kept_alerts import KeptAlerts, overlaid
 from watchtower.core.lacking import Wanted
 from watchtower.core.last_words import LastWords
 from watchtower.core.ledger import outbox
@@ -102,6 +103,7 @@ class QuorumLoss:
         """Recoveries, by alert and subject, that another channel has got while their own one failed."""
         self._last_words = LastWords(recoveries)
         self._unsent = UnsentOutages(unsent)
+        self._brief = BriefAlerts()
 
     @property
     def alerts(self) -> tuple[Alert, ...]:
@@ -128,7 +130,7 @@ class QuorumLoss:
     @property
     def is_idle(self) -> bool:
         """True while there is a quorum and nothing is left to do from its loss."""
-        is_left = any(alert.subjects or alert.replaces for alert in self.alerts)
+        is_left = any(alert.subjects or alert.replaces for alert in self.alerts) or self._brief.subjects
         return self._has_quorum and not (
             self._standing.is_asking or is_left or self._unsent or not self.posted.is_settled
         )
@@ -260,6 +262,7 @@ class QuorumLoss:
             elsewhere=() if self._has_quorum else self._standing.elsewhere(context),
         )
         self._tidy(now)
+        self._brief.follow(now, self._alerts.values(), self._unsent)
         self._note_missed(now)
         self._alerts |= {one.id: one for one in now.ended_in_ledger(self._me, self._new_id)}
         # After _note_missed, for which an alert that has just been accepted must still count.
@@ -279,7 +282,7 @@ class QuorumLoss:
     def _tidy_posted(self, state: State, now: Instant) -> None:
         self.posted.listen(now.boot)
         needed = [one for alert in self._alerts.values() for one in alert.subjects]
-        needed += [one.service for one in self.unsent]
+        needed += [one.service for one in self.unsent] + self._brief.subjects
         self.posted.tidy(needed, state, now.wall, is_back=self._standing.is_back(now.boot))
 
     def _with_posted(self, context: Context, own: OwnVotes) -> tuple[Context, OwnVotes]:
@@ -287,7 +290,7 @@ class QuorumLoss:
         verdicts = self.posted.verdicts(state, now)
         # A peer that has lost its ledger still groups and inhibits: none of that is written.
         gate = state.gate if state.entries else COMMAND_VERSION
-        known = replace(state, alerts=self.posted.over(state, now.wall), gate=gate)
+        known = replace(state, alerts=overlaid(self.posted.kept, state, now.wall), gate=gate)
         if not self._has_quorum:
             self.posted.note_expired(verdicts, state, now.wall)
         return Context(known, context.settings, context.view, now), with_posted(own, verdicts)
@@ -344,14 +347,14 @@ class QuorumLoss:
             self._noticed_boot = now.boot
         elif message.content is Content.FEED:
             self._groups.note_fed(first, (one.service for one in message.incidents + message.rest), now.boot)
+        elif message.content is Content.MISSED:
+            self._unsent.summarized(first, message.periods, -math.inf if message.is_apart else now.boot)
         elif message.is_apart:
             self._groups.note_sent(first, now.boot)
             self._note_told(message, now)
         elif message.content is Content.DOWN:
             limit = first, any(one.severity is Severity.CRITICAL for one in message.incidents)
             self._limit_boot[limit] = max(self._limit_boot.get(limit, 0.0), now.boot) + NEWS_EVERY_S
-        elif message.content is Content.MISSED:
-            self._unsent.summarized(first, message.periods, now.boot)
 
     def _note_told(self, end: Outgoing, now: Instant) -> None:
         if end.news:
@@ -598,7 +601,7 @@ class QuorumLoss:
     # Outages that ended before their message
 
     def _summaries(self, now: Situation) -> Iterator[Outgoing]:
-        """One message a minute for each channel."""
+        """One message a minute for each channel, or in Alertmanager's JSON for each group."""
         unsent = self._unsent
         for channel in unsent.channels:
             if channel not in now.settings.alert_channels or channel in self._pagers:
@@ -615,6 +618,7 @@ class QuorumLoss:
                         channels=tuple(name for name in message.channels if name not in self._pagers),
                         periods={one: periods[one] for one in subjects},
                         is_again=channel in self._retries or is_doubted,
+                        is_apart=len(subjects) < len(periods),
                     ),
                 )
 

@@ -13,6 +13,7 @@ from watchtower.core.alerting.context import Context
 from watchtower.core.model import Instant
 from watchtower.core.peer_answers import PeerAnswers
 from watchtower.core.progress import BACK_S, PAUSED_S
+from watchtower.core.settings import ClusterSettings
 from watchtower.core.status import SLOW_SYNC_S, Alert, ClusterStatus, Obstacles, OwnVotes, PeerAnswer
 from watchtower.core.view import STILL_S
 
@@ -163,12 +164,20 @@ class Standing:
         has_asked = self.others.answered_boot >= self._lost_boot + LOST_S
         return is_due and has_asked and self.is_my_turn(boot, of_posted=of_posted)
 
-    def feeds_switches(self, boot: float, after_s: float) -> bool:
-        """True on the sender of posted alerts. A switch cannot wait for that, so names decide first."""
-        if self.has_quorum or self.without_s >= after_s + HANDOVER_S:
-            return self.is_sender(boot, after_s, of_posted=True)
+    def awaits_sender(self, cluster: ClusterSettings) -> bool:
+        """True from the loss of the quorum until the peers have had the time to agree on a sender."""
+        return not self.has_quorum and self.without_s < cluster.without_quorum.after_s + HANDOVER_S
+
+    def is_first(self, boot: float, cluster: ClusterSettings) -> bool:
+        """True on the first by name of the peers within reach that keep posted alerts. Witnesses are last."""
         rivals = (peer for peer, one in self.others.present(boot).items() if one.answer.kept is not None)
-        return self.others.answered_boot > self._lost_boot + LOST_S and all(self._me < one for one in rivals)
+        return self._me == min((self._me, *rivals), key=lambda peer: (peer in cluster.witness_names, peer))
+
+    def feeds_switches(self, boot: float, cluster: ClusterSettings) -> bool:
+        """True on the sender of posted alerts. A switch cannot wait for that, so names decide first."""
+        if not self.awaits_sender(cluster):
+            return self.is_sender(boot, cluster.without_quorum.after_s, of_posted=True)
+        return self.others.answered_boot > self._lost_boot + LOST_S and self.is_first(boot, cluster)
 
     def _follow_log(self, context: Context) -> None:
         boot = context.now.boot

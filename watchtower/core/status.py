@@ -602,8 +602,9 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     watchdog: WatchdogStats = field(default_factory=WatchdogStats)
     is_only_resolver_at_fault: bool = False
     can_notify: bool = False
-    """This and the next four come from QuorumLoss; `alerts` and `posted` are sealed for the other peers."""
+    """This and the next five come from QuorumLoss; `alerts` and `posted` are sealed for the other peers."""
     is_reserve: bool = False
     is_notice_undelivered: bool = False
     alerts: str = ""
     posted: str = ""
+    kept_alerts: Mapping[str, PostedAlert] = {}

@@ -23,6 +23,7 @@ from watchtower.core.model import (
     Notice,
     NoticeKind,
     Notification,
+    ServiceRow,
     Stage,
     State,
     Verdict,
@@ -319,7 +320,8 @@ class Partitions:
                 notice=said,
                 stage=Stage.DELIVERED,
             )
-        return State(incidents=incidents, notifications=items)
+        rows = {one.service: ServiceRow(incident=one.number, open=one.is_open) for one in incidents.values()}
+        return State(incidents=incidents, notifications=items, services=rows, last_incident=len(incidents))
 
     def _view(self, name: str) -> View:
         held_verdicts = {}

@@ -119,6 +119,35 @@ def test_an_alert_and_its_end_are_sent_once(peers: Peers, severity: str, to: str
     assert all(one.is_idle for one in peers.losses.values())
 
 
+@pytest.mark.parametrize("back_s", [25, 37, 45, 200])
+def test_an_alert_that_ends_before_any_peer_may_send_is_summarized_once(peers: Peers, back_s: int) -> None:
+    """Whenever the majority returns."""
+    peers.live(10, WELL).keep("A", team="chat")
+    peers.live(13).keep("A", team="chat", lasts_s=0)
+    peers.live(back_s).live(300, WELL)
+    assert peers.read() == ["[MISSED] 1 outage ended before its alert was sent, 1/3 peers, unconfirmed"]
+    assert all(one.is_idle for one in peers.losses.values())
+
+
+def test_such_a_summary_keeps_to_waits_declined_ends_and_inhibitions(peers: Peers) -> None:
+    """Alertmanager's JSON has a message for each group, and none waits for another."""
+    peers.keep("PastTheWait", lasts_s=25)
+    peers.keep("WithinTheWait", lasts_s=15)
+    peers.keep("Declined", team="endless", lasts_s=15)
+    peers.keep("Cause", "Effect", "Watchdog", team="plain", lasts_s=15)
+    assert sorted(peers.live(200).received()) == ["30 -Cause", "30 -PastTheWait"]
+    assert peers.read() == []
+
+
+def test_what_a_majority_out_of_reach_has_sent_is_not_summarized(peers: Peers) -> None:
+    """Its ledger arrives before this peer may send."""
+    peers.keep("A", team="plain")
+    peers.live(5).keep("A", team="plain", lasts_s=0)
+    peers.live(10).post("A", team="plain", age_s=10)
+    peers.until(15).post("A", team="plain", lasts_s=0)
+    assert peers.until(20).live(200, WELL).received() == ["10 A", "15 -A"]
+
+
 def test_a_majority_within_reach_is_left_to_send(peers: Peers) -> None:
     """What was posted only here is written later."""
     peers.others = {"a": PeerAnswer(has_quorum=True)}

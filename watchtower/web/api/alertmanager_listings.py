@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 from msgspec import Struct
+from msgspec.structs import replace
 
 from watchtower.core import matching, schedules
 from watchtower.core.action_links import label_key
@@ -20,6 +21,7 @@ from watchtower.core.alerts import (
     api_fingerprint,
 )
 from watchtower.core.formatting import endpoint_text, to_datetime
+from watchtower.core.kept_alerts import overlaid
 from watchtower.core.ledger import alerts as ledger
 from watchtower.core.model import (
     Level,
@@ -27,6 +29,7 @@ from watchtower.core.model import (
 from watchtower.core.prometheus import alert_level, alert_severity
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot
+from watchtower.core.verdicts.alerts import lifetime_s
 from watchtower.web.api.alertmanager import PostedAlert
 from watchtower.web.api.alertmanager_matchers import (
     FILTER,
@@ -225,11 +228,14 @@ class _Listing:
 
     async def rows(self) -> list[_Row]:
         """In the order of their subjects."""
-        state, settings = self._snap.state, self._snap.settings
-        alerts, firing = state.alerts or {}, dict[str, matching.Facts]()
+        snap, settings = self._snap, self._snap.settings
+        alerts, firing = overlaid(snap.kept_alerts, snap.state, snap.now.wall), dict[str, matching.Facts]()
+        state = replace(snap.state, alerts=alerts)
         async for subject in _in_turns(sorted(alerts)):
             alert = alerts[subject]
-            if not alert.is_resolved and not ledger.has_ended(state, subject, self._snap.now.wall):
+            # Without a majority, no incident closes when its alert expires.
+            is_expired = subject in snap.kept_alerts and not lifetime_s(alert)
+            if not (alert.is_resolved or is_expired or ledger.has_ended(state, subject, snap.now.wall)):
                 firing[subject] = matching.facts(
                     subject, alert_level(alert), alert_severity(alert), settings, alert
                 )
