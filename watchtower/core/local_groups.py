@@ -104,6 +104,9 @@ class LocalGroups:
             for call in routing.of(context, incident).calls:
                 if settings.is_switch(call.channel) and not call.after_s:
                     sent_wall = unless_ahead(now.ledger.sent_wall(subject, call.channel), context.now.wall)
+                    route = None if sent_wall else groups.route_of(now.group(subject, call.channel), settings)
+                    if route and 0 <= context.now.wall - incident.since_wall < route.group_wait_s:
+                        continue  # a majority that returns now would wait, and leave a gap
                     unfed_s = min(
                         context.now.wall - sent_wall if sent_wall else math.inf,
                         now.boot - self._fed_boot.get((call.channel, subject), -math.inf),

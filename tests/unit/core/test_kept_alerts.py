@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import count
+from itertools import count, pairwise
 from pathlib import Path
 from secrets import token_hex
 
@@ -271,6 +271,28 @@ def test_a_switch_is_fed_while_its_alert_is_posted_and_gets_nothing_else(peers: 
     peers.live(200).live(300, WELL)
     assert [at_s // 5 * 5 for at_s, name, _ in peers.got if name == "switch"] == [0, 20, 40, 60, 80]
     assert (peers.read(), len(peers.messages("chat"))) == ([], 2)
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+@pytest.mark.parametrize("back_s", [70, 105, 300])
+def test_a_switch_has_no_long_gap(peers: Peers, back_s: int, is_stored: bool) -> None:
+    """Its group does not wait again when the majority returns."""
+    peers.load(FILE.replace("repeat: 20s", "repeat: 20s, group_by: [team], group_wait: 40s"))
+    peers.post(*["Watchdog"] * is_stored)
+    peers.live(55, WELL).keep("Watchdog")
+    peers.live(back_s).live(400, WELL)
+    fed_s = [at_s for at_s, name, _ in peers.got if name == "switch"]
+    assert max(later - at_s for at_s, later in pairwise([*fed_s, 400])) <= 25
+
+
+def test_a_switch_is_not_left_to_a_witness(peers: Peers) -> None:
+    """It is the first by name, but may have no way to the channels."""
+    cluster = peers.settings.cluster
+    members = tuple(replace(one, witness=one.name == "a") for one in cluster.peers)
+    peers.settings = replace(peers.settings, cluster=replace(cluster, peers=members))
+    peers.others = {"a": PeerAnswer(has_quorum=False, kept={})}
+    peers.keep("Watchdog")
+    assert len(peers.live(15).messages("switch")) == 1
 
 
 def test_a_restarted_peer_waits_for_the_resends_that_it_has_missed(peers: Peers) -> None:
