@@ -55,6 +55,11 @@ def test_what_the_ledger_has_sent_is_not_repeated_in_a_later_loss(name: str, see
     WALKS[name](seed).run()
 
 
+def test_a_new_outage_is_sent_after_a_peer_has_ended_the_alert_of_the_ledger() -> None:
+    """In this walk the ledger had taken that alert over from the same peer."""
+    WALKS["quorum-loss"](135).run()
+
+
 def test_an_alert_without_answers_is_repeated_after_five_minutes() -> None:
     """The one case in which the muting walk comes to rest late."""
     events = [Event(at_s=5, what="loses answers", subject="mail"), Event(at_s=5, what="fails", subject="db")]

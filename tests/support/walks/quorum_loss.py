@@ -374,10 +374,12 @@ def check_defers_to_majority(world: Partitions) -> None:
 
 
 def is_new_outage(world: Partitions, subject: str, first: Message, second: Message) -> bool:
-    """Whether the ledger resolved the first alert, and the service then failed again (guarantees 31, 32)."""
+    """Whether the ledger or a peer sent a recovery, and the service then failed again (guarantees 31, 32)."""
+    ends = (told for told in world.told if told.content is Content.RESOLVED)
+    recoveries = [*world.resolved, *((one, told.at) for told in ends for one in told.subjects)]
     return any(
         one == other == subject and first.at < resolved <= failed < second.at
-        for one, resolved in world.resolved
+        for one, resolved in recoveries
         for other, failed in world.failed
     )
 
