@@ -20,7 +20,7 @@ from watchtower.config.parts import COMPONENT, PARTS_MAX, alerting_needs, build_
 from watchtower.config.rotations import ROTATIONS
 from watchtower.config.services import DEFAULTS, ServiceType, build_service, kind_of_url
 from watchtower.config.sources import FILES_MAX, Faults
-from watchtower.config.urls import as_webhook, parse_channel_url
+from watchtower.config.urls import as_webhook, parse_channel_url, with_credentials
 from watchtower.config.values import (
     read_hours,
     read_local_time,
@@ -73,7 +73,7 @@ from watchtower.core.settings import (
 )
 from watchtower.core.status_pages import StatusPage
 from watchtower.core.targets import Keys, PeerTarget
-from watchtower.core.values import line, one_of, read_name
+from watchtower.core.values import HEADER_VALUE, line, one_of, read_header_name, read_name
 from watchtower.probes.kinds.heartbeat import read_times
 
 PEERS_MAX: Final = 9
@@ -180,6 +180,9 @@ _TEMPLATES: Final = Section(
 def _channel(url: tuple[str, Secret], **fields: Any) -> Channel:
     if fields.get("format") == "alertmanager":
         url = as_webhook(*url)
+    login, headers = fields.pop("login", None), dict(fields.pop("headers", ()))
+    if login is not None or headers:
+        url = with_credentials(*url, login, headers)
     channel = Channel(name="", schema=url[0], url=url[1], **fields)
     # Its groups cannot share a digest, so the usual rate would make a storm late.
     return (
@@ -196,6 +199,20 @@ _CHANNEL: Final = Section(
         "never shown, logged or replicated; "
         "the options `retry`, `wait`, `optional` and `overflow=split` are refused",
         name="url",
+    ),
+    Key(
+        Value(Secret, "user:password"),
+        "json:// and jsons:// only: for basic authentication, if the URL has none",
+        name="login",
+        unset="none",
+        secret=True,
+    ),
+    Key(
+        MapOf(HEADER_VALUE, 50, check_name=read_header_name),
+        "json:// and jsons:// only: headers to send besides those in the URL",
+        name="headers",
+        unset="none",
+        secret=True,
     ),
     Key(Section(Rate, build=lambda **fields: Rate(is_hard="hour" in fields, **fields)), name="rate"),
     Key(_TEMPLATES, name="template"),

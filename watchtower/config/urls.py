@@ -66,13 +66,36 @@ def webhook_url(url: str, headers: Mapping[str, object]) -> str:
     parts = urlsplit(url)
     options = [("+", name, str(value)) for name, value in headers.items()]
     options += [("-", *pair) for pair in parse_qsl(parts.query, keep_blank_values=True)]
-    query = "&".join(f"{sign}{quote(name)}={quote(value, safe='')}" for sign, name, value in options)
+    query = "&".join(_option(*one) for one in options)
     return f"{parts.scheme.replace('http', 'json')}://{parts.netloc}{parts.path}" + f"?{query}" * bool(query)
+
+
+def _option(sign: str, name: str, value: str) -> str:
+    """These values are unescaped twice by apprise."""
+    kept = _ESCAPES.sub(lambda run: run[0].replace("%", "%25"), value)
+    return f"{sign}{quote(name)}={_quoted(kept, '')}"
 
 
 def as_webhook(schema: str, url: Secret) -> tuple[str, Secret]:
     """The scheme and URL of a channel that is known to be a webhook, so that it may be written as http(s)."""
     return parse_channel_url(webhook_url(url.reveal(), {})) if schema in ("http", "https") else (schema, url)
+
+
+def with_credentials(
+    schema: str, url: Secret, login: Secret | None, headers: Mapping[str, Secret]
+) -> tuple[str, Secret]:
+    """The URL of a webhook with these written into it, where they are sent and masked like the rest."""
+    if schema not in ("json", "jsons"):
+        raise InvalidValue("`login` and `headers` are for json:// and jsons:// webhooks", "remove them")
+    text = url.reveal()
+    if login is not None:
+        if _AUTHORITY.match(text):
+            raise InvalidValue("the URL has a login too", "remove it, or `login`")
+        user, _, password = login.reveal().partition(":")
+        text = text.replace("://", f"://{_quoted(user, '')}:{_quoted(password, '')}@", 1)
+    for name, value in headers.items():
+        text += ("&" if "?" in text else "?") + _option("+", name, value.reveal())
+    return parse_channel_url(text)
 
 
 def _check_channel_option(name: str, value: str) -> None:
@@ -130,6 +153,6 @@ def _escape_written(text: str) -> str:
     return "".join(part if index % 2 else _quoted(part) for index, part in enumerate(parts))
 
 
-def _quoted(text: str) -> str:
+def _quoted(text: str, safe: str = _PLAIN) -> str:
     """Bytes from the environment that are not UTF-8 are preserved."""
-    return quote(text, safe=_PLAIN, errors="surrogateescape")
+    return quote(text, safe=safe, errors="surrogateescape")

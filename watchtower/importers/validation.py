@@ -62,7 +62,7 @@ def channel_error(name: str, channel: Any) -> str:
         if not _has_variables(alone.channels):
             channels.validate(_load(alone).channels[name])
     except InvalidConfig as error:
-        return error.summary
+        return error.summary.removeprefix(f"notify.{name}: ")
     except DeliveryError as error:
         return str(error).removeprefix(f"channel {name}: ")
     return ""
@@ -129,7 +129,8 @@ def _cover_placeholders(result: Result) -> None:
             channel = result.channel(name) | {"fallback": working}
             del result.channels[name]
             result.channels[name], meanwhile = channel, f"its alerts go to {working}"
-        result.note(f"To do: replace the todo:// URL of `notify.{name}`. Until then {meanwhile}.")
+        kind = " with the webhook's http(s) URL" if "format" in result.channel(name) else ""
+        result.note(f"To do: replace the todo:// URL of `notify.{name}`{kind}. Until then {meanwhile}.")
 
 
 def _forget_service(result: Result, name: str) -> None:

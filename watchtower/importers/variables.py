@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 import secrets
+from itertools import chain, count
 from typing import Any, Final
 
 from watchtower.importers.text import Expanded, escape
@@ -17,11 +18,13 @@ _START: Final = f"var{secrets.token_hex(4)}"
 """Random, so that no imported text can pass for a marker."""
 MARKER: Final = re.compile(_START + "((?:[0-9a-f]{2})*)x", re.IGNORECASE)
 _VARIABLE: Final = re.compile(r"file:[^${}]+|([A-Za-z_]\w*)(:-[^{}]*)?", re.ASCII)
+TEMPLATED: Final = r"\{\{-? *\.([A-Z][A-Z0-9_]+|[a-z]\w*)(?: *\| *(?:trim|toString|s?quote)){0,3} *-?\}\}"
+"""A value of an ExternalSecret. The fields of Alertmanager's own templates are written like `.Status`."""
 _REFERENCE: Final = re.compile(
     r"(?<!\$)\$\{([A-Za-z_]\w*)(?::?[-=]([^{}\n]{0,500}))?\}"
     r"""|(?<=[\s'"/=:@])\$([A-Z_][A-Z0-9_]+)(?![^\s'",}\]/:@])"""
     r"|\$\(([A-Z_][A-Z0-9_]+)\)"
-    r"|\{\{ *\.([A-Z][A-Z0-9_]{3,}) *\}\}",
+    rf"|{TEMPLATED}",
     re.ASCII,
 )
 """`${VAR}`, `$VAR` as a word, Kubernetes' `$(VAR)`, and an ExternalSecret's `{{ .VAR }}`."""
@@ -34,6 +37,12 @@ class Variables:
         self.required: set[str] = set()
         self.optional: set[str] = set()
         self.has_invalid = False
+        self._sources: dict[str, object] = {}
+
+    def name_for(self, source: object, wanted: str) -> str:
+        """A name for the variable that stands for `source`, and for nothing else."""
+        names = chain([wanted], (f"{wanted}_{number}" for number in count(2)))
+        return next(name for name in names if self._sources.setdefault(name, source) == source)
 
     def restore(self, value: Any) -> Any:
         """`value` with the markers in all of its texts replaced."""

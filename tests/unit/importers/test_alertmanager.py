@@ -211,3 +211,80 @@ def test_refusals(tmp_path: Path, document: object, reason: str) -> None:
     """Nothing is guessed."""
     with pytest.raises(CannotImport, match=reason):
         imported(tmp_path, document)
+
+
+def team_object(namespace: str, **route: object) -> dict[str, Any]:
+    """An AlertmanagerConfig whose receiver is called like its namespace."""
+    receiver = {"name": namespace, "webhookConfigs": [{"urlSecret": {"name": "hook", "key": "url"}}]}
+    spec = {"route": {"receiver": namespace, **route}, "receivers": [receiver]}
+    return {"kind": "AlertmanagerConfig", "metadata": {"name": "own", "namespace": namespace}, "spec": spec}
+
+
+def test_objects_of_two_namespaces(tmp_path: Path) -> None:
+    """Each has its own Secrets, and the operator adds its matcher to one on `namespace`."""
+    web = team_object("web", matchers=[{"name": "namespace", "value": "shop"}])
+    urls = {"HOOK_URL": "http://db.test/", "HOOK_URL_2": "http://web.test/"}
+    settings, report = imported(tmp_path, config(), web, team_object("db"), **urls)
+    assert settings.channels["web"].url.reveal() == "json://web.test/"
+    assert notified(settings, namespace="web") == notified(settings, namespace="shop") == ("team",)
+    assert "no alert can match it" in report
+
+
+@pytest.mark.parametrize("url", [{"url": "${A_URL}"}, {"url_secret": {"name": "a", "key": "url"}}])
+def test_a_login_beside_a_url_in_a_variable(tmp_path: Path, url: dict[str, object]) -> None:
+    """No value has to be escaped."""
+    client = {
+        "basic_auth": {"username": "ann", "password": "{{ .key | trim }}"},
+        "http_headers": {"X-Key": {"secrets": ["${key}"]}},
+    }
+    file, key = config(webhook=url | {"http_config": client}), "a+b/&c=@:;#%41"
+    settings, _ = imported(tmp_path, file, A_URL="https://a.test/in?to=%2541", key=key)
+    plugin: Any = channels.build(settings.channels["other"])
+    assert (plugin.user, plugin.password, plugin.headers["X-Key"]) == ("ann", key, key)
+    assert plugin.params == {"to": "%41"}
+
+
+@pytest.mark.parametrize("written", ["{{ .Values.smtp }}", "{{ vault_smtp }}", "<path:kv/smtp#password>"])
+def test_a_template_is_no_password(tmp_path: Path, written: str) -> None:
+    """The login would fail at the first alert."""
+    settings, report = imported(
+        tmp_path, config(email=MAIL | {"auth_username": "a", "auth_password": written})
+    )
+    assert settings.channels["other"].schema == "todo"
+    assert "`auth_password` is filled in by" in report
+
+
+@pytest.mark.parametrize(
+    ("keys", "url"),
+    [
+        ({}, "https://hooks.slack.com/services/T/B/C?to=%23db"),
+        ({"http_config": {"authorization": {"credentials": "xoxb-1-a"}}}, "slack://xoxb-1-a/%23db"),
+    ],
+)
+def test_slack_in_a_variable_keeps_its_channel(tmp_path: Path, keys: dict[str, object], url: str) -> None:
+    """Otherwise the receivers of all teams would become one."""
+    file = config(slack={"api_url": "${URL}", "channel": "#db", **keys})
+    settings, _ = imported(tmp_path, file, URL="https://hooks.slack.com/services/T/B/C")
+    assert settings.channels["other"].url.reveal() == url
+
+
+@pytest.mark.parametrize(
+    "route",
+    [{"receiver": "other", "active_time_intervals": ["monday"]}, {"receiver": "team", "continue": True}],
+)
+def test_a_failed_peer_reaches_people_at_any_time(tmp_path: Path, route: object) -> None:
+    """Neither the hours of a route nor a webhook that logs everything keep it from them."""
+    routes = [route, {"match": {"a": "1"}, "receiver": "other"}]
+    hours = {"time_intervals": [{"name": "monday", "time_intervals": [{"weekdays": ["monday"]}]}]}
+    settings, _ = imported(tmp_path, config({"receiver": "null", "routes": routes}, email=MAIL) | hours)
+    audience = routing.audience("peer/a", Level.DOWN, Severity.WARNING, settings=settings, at_wall=0)
+    assert "other" in audience.at_once
+    assert "other" not in notified(settings, service="cluster")
+
+
+def test_the_added_route_takes_no_service_from_its_team(tmp_path: Path) -> None:
+    """Its labels lead it past the silent route."""
+    routes = [{"matchers": ["env!=live"], "receiver": "null"}, {"match": {"a": "1"}, "receiver": "other"}]
+    settings, _ = imported(tmp_path, config({"routes": routes}))
+    facts = {"service": "shop", "severity": "critical", "env": "live", "a": "1"}
+    assert "other" in routing.by_routes(facts, settings, 0).at_once

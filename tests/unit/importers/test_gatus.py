@@ -301,3 +301,38 @@ def test_the_dashboard_becomes_a_status_page(tmp_path: Path) -> None:
     assert result.sections["status_pages"] == {"main": page}
     assert "`ui.logo`" in result.lost[0].text
     assert "status_pages" not in imported(tmp_path, f"{{{config}, security: {{basic: x}}}}").sections
+
+
+@pytest.mark.parametrize("written", ["$${API_KEY}", "${OTHER:=1}", "{{ .API_KEY }}"])
+def test_variables_of_the_deployment(tmp_path: Path, written: str) -> None:
+    """Flux and an ExternalSecret replace them before Gatus reads the file."""
+    text = f"endpoints: [{{name: a, {WEB}, method: POST, body: '{written}'}}]"
+    wrapper = f"apiVersion: v1\nkind: ExternalSecret\ndata:\n  config.yaml: |\n    {text}"
+    result = imported(tmp_path, wrapper, API_KEY="1")
+    assert expanded(escape(result.services["a"]["body"]), {"API_KEY": "1"}) == "1"
+
+
+@pytest.mark.parametrize("is_wanted", [True, False])
+def test_ends_are_sent_if_an_alert_asks_for_them(tmp_path: Path, is_wanted: bool) -> None:
+    """By default Gatus sends none."""
+    result = imported(
+        tmp_path,
+        f"""
+        alerting: {{slack: {{{SLACK}}}}}
+        endpoints:
+          - {{name: a, {WEB}, alerts: [{{type: slack}}]}}
+          - {{name: b, {WEB}, alerts: [{{type: slack, send-on-resolved: {is_wanted}}}]}}
+        """,
+    )
+    assert result.channel("slack").get("resolved", True) is is_wanted
+    assert "send-on-resolved" in "".join(result.report())
+
+
+@pytest.mark.parametrize(
+    ("top", "own", "is_open"),
+    [("", "", True), ("security: {basic: {username: a}}", "", False), ("", "hide-url: true", False)],
+)
+def test_what_gatus_hid_needs_a_token(tmp_path: Path, top: str, own: str, is_open: bool) -> None:
+    """The page of a service shows its address."""
+    imported(tmp_path, f"{top}\nendpoints: [{{name: a, {WEB}, ui: {{{own}}}}}]")
+    assert load(tmp_path / "written", peer=None, environ={}, is_peer=False).http.anonymous_read is is_open

@@ -257,3 +257,12 @@ def test_a_release_of_the_exporter_with_a_probe(tmp_path: Path) -> None:
     assert result.services["shop-domain"]["timeout"] == "5s"
     assert "url: 'https://shop.${DOMAIN}'" in write(result)
     assert ["`spec.sampleLimit`" in one.text for one in result.lost] == [True]
+
+
+def test_a_vmprobe(tmp_path: Path) -> None:
+    """It is a Probe with two other keys."""
+    targets = {"staticConfig": {"targets": ["a.test:1"]}}
+    spec = {"module": "port", "vmProberSpec": {"url": "b.test"}, "targets": targets}
+    objects = [{"modules": {"port": {"prober": "tcp"}}}, {"kind": "VMProbe", "spec": spec}]
+    (tmp_path / "all.yaml").write_text("\n---\n".join(map(json.dumps, objects)))
+    assert list(blackbox.convert([tmp_path]).services) == ["a-test-1"]

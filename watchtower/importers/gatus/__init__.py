@@ -27,7 +27,7 @@ _SETTINGS: Final = {
     "storage": "each peer has its own storage; the history is not imported",
     "web": "set `http.listen`",
     "announcements": "post them on a status page",
-    "security": "the pages are open to all until you set `http.tokens` and `http.anonymous_read: false`",
+    "security": "its logins are not imported; add a token for each person to `http.tokens`",
     "connectivity": "set `cluster.reference`",
     "concurrency": "set `probe.concurrency`",
     "remote": "import the configuration of each instance",
@@ -48,6 +48,7 @@ class _Conversion:
         self._variables = result.variables
         self._alerts = Alerts(root.take("alerting"), result)
         self._rows: dict[str, str] = {}
+        self._is_private = bool(root.values.get("security"))
         self._domains: set[str] = set()
         # Each of these has the services to which one entry applies.
         self._notes: dict[str, list[str]] = defaultdict(list)
@@ -79,8 +80,10 @@ class _Conversion:
                 "monitor", shown(suite.text("name")), shown(f"a service cannot run steps: {steps}")
             )
         self._window(root.take("maintenance"), "*")
+        self._alerts.decline_ends()
         self._sections()
         self._status_page()
+        self._close_pages()
         self._report()
         return self._result
 
@@ -90,6 +93,7 @@ class _Conversion:
             endpoint.convert_external()
         else:
             endpoint.convert_probed()
+        self._is_private |= endpoint.is_hidden
         repeat_s = self._alerts.apply(source, endpoint)
         windows = items(source.take("maintenance-windows"))
         settings = endpoint.settings | {
@@ -107,7 +111,7 @@ class _Conversion:
         if self._result.channels and not is_routed:
             settings["alert"] = recipients
         keys = self._services(name, settings, endpoint, (recipients, repeat_s))
-        self._rows[keys[0]] = line(shown(name), TITLE_MAX)
+        self._rows[keys[0]] = name if MARKER.search(name) else line(name, TITLE_MAX)
         if is_routed:
             self._reminders[tuple(recipients), repeat_s] += keys
         for window, key in product(windows, keys):
@@ -115,7 +119,7 @@ class _Conversion:
         for what in dict.fromkeys([*endpoint.lost, *(f"`{one}` is left out" for one in source.unread())]):
             self._result.lose("monitor", shown(name), shown(what))
         if is_external:
-            self._result.sections.setdefault("http", {"ping_key": secrets.token_hex(16)})
+            self._result.sections.setdefault("http", {}).setdefault("ping_key", secrets.token_hex(16))
             endpoint.notes.append(
                 f"the job must now call /ping/<http.ping_key>/{keys[0]}, with /fail added for success=false"
             )
@@ -193,7 +197,18 @@ class _Conversion:
             "main": self._variables.restore(page | {"services": self._rows})
         }
         missing = ["headings of groups", "response times", *(f"`{key}`" for key in ui.unread())]
-        self._result.lose("status page", "main", f"it is at /status/main; left out: {', '.join(missing)}")
+        self._result.lose(
+            "status page", "main", f"it is public at /status/main; left out: {', '.join(missing)}"
+        )
+
+    def _close_pages(self) -> None:
+        if self._is_private:
+            tokens = {"viewer": {"scope": "read", "token": secrets.token_hex(16)}}
+            self._result.sections.setdefault("http", {}).update(anonymous_read=False, tokens=tokens)
+            self._result.note(
+                "Gatus hid or protected what the pages and the API show, so they need the new token "
+                "in `http.tokens`; status pages need none"
+            )
 
     def _report(self) -> None:
         result, variables = self._result, self._variables

@@ -37,6 +37,7 @@ class Alerts:
         self._result = result
         self._by_settings: dict[str, list[str]] = {}
         self._by_url: dict[str, str] = {}
+        self._send_on_resolved: dict[str, set[bool]] = {}
         for kind, provider in self._providers.items():
             for override in [None, *items(provider.get("overrides"))]:
                 self._channels(kind, string(mapping(override).get("group")), {})
@@ -59,6 +60,19 @@ class Alerts:
             endpoint.notes.append("all its channels get reminders, at the shortest of its reminder intervals")
         return endpoint.bounded("repeat", min(repeats_s - {0}), 60, _WEEK_S) if any(repeats_s) else 0
 
+    def decline_ends(self) -> None:
+        """After all endpoints: a channel gets no ends if none of its alerts asks for them."""
+        for name, wishes in self._send_on_resolved.items():
+            if wishes == {False}:
+                self._result.channels[name] = self._result.channel(name) | {"resolved": False}
+                self._result.note(
+                    f"{name} has `resolved: false`, because none of its alerts has `send-on-resolved`; "
+                    "remove it to hear of the recovery of services and peers"
+                )
+            elif False in wishes:
+                what = "it gets the end of every outage, though only some alerts have `send-on-resolved`"
+                self._result.lose("channel", name, what)
+
     def _alert(self, own: dict[str, Any], group: str, endpoint: Endpoint) -> _Alert | None:
         kind = string(own.pop("type", None))
         source = Section(mapping(self._providers.get(kind, {}).get("default-alert")) | own, "alerts.")
@@ -67,10 +81,9 @@ class Alerts:
         channels = self._channels(kind, group, mapping(source.take("provider-override")))
         if not channels:
             endpoint.lost.append(f"its alert of type {kind}: the provider is not configured")
-        if not source.flag("send-on-resolved") and channels:
-            endpoint.notes.append(
-                "the end of an outage is now notified too, unless its channel gets `resolved: false`"
-            )
+        wants_end = source.flag("send-on-resolved")
+        for channel in channels:
+            self._send_on_resolved.setdefault(channel, set()).add(wants_end)
         if source.text("description"):
             endpoint.notes.append(
                 "the `description` of an alert is left out: messages name the failed condition"

@@ -35,6 +35,7 @@ class Endpoint:
         """The target and conditions of a second service, for `[DOMAIN_EXPIRATION]`."""
         self.is_only_domain = False
         self.interval_s: float = _INTERVAL_S
+        self.is_hidden = False
         self.lost: list[str] = []
         self.notes: list[str] = []
 
@@ -79,6 +80,7 @@ class Endpoint:
         self._conditions(kind)
         ui = self._source.section("ui")
         if hidden := [key for key in ui.values if key.startswith("hide-") and ui.flag(key)]:
+            self.is_hidden = True
             self.lost.append(f"`ui` ({', '.join(hidden)}): only status pages hide addresses and errors")
 
     def bounded(self, what: str, wanted_s: float, low_s: float, high_s: float) -> float:

@@ -11,9 +11,11 @@ from watchtower.importers.foreign_yaml import SUFFIXES, flag, items, mapping, st
 from watchtower.importers.kubernetes import Found, Search
 from watchtower.importers.result import CannotImport, Result, check_monitor_count
 from watchtower.importers.text import go_duration
-from watchtower.importers.variables import marker
+from watchtower.importers.variables import TEMPLATED, marker
 
 _REFERENCE: Final = re.compile(r"\$\$|\$\{([^}\n]{0,500})\}|\$([A-Za-z_]\w*|[*#@!?0-9-])", re.ASCII)
+_FLUX_ESCAPE: Final = re.compile(r"(?<!\$)\$(\$\{[A-Z][A-Z0-9]*_[A-Z0-9_]+\})")
+_FLUX_DEFAULT: Final = re.compile(r"(?<!\$)(\$\{\w+):?=")
 _SECTIONS: Final = ("alerting", "ui", "maintenance", "security", "storage", "web", "connectivity")
 
 
@@ -91,7 +93,7 @@ class Section:
 def read(paths: Sequence[Path], result: Result) -> dict[str, Any]:
     """All files and folders as one configuration: lists are joined, mappings merged."""
     merged: dict[str, Any] = {}
-    for found in Search(_is_configuration, _marked, result).run(paths):
+    for found in Search(_is_configuration, lambda text: _marked(_deployed(text, result)), result).run(paths):
         _merge(merged, found.content, found.path)
         lists = (merged.get(key) for key in ("endpoints", "external-endpoints", "services"))
         check_monitor_count(sum(len(one) for one in lists if isinstance(one, list)))
@@ -132,6 +134,18 @@ def _merge(into: dict[str, Any], other: dict[str, Any], file: Path) -> None:
             old.extend(value)
         elif value not in (None, old):
             raise CannotImport(f"{file} sets {key!r} a second time, to another value")
+
+
+def _deployed(text: str, result: Result) -> str:
+    """With the variables of Flux and of an ExternalSecret written as those of Gatus."""
+    if "kind: ExternalSecret" in text:
+        text = re.sub(TEMPLATED, r"${\1}", text)
+    text, escapes = _FLUX_ESCAPE.subn(r"\1", _FLUX_DEFAULT.sub(r"\1:-", text))
+    if escapes:
+        result.note("names like $${API_KEY} are taken for variables, as under Flux; without it they are text")
+    if "$${" in text:
+        result.note("names like $${key} stay text, as in Gatus; if Flux removes one $, remove it here too")
+    return text
 
 
 def _marked(text: str) -> str:

@@ -43,8 +43,6 @@ _CHARTS: Final[dict[str, dict[str, Any]]] = {
 _RENAMED: Final = {
     "source_match": "source_matchers",
     "target_match": "target_matchers",
-    "url_secret": "url",
-    "bearer_token_secret": "bearer_token",
     "smart_host": "smarthost",
 }
 _LISTS: Final = ("receivers", "inhibit_rules", "time_intervals", "mute_time_intervals")
@@ -73,8 +71,8 @@ def configuration(paths: Sequence[Path], result: Result) -> dict[str, Any]:
         for one in files:
             result.skip("setting", one.place, "the operator uses `alertmanagerConfiguration` instead")
     elif files:
-        base = _base(files, result)
-    elif any(one.keys[-1:] == ("alertmanagerSpec",) for one in servers):
+        base = _with_secrets(_base(files, result), "", result)
+    elif not flag(spec.get("useExistingSecret")) and any("kind" not in one.content for one in servers):
         base = _with_defaults(_STACK, {}, result)
     else:
         base = _SILENT
@@ -84,12 +82,19 @@ def configuration(paths: Sequence[Path], result: Result) -> dict[str, Any]:
         )
     if objects and servers:
         result.note("Every AlertmanagerConfig in the files is used, whatever the operator's selectors say.")
+    _report_server(spec, result)
     objects.sort(key=_prefix)
     parts = [_confined(one, _namespace(one, spec, servers, result), result) for one in objects]
     root = mapping(base.get("route"))
     root["routes"] = [*(one["route"] for one in parts if "route" in one), *items(root.get("routes"))]
     lists = {key: [entry for one in (base, *parts) for entry in items(one.get(key))] for key in _LISTS}
     return base | lists | {"route": root}
+
+
+def _report_server(spec: dict[str, Any], result: Result) -> None:
+    for key in ("externalUrl", "routePrefix", "retention", "alertmanagerConfiguration.templates"):
+        if at(spec, *key.split(".")):
+            result.skip("setting", key, "the settings and templates of the server are not read")
 
 
 def _is_server(one: Found) -> bool:
@@ -154,8 +159,8 @@ def _with_defaults(chart: str, values: dict[str, Any], result: Result) -> dict[s
 
 
 def _global(spec: dict[str, Any], result: Result) -> dict[str, Any]:
-    given = mapping(_respelled(at(spec, "alertmanagerConfiguration", "global"), result))
-    for section in ("smtp", "telegram", "victorops"):
+    given = mapping(_respelled(_with_secrets(at(spec, "alertmanagerConfiguration", "global"), "", result)))
+    for section in ("smtp", "telegram", "victorops", "mattermost"):
         given |= {f"{section}_{key}": value for key, value in mapping(given.pop(section, None)).items()}
     if isinstance(server := given.get("smtp_smarthost"), dict):
         given["smtp_smarthost"] = f"{server.get('host')}:{server.get('port')}"
@@ -191,14 +196,15 @@ def _confined(config: dict[str, Any], namespace: str, result: Result) -> dict[st
         part["route"]["continue"] = "true"
         places.append((part["route"], ""))
     for holder, side in places if namespace else ():
-        kept = [one for one in matchers(Section(holder), side) if one.label != "namespace" or one.is_not]
-        holder[f"{side}matchers"] = texts((*kept, matcher("namespace", "=", namespace)))
+        own = matchers(Section(holder), side)
+        holder[f"{side}matchers"] = texts((*own, matcher("namespace", "=", namespace)))
     return part
 
 
 def _converted(config: dict[str, Any], result: Result) -> dict[str, Any]:
     """The `spec` in Alertmanager's spelling, with the names that the operator gives."""
-    part, prefix = mapping(_respelled(config["spec"], result)), _prefix(config)
+    spec = _with_secrets(config["spec"], string(at(config, "metadata", "namespace")), result)
+    part, prefix = mapping(_respelled(spec)), _prefix(config)
 
     def renamed(value: object) -> dict[str, Any]:
         route = mapping(value)
@@ -218,25 +224,45 @@ def _converted(config: dict[str, Any], result: Result) -> dict[str, Any]:
     return part | ({"route": renamed(part["route"])} if "route" in part else {})
 
 
-def _respelled(value: Any, result: Result) -> Any:
+def _is_secret(value: object) -> bool:
+    return isinstance(value, dict) and value.keys() - {"optional"} == {"name", "key"}
+
+
+def _with_secrets(value: Any, namespace: str, result: Result) -> Any:
+    """With a variable for each reference to a Secret. `urlSecret` takes the place of `url`."""
     if isinstance(value, list):
-        return [_respelled(one, result) for one in value]
+        return [_with_secrets(one, namespace, result) for one in value]
     if not isinstance(value, dict):
         return value
-    if value.keys() - {"optional"} == {"name", "key"}:
+    if _is_secret(value):
         secret, key = shown(string(value["name"])), shown(string(value["key"]))
-        variable = re.sub(r"^(?![A-Z])", "_", f"{slug(secret)}_{slug(key)}".upper().replace("-", "_"))
-        result.note(f"{variable} stands for the key `{key}` of the Secret `{secret}`.")
+        wanted = re.sub(r"^(?![A-Z])", "_", f"{slug(secret)}_{slug(key)}".upper().replace("-", "_"))
+        variable = result.variables.name_for((namespace, secret, key), wanted)
+        where = f" in {namespace}" if namespace else ""
+        result.note(f"{variable} stands for the key `{key}` of the Secret `{secret}`{where}.")
         return marker(variable)
+    made = {
+        key: inner if key.endswith(("match", "match_re")) else _with_secrets(inner, namespace, result)
+        for key, inner in value.items()
+    }
+    for key, inner in value.items():
+        if _is_secret(inner) and (plain := re.fullmatch(r"(?i)(.*(?:url|token))_?secret", key)):
+            made[plain[1]] = made.pop(key)
+    return made
+
+
+def _respelled(value: Any) -> Any:
+    if isinstance(value, list):
+        return list(map(_respelled, value))
+    if not isinstance(value, dict):
+        return value
     made = {}
     for written, inner in value.items():
         key = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", written).lower().replace("ops_genie", "opsgenie")
         key = _RENAMED.get(key, key)
         # The operator leaves out what is empty, so `groupBy: []` inherits.
         if inner:
-            made[key] = (
-                list(map(_matcher, items(inner))) if key.endswith("matchers") else _respelled(inner, result)
-            )
+            made[key] = list(map(_matcher, items(inner))) if key.endswith("matchers") else _respelled(inner)
     return made
 
 

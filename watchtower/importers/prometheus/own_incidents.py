@@ -6,12 +6,14 @@ from typing import Any, Final
 
 from watchtower.core.alerts import ALERT_PREFIX
 from watchtower.core.channels import ALWAYS_FIRING
+from watchtower.core.chaos.runs import RESTORE_PREFIX
 from watchtower.core.matching import fits
-from watchtower.core.settings import CLUSTER_SUBJECT, PAGERS
+from watchtower.core.settings import CLUSTER_SUBJECT, PAGERS, PEER_PREFIX
 from watchtower.importers.prometheus.routes import Row
 from watchtower.importers.result import Result
 
 _NOT_POSTED: Final = {"service": ["*", f"!{ALERT_PREFIX}*"]}
+_ITSELF: Final = {"service": [CLUSTER_SUBJECT, f"{PEER_PREFIX}*", f"{RESTORE_PREFIX}*", f"!{ALERT_PREFIX}*"]}
 _LEVELS: Final = {"critical": "down", "warning": "degraded"}
 
 
@@ -42,22 +44,32 @@ def with_own_routes(rows: list[Row], routes: list[dict[str, Any]], result: Resul
         )
         return routes
     dropped: dict[int, list[str]] = {}
+    unheard = []
     for severity, level in _LEVELS.items():
         facts = {"service": CLUSTER_SUBJECT, "severity": severity, "level": level}
-        for place, row in enumerate(rows):
-            if not row.active and fits(row.match, facts):
-                if not row.notify and not (
-                    place and rows[place - 1].active and rows[place - 1].match == row.match
-                ):
-                    dropped.setdefault(place, []).append(severity)
-                break
+        last = next(at for at, row in enumerate(rows) if not row.is_continued and fits(row.match, facts))
+        taken = [row for row in rows[: last + 1] if row.notify and fits(row.match, facts)]
+        always = [name for row in taken if not row.active for name in row.notify]
+        if not taken:
+            dropped.setdefault(last, []).append(severity)
+        elif people[0] not in always and all("format" in result.channel(name) for name in always):
+            unheard.append(severity)
     made = list(routes)
     for place, severities in sorted(dropped.items(), reverse=True):
-        match = _NOT_POSTED | ({"severity": severities} if rows[place].match else {})
-        made.insert(place, {"match": match, "notify": people})
+        route: dict[str, Any] = {"match": _NOT_POSTED, "notify": people}
+        if rows[place].match:
+            # A service with labels may pass the silent route, and must still reach its own.
+            route |= {"match": _NOT_POSTED | {"severity": severities}, "continue": True}
+        made.insert(place, route)
         result.note(
             "Alertmanager's routes would send some failures of peers and probed services to nobody. "
             f"An added route, which matches no posted alert, sends them to {people[0]}."
+        )
+    if unheard:
+        made.insert(0, {"match": _ITSELF | {"severity": unheard}, "notify": people, "continue": True})
+        result.note(
+            "Alertmanager's routes would send some failures of peers only at certain hours, or only to "
+            f"webhooks. The first route is added, and sends them to {people[0]} too, at any time."
         )
     return made
 

@@ -11,6 +11,7 @@ from watchtower.importers.result import Result
 
 _INTERVAL: Final = "30s"
 _AS_TARGET: Final = {"source_labels": ["__address__"], "target_label": "__param_target"}
+_PROBES: Final = ("Probe", "VMProbe")
 _JOBS: Final = ("additionalScrapeConfigs", "extraScrapeConfigs")
 _CHART_MODULES: Final = {
     "http_2xx": {"prober": "http", "timeout": "5s", "http": {"preferred_ip_protocol": "ip4"}}
@@ -21,7 +22,7 @@ _CHART_TARGET: Final = {"module": "http_2xx", "interval": _INTERVAL, "scrapeTime
 def is_wanted(found: Found) -> bool:
     """True for what has modules, jobs or targets."""
     content = found.content
-    if content.get("kind") == "Probe" or _is_chart(found) or any(content.get(key) for key in _JOBS):
+    if content.get("kind") in _PROBES or _is_chart(found) or any(content.get(key) for key in _JOBS):
         return True
     is_only_global = not found.keys and bool(at(content, "global", "scrape_interval"))
     return is_only_global or bool(
@@ -32,7 +33,7 @@ def is_wanted(found: Found) -> bool:
 def plain(found: Found, result: Result) -> dict[str, Any]:
     """What was found, with the keys of blackbox.yml and prometheus.yml."""
     content = found.content
-    if content.get("kind") == "Probe":
+    if content.get("kind") in _PROBES:
         return {"scrape_configs": [_operator_job(Section(content), result)]}
     if _is_chart(found):
         result.note("The module http_2xx has the chart's defaults where it sets none, as a timeout of 5s.")
@@ -90,22 +91,23 @@ def _chart_jobs(monitor: Section, result: Result) -> list[dict[str, Any]]:
 
 
 def _operator_job(probe: Section, result: Result) -> dict[str, Any]:
-    """The scrape job that the Prometheus operator makes of a Probe."""
+    """The scrape job that the Prometheus operator makes of a Probe, or VictoriaMetrics' of a VMProbe."""
     spec = probe.section("spec")
+    prober = spec.section("vmProberSpec" if "vmProberSpec" in spec.content else "prober")
     static = spec.section("targets").section("staticConfig")
     params = {one.text("name"): one.texts("values") for one in spec.sections("params")}
     labels = {"namespace": probe.section("metadata").text("namespace")} | static.pairs("labels")
     job = {
         "job_name": spec.text("jobName") or probe.section("metadata").text("name"),
-        "metrics_path": spec.section("prober").text("path", "/probe"),
+        "metrics_path": prober.text("path", "/probe"),
         "scrape_interval": spec.text("interval", _INTERVAL),
         "scrape_timeout": spec.text("scrapeTimeout"),
         "params": params | ({"module": spec.text("module")} if spec.text("module") else {}),
-        "static_configs": [{"targets": static.texts("static"), "labels": labels}],
+        "static_configs": [{"targets": static.texts("static", "targets"), "labels": labels}],
         "relabel_configs": [_AS_TARGET, *static.entries("relabelingConfigs")],
     }
     is_discovered = "ingress" in spec.section("targets").content
-    spec.section("prober").ignore("url", "scheme")
+    prober.ignore("url", "scheme")
     spec.section("targets").ignore("ingress")
     if unread := ", ".join(spec.unread()):
         result.lose("job", str(job["job_name"]), f"no equivalent of {unread}")

@@ -107,7 +107,9 @@ class Receivers:
             if url and (reason := channel_error("imported", result.variables.restore(url))):
                 result.skip("channel", f"{one.receiver} ({kind})", reason)
                 url = ""
-            url = url or placeholder(kind)
+            if not url:
+                url = placeholder(kind)
+                one.keys.pop("headers", None)
             channel = result.variables.restore({"url": url, **one.keys} if one.keys else url)
             self._known[identity] = result.add_channel(name, channel)
         else:
@@ -172,22 +174,26 @@ def _opsgenie(one: _Integration) -> list[str]:
 def _slack(one: _Integration) -> list[str]:
     url = one.get("api_url", "slack_api_url")
     token = one.get("app_token", "" if one.get("api_url") else "slack_app_token")
-    if not token and url == "https://slack.com/api/chat.postMessage":
+    # The operator has every URL in a Secret. Only that of a bot comes with a token.
+    is_bot = MARKER.fullmatch(url) and "http_config" in one.own.content
+    if not token and (is_bot or url == "https://slack.com/api/chat.postMessage"):
         token = authorization(one.client()).removeprefix("Bearer ")
     if token:
         channel = one.need("channel")
         mark = "+" if re.fullmatch(r"[CGD][A-Z0-9]{7,}", channel) else ""
         return [f"slack://{_quoted(token)}/{_quoted(mark + channel)}"]
+    if MARKER.fullmatch(url):
+        one.lost.append("unless it is Slack's, its URL must now be discord://ID/TOKEN or mmosts://HOST/KEY")
     return _chat_webhook(one, url)
 
 
 def _chat_webhook(one: _Integration, url: str) -> list[str]:
-    if MARKER.fullmatch(url):
-        return [url]
     channel = one.own.text("channel")
     if "{{" in channel:
         one.lost.append("`channel` is a template: messages go to the webhook's own channel")
         channel = ""
+    if MARKER.fullmatch(url):
+        return [with_options(url, to=channel)]
     if found := re.fullmatch(rf"(https?://.+)/services/(\w+/\w+/\w+|{MARKER.pattern})/?", url):
         server = "" if found[1] == "https://hooks.slack.com" else f"?server={_quoted(found[1])}"
         return [f"slack://{found[2]}/{_quoted(channel)}{server}"]
@@ -217,19 +223,19 @@ def _webhook(one: _Integration) -> list[str]:
     headers = {name: ", ".join(header_values(given, name)) for name in given.content}
     if header := f"Bearer {token}" if token else authorization(client):
         headers["Authorization"] = header
-    login, tls = user_info(basic.secret("username"), basic.secret("password")), client.section("tls_config")
+    user, password, tls = basic.secret("username"), basic.secret("password"), client.section("tls_config")
     if tls.flag("insecure_skip_verify") and not url.startswith("http:"):
         one.lost.append("certificates of channels are always verified: name the authority in `ca`")
-    if MARKER.match(url):
-        if login or headers:
-            raise CannotImport(
-                "a login cannot be added to a URL in a variable or file; write "
-                "jsons://HOST/PATH?+Authorization=Bearer%20TOKEN, or the user and password before the host"
-            )
-        return [url]
-    if urlsplit(url).scheme not in {"http", "https"}:
+    if not MARKER.match(url) and urlsplit(url).scheme not in {"http", "https"}:
         raise CannotImport("its URL is not http(s)")
-    return [webhook_url(url, headers).replace("://", f"://{login}", 1)]
+    # In the query of a URL, the value of a variable would have to be escaped.
+    if headers and (MARKER.match(url) or any(map(MARKER.search, headers.values()))):
+        one.keys["headers"], headers = headers, {}
+    if not MARKER.match(url):
+        return [webhook_url(url, headers).replace("://", f"://{user_info(user, password)}", 1)]
+    if user or password:
+        one.keys["login"] = f"{user}:{password}"
+    return [url]
 
 
 def _telegram(one: _Integration) -> list[str]:

@@ -197,7 +197,7 @@ class Tree:
         rows = self._children(route, own, f"{node}.")
         if hours and own.notify:
             self.result.note(
-                "The hours of a route also hold back the failures of services and peers that take it."
+                "The hours of a route also hold back the failures of probed services that take it."
             )
             rows.append(replace(own, active=hours, is_continued=True))
         # Outside its hours a route of Alertmanager still takes the alert, and sends nothing.

@@ -12,6 +12,10 @@ from watchtower.importers.text import GO_UNITS_S, duration, go_duration
 from watchtower.importers.variables import MARKER, marker, shown
 
 UNITS_S: Final = {**GO_UNITS_S, "d": 86400, "w": 604800, "y": 31536000}
+_UNRENDERED: Final = re.compile(
+    r"\{\{[^{}]{0,100}\.Values\.|\{\{ *(?!(?:end|else|if)\b)[A-Za-z][\w.]* *(?:\}\}|[|(])"
+    r"|<path:[^<>]*>"
+)
 
 
 class Section:
@@ -51,6 +55,8 @@ class Section:
     def secret(self, key: str) -> str:
         """The text of `key`, or a reference to the file that `key_file` names."""
         text, path = self.text(key), self.text(f"{key}_file")
+        if _UNRENDERED.search(text):
+            raise CannotImport(f"`{key}` is filled in by Helm, Ansible or the like; write ${{VAR}} there")
         if text == "<secret>":
             raise CannotImport(f"`{key}` is masked; import the file, not the copy on the status page")
         if text.startswith("ENC["):
