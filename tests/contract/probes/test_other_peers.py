@@ -16,7 +16,7 @@ from watchtower.core.settings import Settings
 from watchtower.core.status import Alert, QuorumDoc
 from watchtower.quorum_loss import ANSWER_BYTES_MAX, OtherPeers, Seal
 
-PATH = "/quorum?alerts=1"
+PATH = "/quorum?alerts=1&posted=1"
 FAIL = b'{"status": "fail", "output": "this peer is not in a quorum"}'
 PASS = FAIL.replace(b"fail", b"pass")
 
