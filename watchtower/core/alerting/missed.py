@@ -15,7 +15,16 @@ from watchtower.core.alerting.context import Context, is_full, narrowed, per_pas
 from watchtower.core.channels import read_by_people
 from watchtower.core.commands import Command, Draft, Enqueue
 from watchtower.core.ledger import outbox
-from watchtower.core.model import DRILL_PREFIX, Level, Notice, NoticeKind, Notification, Severity, State
+from watchtower.core.model import (
+    DRILL_PREFIX,
+    Level,
+    Notice,
+    NoticeKind,
+    Notification,
+    Severity,
+    Stage,
+    State,
+)
 from watchtower.core.settings import Settings
 
 NOTED_SINCE: Final = 3
@@ -106,6 +115,9 @@ def _missed(context: Context) -> dict[tuple[str, str], list[Notification]]:
     if not unsent:
         return {}
     mentions = _mentions(state, settings)
+    # A recovery may have been given up to let the alert pass. Only a summary can then say that all is well.
+    recoveries = (item for item in state.notifications.values() if item.kind is NoticeKind.RESOLVED)
+    unended = {item.lane for item in recoveries if outbox.message_of(state, item).stage is Stage.DEAD}
     missed: dict[tuple[str, str], list[Notification]] = {}
     # Channels that are read later come first: their summaries make those for pagers needless.
     for item in sorted(
@@ -115,7 +127,7 @@ def _missed(context: Context) -> dict[tuple[str, str], list[Notification]]:
         name = summary_channel(settings, item.channel, is_mentioned=bool(known))
         made_wall = item.notice.at_wall if item.flush else item.created_wall  # a flush dates it anew
         has_waited = made_wall <= state.incidents[item.incident].closed_wall - WAITED_S
-        if name and name not in known and (has_waited or not known):
+        if name and name not in known and (has_waited or not known or item.lane in unended):
             known.add(name)
             missed.setdefault((name, _group(settings, item, name)), []).append(item)
     return missed

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 from msgspec.structs import replace
+from support.core.alerter import Alerter
 from support.core.builders import WALL, Book, instant, service, settings, view
 
 from watchtower.core.alerting.context import Context
@@ -134,3 +137,23 @@ def test_an_attempt_that_fails_after_the_outage_counts_as_missed(minutes: int, n
     book.claim(heard)
     book.settle(heard, Outcome.ACCEPTED, at_wall=WALL + 60)
     assert [note.members for note in noted(book, minutes)] == [(missed.id,)] * notes_
+
+
+@pytest.mark.parametrize(("recovery", "count"), [(Outcome.ACCEPTED, 0), (Outcome.DEAD, 1)])
+def test_a_brief_outage_is_summarized_where_the_recovery_before_was_given_up(
+    tmp_path: Path, recovery: Outcome, count: int
+) -> None:
+    """Otherwise the last message on that channel would say that it still fires."""
+    it = Alerter(
+        tmp_path, "notify: {chat: 'json://c.test', hook: 'json://h.test'}\nroutes: [{notify: [chat, hook]}]"
+    )
+    it.post("A")
+    it.until(10).post("A", lasts_s=0)
+    it.broken = {"chat"}
+    (end,) = it.until(12).book.state.queued()
+    it.book.claim(end, end.sender)
+    it.book.settle(end, recovery, end.sender, at_wall=WALL + 12)
+    it.post("A")
+    it.until(14).post("A", lasts_s=0)
+    it.until(16).broken = set()
+    assert [one.state for one in it.until(30).messages("chat")] == ["FIRING", *["MISSED"] * count]
