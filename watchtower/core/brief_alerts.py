@@ -14,7 +14,7 @@ from watchtower.core.lacking import would_be_missed
 from watchtower.core.local_incidents import Due
 from watchtower.core.progress import PAUSED_S
 from watchtower.core.situation import Situation
-from watchtower.core.status import Alert
+from watchtower.core.status import Alert, Unsent
 from watchtower.core.unsent_outages import Period, UnsentOutages
 
 
@@ -24,6 +24,8 @@ class BriefAlerts:
     def __init__(self) -> None:
         self._periods: dict[tuple[str, str], Period] = {}
         self._is_first = False
+        self.saved: tuple[Unsent, ...] = ()
+        """Those that have ended. After a restart this peer summarizes them, as a possible repeat."""
 
     @property
     def subjects(self) -> list[str]:
@@ -36,7 +38,7 @@ class BriefAlerts:
         if now.status.has_quorum and not now.is_back:
             return  # the ledger may still lag
         ended = {pair: period for pair, period in self._periods.items() if pair[0] not in now.own.down}
-        self._periods = {}
+        self._periods, self.saved = {}, ()
         if not now.is_left_alone:
             return
         if now.is_sender(of_posted=True) or (now.is_back and self._is_first):
@@ -50,6 +52,8 @@ class BriefAlerts:
             sent = {subject for alert in alerts if alert.taken_by for subject in alert.subjects}
             noted = ended | dict(_unannounced(now))
             self._periods = {pair: period for pair, period in noted.items() if pair[0] not in sent}
+            unsummarized = (pair for pair in ended if pair in self._periods)
+            self.saved = tuple(Unsent(*pair, *ended[pair], has_ended=False) for pair in unsummarized)
 
 
 def _unannounced(now: Situation) -> Iterator[tuple[tuple[str, str], Period]]:

@@ -91,10 +91,13 @@ class LocalGroups:
         return [one for one in subjects if changed[one] <= sent_wall]
 
     def unfed(self, now: Situation) -> Iterator[tuple[str, str]]:
-        """Each dead man's switch whose `repeat` has passed, with what feeds it."""
+        """Each dead man's switch whose `repeat` has passed, with what feeds it.
+
+        Every peer feeds it: a second request does no harm, and a chosen sender might not reach it.
+        """
         context, settings = now.context, now.settings
         self._fed_boot = {pair: boot for pair, boot in self._fed_boot.items() if pair[1] in now.own.down}
-        is_mine = now.is_left_alone and now.standing.feeds_switches(now.boot, settings.cluster)
+        is_mine = now.is_left_alone and now.standing.has_asked_since_loss
         if not (is_mine and any(map(settings.is_switch, settings.channels))):
             return
         for subject in now.unmuted():

@@ -118,7 +118,7 @@ class QuorumLoss:
     @property
     def unsent(self) -> tuple[Unsent, ...]:
         """The outages that wait for their alert or for a summary. Saved too."""
-        return self._unsent.saved
+        return self._unsent.saved + self._brief.saved
 
     @property
     def is_current(self) -> bool:

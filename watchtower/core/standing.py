@@ -79,6 +79,12 @@ class Standing:
         is_following = not self.has_quorum and self.others.answered_boot >= self._following_boot
         return is_following or not self.must_ask
 
+    @property
+    def has_asked_since_loss(self) -> bool:
+        """True without a quorum, once the other peers have been asked whether they have one."""
+        answered_boot = self.others.answered_boot
+        return not self.has_quorum and answered_boot > -math.inf and answered_boot >= self._lost_boot + LOST_S
+
     def note_refusal(self, boot: float) -> None:
         """Record that no channel has accepted the notice of the loss."""
         self.is_refused, self._refused_boot = True, boot
@@ -159,10 +165,8 @@ class Standing:
 
     def is_sender(self, boot: float, after_s: float, *, of_posted: bool) -> bool:
         """True if there has been no quorum for `after_s`, and new alerts are this peer's to send."""
-        is_due = not self.has_quorum and self.without_s >= after_s
-        # First ask the other peers whether they have a quorum.
-        has_asked = self.others.answered_boot >= self._lost_boot + LOST_S
-        return is_due and has_asked and self.is_my_turn(boot, of_posted=of_posted)
+        is_due = self.has_asked_since_loss and self.without_s >= after_s
+        return is_due and self.is_my_turn(boot, of_posted=of_posted)
 
     def awaits_sender(self, cluster: ClusterSettings) -> bool:
         """True from the loss of the quorum until the peers have had the time to agree on a sender."""
@@ -172,12 +176,6 @@ class Standing:
         """True on the first by name of the peers within reach that keep posted alerts. Witnesses are last."""
         rivals = (peer for peer, one in self.others.present(boot).items() if one.answer.kept is not None)
         return self._me == min((self._me, *rivals), key=lambda peer: (peer in cluster.witness_names, peer))
-
-    def feeds_switches(self, boot: float, cluster: ClusterSettings) -> bool:
-        """True on the sender of posted alerts. A switch cannot wait for that, so names decide first."""
-        if not self.awaits_sender(cluster):
-            return self.is_sender(boot, cluster.without_quorum.after_s, of_posted=True)
-        return self.others.answered_boot > self._lost_boot + LOST_S and self.is_first(boot, cluster)
 
     def _follow_log(self, context: Context) -> None:
         boot = context.now.boot

@@ -129,6 +129,17 @@ def test_an_alert_that_ends_before_any_peer_may_send_is_summarized_once(peers: P
     assert all(one.is_idle for one in peers.losses.values())
 
 
+def test_such_a_summary_outlasts_a_restart(peers: Peers) -> None:
+    """Nobody else knows of the alert."""
+    del peers.losses["c"]
+    peers.keep("A", to="b", team="plain")
+    peers.live(5).keep("A", to="b", team="plain", lasts_s=0)
+    old = peers.live(10).losses["b"]
+    peers.losses["b"] = QuorumLoss("b", peers.new_id, old.alerts, unsent=old.unsent)
+    peers.losses["b"].posted.learn(old.posted.kept, State(), WALL + 10)
+    assert peers.live(200).received() == ["70 -A"]
+
+
 def test_such_a_summary_keeps_to_waits_declined_ends_and_inhibitions(peers: Peers) -> None:
     """Alertmanager's JSON has a message for each group, and none waits for another."""
     peers.keep("PastTheWait", lasts_s=25)
@@ -269,7 +280,8 @@ def test_a_switch_is_fed_while_its_alert_is_posted_and_gets_nothing_else(peers: 
     peers.post("Watchdog", lasts_s=50)
     peers.live(25, WELL).live(35).keep("Watchdog", lasts_s=40)
     peers.live(200).live(300, WELL)
-    assert [at_s // 5 * 5 for at_s, name, _ in peers.got if name == "switch"] == [0, 20, 40, 60, 80]
+    fed_s = [at_s // 5 * 5 for at_s, name, _ in peers.got if name == "switch"]
+    assert fed_s == [0, 20, 40, 40, 60, 60, 80, 80], "by the alerter, then by both peers"
     assert (peers.read(), len(peers.messages("chat"))) == ([], 2)
 
 
@@ -285,14 +297,12 @@ def test_a_switch_has_no_long_gap(peers: Peers, back_s: int, is_stored: bool) ->
     assert max(later - at_s for at_s, later in pairwise([*fed_s, 400])) <= 25
 
 
-def test_a_switch_is_not_left_to_a_witness(peers: Peers) -> None:
-    """It is the first by name, but may have no way to the channels."""
-    cluster = peers.settings.cluster
-    members = tuple(replace(one, witness=one.name == "a") for one in cluster.peers)
-    peers.settings = replace(peers.settings, cluster=replace(cluster, peers=members))
-    peers.others = {"a": PeerAnswer(has_quorum=False, kept={})}
-    peers.keep("Watchdog")
-    assert len(peers.live(15).messages("switch")) == 1
+def test_a_switch_is_not_left_to_the_sender(peers: Peers) -> None:
+    """That may have no way to it."""
+    del peers.losses["c"]
+    peers.others = {"a": PeerAnswer(has_quorum=False, can_notify=True, kept={})}
+    peers.keep("Watchdog", to="b")
+    assert len(peers.live(95).messages("switch")) == 5
 
 
 def test_a_restarted_peer_waits_for_the_resends_that_it_has_missed(peers: Peers) -> None:

@@ -136,9 +136,12 @@ def _open(context: Context, subject: str, held: HeldVerdict) -> Open:
         since_wall=content.since_wall,
         opened_wall=context.now.wall,
         severity=content.severity,
-        is_flapping=announce.starts_flapping(context, subject),
         alert=(state.alerts or {}).get(subject, UNSET),
     )
+    if announce.starts_flapping(context, subject):
+        # Muting what feeds a dead man's switch would set it off.
+        feeds_switch = any(map(context.settings.is_switch, routing.channels(context, incident)))
+        incident = replace(incident, is_flapping=not feeds_switch)
     kind = NoticeKind.FLAPPING if incident.is_flapping else NoticeKind.FIRING
     why = announce.mute_reason(context, incident)
     drafts: tuple[Draft, ...] = ()

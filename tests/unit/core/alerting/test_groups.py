@@ -13,7 +13,8 @@ from watchtower.cli.lint import warnings
 from watchtower.cli.main import main
 from watchtower.core.alerting import announce, delivery
 from watchtower.core.alerting.context import Context
-from watchtower.core.commands import AddSwap
+from watchtower.core.commands import AddSwap, StartDrill
+from watchtower.core.ledger import outbox
 from watchtower.core.model import Instant
 from watchtower.core.rotations import Swap
 from watchtower.notify.text_formats import plain
@@ -250,3 +251,43 @@ def test_the_wait_counts_towards_a_missed_outage(tmp_path: Path) -> None:
     it.post("A", lasts_s=13)
     it.until(20).broken = set()
     assert [one.state for one in it.until(90).messages("chat")] == ["MISSED"]
+
+
+def test_a_switch_is_fed_after_prometheus_has_come_and_gone(tmp_path: Path) -> None:
+    """Any other alert would be muted as flapping."""
+    it = Alerter(tmp_path, FILE % "notify: chat")
+    for at_s in range(0, 120, 20):
+        it.until(at_s).post("Watchdog", lasts_s=12, severity="none")
+    it.until(120).post("Watchdog", severity="none")
+    assert it.until(200).received("ping") == [f"{at_s} Watchdog" for at_s in range(0, 200, 20)]
+
+
+@pytest.mark.parametrize(
+    ("hours", "expected"), [("13:48-18:00", ["90 A B", "150 B -A"]), ("08:00-13:47", ["10 A", "130 -A"])]
+)
+def test_a_group_keeps_to_the_hours_of_its_route(tmp_path: Path, hours: str, expected: list[str]) -> None:
+    """It is 13:46:40. The end of what was sent leaves at any hour."""
+    it = Alerter(tmp_path, FILE % f"notify: hook, active: [mon-sun {hours}]" + "  - {notify: []}")
+    it.post("A", lasts_s=100)
+    it.until(15).post("B")
+    assert it.until(200).received() == expected
+
+
+def test_a_drill_waits_for_no_group(tmp_path: Path) -> None:
+    """Although the route matches everything."""
+    it = Alerter(tmp_path, FILE % "notify: chat")
+    it.until(5).book.must("a", StartDrill(channel="chat", by="ops", at_wall=WALL + 5))
+    assert it.until(9).messages("chat")[0].subject.startswith("[DRILL]")
+
+
+def test_a_full_outbox_loses_no_member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The channel is broken while more groups fire than the outbox has places."""
+    monkeypatch.setattr(outbox, "UNFINISHED_MAX", 3)
+    monkeypatch.setattr(outbox, "RESERVED", 0)
+    it = Alerter(tmp_path, FILE % "notify: hook")
+    it.broken = {"hook"}
+    for number in range(12):
+        it.until(number * 3).post(f"A{number}", team=str(number % 6))
+    it.until(60).broken = set()
+    received = {name for line in it.until(200).received() for name in line.split()}
+    assert received >= {f"A{number}" for number in range(12)}
