@@ -91,6 +91,10 @@ def _may_be_muted(history: History, promise: Promise, since: float, until: float
         spans += [(began, ended + EARLY_S) for _, name, began, ended in history.misled if name == cause]
     is_short = bool(promise.cause) and until - since < promise.found_s
     is_short |= bool(promise.wait_s) and until - since < promise.wait_s + history.slower_s
+    if promise.wait_s and history.faults["slow-disks"]:  # the end is applied long after it was decided
+        is_short |= all(
+            end < since + promise.wait_s for began, end in history.failures(name) if began < until
+        )
     return is_short or any(began <= until and ended + history.slower_s >= since for began, ended in spans)
 
 
