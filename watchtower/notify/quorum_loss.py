@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from watchtower.core.alerts import Alert, is_posted
 from watchtower.core.formatting import listed, plural, utc_and_local
 from watchtower.core.model import Level, NoticeKind, Severity, State, Vote
+from watchtower.core.prometheus import shown_labels
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Content, Outgoing
 from watchtower.notify import alertmanager
@@ -330,7 +331,7 @@ def _missed(outgoing: Outgoing, settings: Settings) -> Message:
 def _with_posted(member: Member, alert: Alert | None) -> Member:
     if alert is None:
         return member
-    return replace(member, labels=alert.labels, state="RESOLVED" if alert.is_resolved else "EXPIRED")
+    return replace(member, labels=shown_labels(alert), state="RESOLVED" if alert.is_resolved else "EXPIRED")
 
 
 def _unconfirmed(settings: Settings) -> str:

@@ -21,6 +21,7 @@ from watchtower.core.model import Instant, Matcher, Silence, SilenceKind, State
 from watchtower.core.quorum_loss import QuorumLoss
 from watchtower.core.status import ClusterStatus, OwnVotes, PeerAnswer
 from watchtower.notify.quorum_loss import describe
+from watchtower.notify.webhook import webhook_body
 from watchtower.quorum_loss import ANSWER_BYTES_MAX, Posted, Seal
 
 ALONE = ClusterStatus(links={"b": False, "c": False}, had_quorum=True)
@@ -127,6 +128,18 @@ def test_an_alert_that_ends_before_any_peer_may_send_is_summarized_once(peers: P
     peers.live(back_s).live(300, WELL)
     assert peers.read() == ["[MISSED] 1 outage ended before its alert was sent, 1/3 peers, unconfirmed"]
     assert all(one.is_idle for one in peers.losses.values())
+
+
+@pytest.mark.parametrize("names", ["A", "AB"])
+@pytest.mark.parametrize(("lasts_s", "states"), [(5, ["MISSED"]), (60, ["FIRING", "EXPIRED"])])
+def test_no_message_shows_a_secret_in_a_label(
+    peers: Peers, names: str, lasts_s: int, states: list[str]
+) -> None:
+    """This one is stored as it was sent."""
+    peers.keep(*names, team="chat", url="http://a/?key=hunter2", lasts_s=lasts_s)
+    messages = peers.live(200).messages("chat")[1:]
+    assert [one.state for one in messages] == states
+    assert "hunter2" not in str([webhook_body(one) for one in messages])
 
 
 def test_such_a_summary_outlasts_a_restart(peers: Peers) -> None:
