@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
@@ -11,7 +10,7 @@ from pathlib import Path
 import pytest
 import requests
 from support.cluster.processes import ADMIN_TOKEN, Cluster, running, wait_for
-from support.servers.prometheus import serving
+from support.servers.prometheus import alerting_config, serving, set_targets
 from support.sinks.http import HttpSink
 
 from watchtower.cli.status import summarize
@@ -67,24 +66,11 @@ def _prometheus_config(cluster: Cluster) -> str:
         "labels": {"team": "db", "severity": "warning"},
         "annotations": {"summary": "{{ $labels.disk }} is full"},
     }
-    (cluster.folder / "rules.json").write_text(json.dumps({"groups": [{"name": "all", "rules": [rule]}]}))
-    peers = [{"targets": [f"127.0.0.1:{port}" for port in cluster.http.values()]}]
-    config = {
-        "global": {"scrape_interval": "500ms", "evaluation_interval": "500ms"},
-        "rule_files": ["rules.json"],
-        "alerting": {
-            "alertmanagers": [{"static_configs": peers, "authorization": {"credentials": ADMIN_TOKEN}}]
-        },
-        "scrape_configs": [{"job_name": "disks", "file_sd_configs": [{"files": ["targets.json"]}]}],
-    }
-    return json.dumps(config)
+    return alerting_config(cluster, [rule])
 
 
 def _fire(cluster: Cluster, *disks: str) -> None:
-    target = {"targets": [f"127.0.0.1:{cluster.http['a']}"]}
-    groups = [target | {"labels": {"disk": disk, "__metrics_path__": "/healthz"}} for disk in disks]
-    (cluster.folder / "targets.new").write_text(json.dumps(groups))
-    (cluster.folder / "targets.new").replace(cluster.folder / "targets.json")
+    set_targets(cluster, "a", ({"disk": disk} for disk in disks))
 
 
 def _wait_delivered(cluster: Cluster, count: int) -> None:

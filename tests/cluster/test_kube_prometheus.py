@@ -12,7 +12,7 @@ import pytest
 import requests
 from ruamel.yaml import YAML
 from support.cluster.processes import ADMIN_TOKEN, Cluster, running, wait_for
-from support.servers.prometheus import serving
+from support.servers.prometheus import alerting_config, serving, set_targets
 from support.sinks.http import HttpSink
 
 pytestmark = pytest.mark.timeout(400)
@@ -75,27 +75,10 @@ def _imported(folder: Path, hook: HttpSink) -> Cluster:
     )
 
 
-def _prometheus_config(cluster: Cluster) -> str:
-    (cluster.folder / "rules.json").write_text(json.dumps({"groups": [{"name": "all", "rules": RULES}]}))
-    peers = [{"targets": [f"127.0.0.1:{port}" for port in cluster.http.values()]}]
-    config = {
-        "global": {"scrape_interval": "500ms", "evaluation_interval": "500ms"},
-        "rule_files": ["rules.json"],
-        "alerting": {
-            "alertmanagers": [{"static_configs": peers, "authorization": {"credentials": ADMIN_TOKEN}}]
-        },
-        "scrape_configs": [{"job_name": "pods", "file_sd_configs": [{"files": ["targets.json"]}]}],
-    }
-    return json.dumps(config)
-
-
 def _crash(cluster: Cluster, *pods: str) -> None:
     """Each is `namespace pod severity`."""
-    target = {"targets": [f"127.0.0.1:{cluster.http['c']}"]}
     labels = (dict(zip(("namespace", "pod", "severity"), one.split(), strict=True)) for one in pods)
-    groups = [target | {"labels": one | {"__metrics_path__": "/healthz"}} for one in labels]
-    (cluster.folder / "targets.new").write_text(json.dumps(groups))
-    (cluster.folder / "targets.new").replace(cluster.folder / "targets.json")
+    set_targets(cluster, "c", labels)
 
 
 def _bodies(hook: HttpSink, alertname: str) -> list[Any]:
@@ -125,7 +108,7 @@ def test_the_receivers_get_each_change_once_with_three_peers_two_one_and_three(t
             assert sorted(_told(hook)) == sorted(expected)
 
         _crash(cluster)
-        with serving("prometheus", tmp_path, _prometheus_config(cluster)) as prometheus:
+        with serving("prometheus", tmp_path, alerting_config(cluster, RULES)) as prometheus:
             # What fires before it knows the peers is posted only a minute later.
             wait_for(lambda: prometheus.api("alertmanagers")["activeAlertmanagers"], 60, "it knows the peers")
             _crash(cluster, "shop web warning", "shop cart info", "quiet cron info")

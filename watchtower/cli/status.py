@@ -41,7 +41,7 @@ from watchtower.cli.output import (
     time_text,
     worst,
 )
-from watchtower.core.alerts import ALERT_PREFIX
+from watchtower.core.alerts import is_posted
 from watchtower.core.formatting import clean, listed, plural
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.errors import WatchtowerError
@@ -220,7 +220,7 @@ def _one_service_text(service: dict[str, Any], incidents: list[dict[str, Any]]) 
 
 def _alert_levels(doc: dict[str, Any]) -> list[str]:
     """Of the alerts from Prometheus that have a route."""
-    alerts = (one for one in doc["incidents"] if one["service"].startswith(ALERT_PREFIX))
+    alerts = (one for one in doc["incidents"] if is_posted(one["service"]))
     return [one["level"] for one in alerts if (one["withheld"] or {}).get("why") != "unrouted"]
 
 

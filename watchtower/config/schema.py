@@ -31,7 +31,7 @@ from watchtower.config.values import (
 )
 from watchtower.core.action_links import label_key
 from watchtower.core.addresses import host_and_port, parse_endpoint, parse_http_url, parse_listen
-from watchtower.core.channels import with_switches
+from watchtower.core.channels import first_channel, with_switches
 from watchtower.core.keys import (
     InvalidValue,
     JsonSchema,
@@ -513,8 +513,8 @@ def build_settings(values: Keys, me: str, config_hash: str) -> Settings:
 
 def _with_primary_channel(settings: Settings) -> Settings:
     cluster = settings.cluster
-    people = (one for one in settings.alert_channels if not settings.is_switch(one))
-    quorum = replace(cluster.without_quorum, notify=cluster.without_quorum.notify or next(people, ""))
+    notify = cluster.without_quorum.notify or next(iter(first_channel(settings)), "")
+    quorum = replace(cluster.without_quorum, notify=notify)
     return replace(settings, cluster=replace(cluster, without_quorum=quorum))
 
 

@@ -18,7 +18,7 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerts import ALERT_PREFIX
+from watchtower.core.alerts import ALERT_PREFIX, is_posted
 from watchtower.core.changes import written
 from watchtower.core.commands import AddNote, ForArchive
 from watchtower.core.model import NOTES_MAX, Incident, MuteReason, Notification, Severity, Stage, State
@@ -341,7 +341,7 @@ def _ranked(day: int, rows: dict[int, _Row]) -> tuple[list[_Rank], list[_Rank]]:
 
 def _is_alert(row: _Row) -> bool:
     """Services come before alerts, of whose names there can be any number."""
-    return row.service.startswith(ALERT_PREFIX)
+    return is_posted(row.service)
 
 
 def _source(row: _Row) -> str:

@@ -18,7 +18,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core import label_matchers
-from watchtower.core.alerts import ALERT_PREFIX, Alert
+from watchtower.core.alerts import Alert, is_posted
 from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
 from watchtower.core.formatting import HIDDEN, is_line, shown_key, suggestion
 from watchtower.core.label_matchers import NoMatcher
@@ -137,7 +137,7 @@ def _is_like_subject(subject: str, pattern: str) -> bool:
     """`*db*` does not mean the alerts that happen to have these digits in their fingerprint."""
     if not _is_like(subject, pattern):
         return False
-    if not subject.startswith(ALERT_PREFIX):
+    if not is_posted(subject):
         return True
     name, _, digits = subject.rpartition("/")
     return digits[:6] in pattern or _is_like(f"{name}/{'#' * len(digits)}", pattern)

@@ -14,7 +14,7 @@ from typing import Annotated, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerts import ALERT_PREFIX
+from watchtower.core.alerts import is_posted
 from watchtower.core.chaos.experiments import Experiment
 from watchtower.core.conditions import Condition
 from watchtower.core.formatting import duration_text
@@ -852,7 +852,7 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
         """True for a posted alert or a service, and false for watchtower's own subjects, such as peers."""
         if subject in self.services:
             return with_services and not subject.startswith(PEER_PREFIX)
-        return subject.startswith(ALERT_PREFIX)
+        return is_posted(subject)
 
     def is_public(self, channel: str) -> bool:
         """True for a channel of a status page. Customers read it, so it gets no alerts."""

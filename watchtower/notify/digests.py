@@ -16,7 +16,7 @@ from watchtower.core import matching
 from watchtower.core.alerting import dependencies
 from watchtower.core.alerting.groups import labels_of, route_of, shared_by, still_firing
 from watchtower.core.alerting.missed import DID_NOT_WORK
-from watchtower.core.alerts import SHORT_MAX, Alert
+from watchtower.core.alerts import SHORT_MAX, Alert, is_posted
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Incident, Level, NoticeKind, Notification, State
@@ -301,7 +301,7 @@ def _labels(subject: str, incident: Incident | None, settings: Settings) -> Mapp
 
 
 def _alerts(rows: Iterable[_Row]) -> list[_Row]:
-    return [row for row in rows if wording.is_alert(row.item.service)]
+    return [row for row in rows if is_posted(row.item.service)]
 
 
 def _set_apart(rows: list[_Row]) -> list[_Row]:

@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.alerts import ALERT_PREFIX, alert_title
+from watchtower.core.alerts import alert_title, is_posted
 from watchtower.core.formatting import listed, plural, to_datetime
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.posts import post_of
@@ -242,7 +242,7 @@ def _member(one: Member) -> Member:
 
 
 def _name(subject: str) -> str:
-    return _safe(alert_title(subject) if subject.startswith(ALERT_PREFIX) else subject)
+    return _safe(alert_title(subject) if is_posted(subject) else subject)
 
 
 def _safe(text: str) -> str:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from watchtower.core import action_links, redundancy, risk
 from watchtower.core.alerting import dependencies
 from watchtower.core.alerting.incidents import GONE
-from watchtower.core.alerts import ALERT_PREFIX, Alert, alert_title
+from watchtower.core.alerts import Alert, alert_title, is_posted
 from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
 from watchtower.core.failover import Finding
@@ -72,7 +72,7 @@ def name_of(subject: str, settings: Settings) -> str:
     """The display name of an incident's subject."""
     if subject.startswith(TEST_OUTAGE):
         return "test outage"
-    if subject.startswith(ALERT_PREFIX):
+    if is_posted(subject):
         return clean(alert_title(subject), 2 * NAME_MAX)
     if subject == CLUSTER_SUBJECT:
         return "the cluster"
@@ -113,7 +113,7 @@ def _phrase(subject: str, level: Level) -> str:
         return "may not work" if level is Level.DEGRADED else "does not work"
     if subject.startswith((EXPERIMENT_PREFIX, RESTORE_PREFIX)):
         return "needs attention"
-    return "is firing" if is_alert(subject) else _PHRASE[level]
+    return "is firing" if is_posted(subject) else _PHRASE[level]
 
 
 def is_service(subject: str) -> bool:
@@ -121,14 +121,9 @@ def is_service(subject: str) -> bool:
     return subject != CLUSTER_SUBJECT and "/" not in subject
 
 
-def is_alert(subject: str) -> bool:
-    """True for an alert from Prometheus."""
-    return subject.startswith(ALERT_PREFIX)
-
-
 def ending(subject: str, reason: str, settings: Settings) -> tuple[str, str]:
     """State and phrase for an incident that ended for `reason`. What was removed has not recovered."""
-    if is_alert(subject):
+    if is_posted(subject):
         return ("EXPIRED", "has expired") if EXPIRED in reason else ("RESOLVED", "is resolved")
     if subject.startswith(RESTORE_PREFIX):
         return "RECOVERED", "is complete"
@@ -234,7 +229,7 @@ def peer_evidence(evidence: tuple[Evidence, ...], settings: Settings) -> tuple[P
 
 def level_word(subject: str, level: Level) -> str:
     """`DOWN`; an alert is `FIRING`."""
-    return "FIRING" if subject.startswith(ALERT_PREFIX) else level.value.upper()
+    return "FIRING" if is_posted(subject) else level.value.upper()
 
 
 def with_alert(message: Message, incident: Incident | None) -> Message:
@@ -280,7 +275,7 @@ def links(subject: str, settings: Settings, *, incident: int = 0, mark: str = ""
         Link(label="Dashboard", url=service.dashboard if service else ""),
     ]
     page = "#peers" if subject.startswith(PEER_PREFIX) else f"services/{quote(subject)}" if service else ""
-    if incident and subject.startswith(ALERT_PREFIX):
+    if incident and is_posted(subject):
         page = f"incidents/{incident}"
     wanted = (
         *(_action_links(subject, incident, mark, settings) if incident else ()),

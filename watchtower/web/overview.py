@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from watchtower.core.alerting.dependencies import Causes
-from watchtower.core.alerts import ALERT_PREFIX
+from watchtower.core.alerts import is_posted
 from watchtower.core.formatting import duration, listed, plural
 from watchtower.core.graph import Graph
 from watchtower.core.model import DRILL_PREFIX, Level, MuteReason, Opinion, trouble_text
@@ -207,7 +207,7 @@ def headline(status: StatusDoc, knowledge_age_s: float) -> Headline:
     routed = (
         one for one in status.incidents if not one.withheld or one.withheld.why is not MuteReason.UNROUTED
     )
-    if alerts := [one for one in routed if one.service.startswith(ALERT_PREFIX)]:
+    if alerts := [one for one in routed if is_posted(one.service)]:
         text = f"{plural(len(alerts), 'alert')} firing"
         tone = "down" if any(one.level is Level.DOWN for one in alerts) else "degraded"
         return Headline(tone=tone, text=text, detail="Reported by Prometheus.", brief=text)

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import requests
-from support.cluster.processes import wait_for
+from support.cluster.processes import ADMIN_TOKEN, Cluster, wait_for
 from support.ports import free_port
 
 
@@ -58,3 +59,26 @@ def serving(program: str, folder: Path, config: str) -> Iterator[Server]:
             yield server
         finally:
             process.kill()
+
+
+def alerting_config(cluster: Cluster, rules: list[dict[str, Any]]) -> str:
+    """For a Prometheus in the cluster's folder that posts the alerts of these rules to every peer."""
+    (cluster.folder / "rules.json").write_text(json.dumps({"groups": [{"name": "all", "rules": rules}]}))
+    peers = [{"targets": [f"127.0.0.1:{port}" for port in cluster.http.values()]}]
+    config = {
+        "global": {"scrape_interval": "500ms", "evaluation_interval": "500ms"},
+        "rule_files": ["rules.json"],
+        "alerting": {
+            "alertmanagers": [{"static_configs": peers, "authorization": {"credentials": ADMIN_TOKEN}}]
+        },
+        "scrape_configs": [{"job_name": "targets", "file_sd_configs": [{"files": ["targets.json"]}]}],
+    }
+    return json.dumps(config)
+
+
+def set_targets(cluster: Cluster, peer: str, labels: Iterable[dict[str, str]]) -> None:
+    """Give that Prometheus one series of `up` for each set of labels, by scraping `peer`."""
+    target = {"targets": [f"127.0.0.1:{cluster.http[peer]}"]}
+    groups = [target | {"labels": one | {"__metrics_path__": "/healthz"}} for one in labels]
+    (cluster.folder / "targets.new").write_text(json.dumps(groups))
+    (cluster.folder / "targets.new").replace(cluster.folder / "targets.json")

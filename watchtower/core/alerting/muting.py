@@ -26,7 +26,7 @@ from watchtower.core.alerting import delivery, dependencies
 from watchtower.core.alerting.context import Context, per_pass, severity, severity_now
 from watchtower.core.alerting.dependencies import Causes
 from watchtower.core.alerting.inhibition import Sources
-from watchtower.core.alerts import ALERT_PREFIX, alert_title
+from watchtower.core.alerts import alert_title, is_posted
 from watchtower.core.commands import Command, Sweep
 from watchtower.core.formatting import utc
 from watchtower.core.ledger import incidents, outbox, posts
@@ -312,7 +312,7 @@ def inhibited(context: Context, incident: Incident) -> Muted | None:
         return None
     found = _sources(context).inhibiting(incident.service, matching.incident_facts(incident, settings))
     if source := next(found, ""):
-        name = alert_title(source) if source.startswith(ALERT_PREFIX) else source
+        name = alert_title(source) if is_posted(source) else source
         return Muted(why=MuteReason.INHIBITED, text=f"inhibited by {name}")
     service = settings.services.get(incident.service)
     if service is None or before is None or before.why is not MuteReason.INHIBITED:

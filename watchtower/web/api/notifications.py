@@ -21,7 +21,7 @@ from watchtower.core.alerting import groups
 from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.delivery import ChannelState, next_attempt
-from watchtower.core.alerts import ALERT_PREFIX, alert_title
+from watchtower.core.alerts import alert_title, is_posted
 from watchtower.core.channels import read_by_people
 from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.commands import StartDrill, TryChannels
@@ -421,7 +421,7 @@ def title_of(snap: Snapshot, subject: str) -> str:
         return service.shown_as
     if subject.startswith(TEST_OUTAGE):
         return "Test outage"
-    if subject.startswith(ALERT_PREFIX):
+    if is_posted(subject):
         return alert_title(subject)
     kind, slash, name = subject.partition("/")
     if kind == "test":

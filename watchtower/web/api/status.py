@@ -16,7 +16,7 @@ from msgspec.structs import asdict, replace
 from watchtower.core import matching, selfcheck
 from watchtower.core.alerting import delivery
 from watchtower.core.alerting.delivery import Waiting
-from watchtower.core.alerts import ALERT_PREFIX
+from watchtower.core.alerts import is_posted
 from watchtower.core.filters import Filter, Filters
 from watchtower.core.formatting import duration, listed, plural, shown_key, utc
 from watchtower.core.label_matchers import NoMatcher
@@ -346,7 +346,7 @@ def _narrowed(doc: StatusDoc, wanted: Filter, snap: Snapshot) -> StatusDoc:
 
 
 def _is_about_monitoring(subject: str, settings: Settings) -> bool:
-    if subject.startswith(ALERT_PREFIX):
+    if is_posted(subject):
         return False
     return subject.startswith(PEER_PREFIX) or settings.service_called(subject) is None
 
@@ -363,9 +363,7 @@ def _hint(request: web.Request, wanted: Filter, doc: StatusDoc) -> str:
     """What seems mistyped. An empty list alone would suggest that nothing is wrong."""
     key = next((shown_key(key) for key in request.query if key != MATCH.name), "")
     stray = key and f"`{key}` is no parameter here; write match={key}=..."
-    finds_only_alerts = not wanted.names and any(
-        one.service.startswith(ALERT_PREFIX) for one in doc.incidents
-    )
+    finds_only_alerts = not wanted.names and any(is_posted(one.service) for one in doc.incidents)
     return "; ".join(filter(None, ("" if wanted.is_for_alerts or finds_only_alerts else wanted.hint, stray)))
 
 
