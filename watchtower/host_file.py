@@ -35,7 +35,7 @@ from watchtower.errors import ConfigError, DeliveryError
 from watchtower.notify import channels
 from watchtower.probes.permissions import check_permissions
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("watchtower.host_file")
 
 _LOADED_KEPT: Final = 3
 """The latest file that was read may have been refused."""

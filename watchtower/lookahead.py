@@ -25,7 +25,7 @@ from watchtower.outbound.sockets import keep_spare_descriptors
 from watchtower.outbound.threads import Threads
 from watchtower.supervision import TaskSupervisor
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("watchtower.lookahead")
 
 FILE: Final = "addresses.json"
 _NEW: Final = "addresses.new"

@@ -56,7 +56,7 @@ from watchtower.shutdown import Shutdown
 from watchtower.supervision import TaskSupervisor
 from watchtower.web.server import WebServer
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("watchtower.peer")
 
 
 PASS_EVERY_S: Final = 0.25

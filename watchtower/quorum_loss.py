@@ -58,7 +58,7 @@ from watchtower.outbound.sessions import Resolver
 from watchtower.outbound.sockets import SMALL_SEGMENT_BYTES, limit_segments
 from watchtower.probes.votes import Vantage
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("watchtower.quorum_loss")
 
 _CONTENT: Final = {
     Content.NO_MAJORITY: "no quorum",

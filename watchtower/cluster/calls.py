@@ -15,7 +15,7 @@ from typing import Final
 from watchtower.cluster.frames import CALL_BYTES_MAX, Message
 from watchtower.supervision import TaskSupervisor
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("watchtower.cluster.calls")
 
 SERVED_MAX: Final = 64
 _LINK_CHECK_EVERY_S: Final = 0.25

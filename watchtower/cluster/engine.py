@@ -24,7 +24,7 @@ from watchtower.core.settings import Settings
 from watchtower.core.status import Clock, ClusterStatus
 from watchtower.errors import ClusterError
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("watchtower.cluster.engine")
 
 LOG_BYTES_MAX: Final = 6 * 2**20
 """A longer journal is compacted: one batch must always hold the whole log (frames.BATCH_BYTES_MAX)."""

@@ -21,7 +21,7 @@ from watchtower.core.model import FOREIGN_DATA
 from watchtower.core.settings import Settings
 from watchtower.errors import ClusterError
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("watchtower.cluster.foreign_data")
 
 FILE: Final = "began-beside-foreign-data"
 CHECK_EVERY_S: Final = 1.0

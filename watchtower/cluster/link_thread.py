@@ -17,7 +17,7 @@ from typing import Final
 from watchtower.cluster.frames import Message
 from watchtower.cluster.links import Links, Receiver
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("watchtower.cluster.link_thread")
 
 INBOX_MAX: Final = 10_000
 INBOX_BYTES_MAX: Final = 64 * 2**20

@@ -19,7 +19,7 @@ from watchtower.core.commands import Answer, Entry, ForArchive, NewerVersion
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import Checkpoint, State
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("watchtower.cluster.replica")
 
 _ordered: Final = msgspec.json.Encoder(order="deterministic")
 

@@ -20,7 +20,7 @@ from msgspec import Struct
 from watchtower.cluster.disk import FolderDisk
 from watchtower.core.settings import Settings
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("watchtower.cluster.texts")
 
 _CURRENT: Final = "current.json"
 _DRAFT: Final = "restored.yaml"

@@ -26,7 +26,7 @@ from watchtower.cluster.inside import Inside, Tail, now_s
 from watchtower.cluster.journal import Journal
 from watchtower.core.model import State
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("watchtower.cluster.transport")
 
 _RESIZE: Final = b'"type":"resize"'
 """Occurs only in commands that change the members (core/commands.py)."""

@@ -31,7 +31,7 @@ from watchtower.web.routes import (
     route,
 )
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("watchtower.web.api.alertmanager")
 
 REQUEST_BYTES_MAX: Final = 4 * 2**20
 REQUEST_ALERTS_MAX: Final = 2 * ledger.ALERTS_MAX
