@@ -33,8 +33,8 @@ from watchtower.cluster.raft import Cluster, RaftThread
 from watchtower.cluster.replica import Replica
 from watchtower.cluster.snapshot import AttachedHistory, with_history
 from watchtower.cluster.storage import holds_journal
-from watchtower.core.chaos.runs import active_run
 from watchtower.core.model import State
+from watchtower.core.records.chaos import active_run
 from watchtower.core.settings import Settings
 from watchtower.core.status import Clock, Snapshot
 from watchtower.doctor.examiner import PeerExaminer

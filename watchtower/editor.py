@@ -18,14 +18,11 @@ from watchtower.config.placeholders import mask, unmask, without_cluster_secret
 from watchtower.config.service_edits import dependents, service_keys, with_service
 from watchtower.config.service_forms import kind_forms
 from watchtower.config.sources import normalized
-from watchtower.core import rerouting
 from watchtower.core.commands import ProposeRevision
-from watchtower.core.editing import ChangeBody, Difference, KindForm, Plan, ServiceKeys, TextProblem
 from watchtower.core.formatting import clean, joined, with_more
 from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Result, State
-from watchtower.core.response_status import unchecked_status_warning
-from watchtower.core.revisions import (
+from watchtower.core.records.revisions import (
     LACKS_MAX,
     SUMMARY_MAX,
     Handovers,
@@ -35,6 +32,9 @@ from watchtower.core.revisions import (
     in_force,
     predecessor,
 )
+from watchtower.core.revisions import rerouting
+from watchtower.core.revisions.editing import ChangeBody, Difference, KindForm, Plan, ServiceKeys, TextProblem
+from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError

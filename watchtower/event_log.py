@@ -13,7 +13,7 @@ from watchtower.core.alerting.incidents import GONE, PAUSED
 from watchtower.core.changes import written
 from watchtower.core.formatting import span, utc
 from watchtower.core.model import DRILL_PREFIX, Incident, MuteReason, Opinion, PeerRow, State, finding_of
-from watchtower.core.revisions import RevisionStage
+from watchtower.core.records.revisions import RevisionStage
 
 log = logging.getLogger("watchtower.event_log")
 

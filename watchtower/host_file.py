@@ -26,10 +26,10 @@ from watchtower.config.flatten import flatten_files, read_files
 from watchtower.config.loader import Loader
 from watchtower.config.masking import InvalidConfig
 from watchtower.config.sources import Source
-from watchtower.core.access_rules import AccessRules, recalled, under_rules
 from watchtower.core.formatting import clean
 from watchtower.core.keys import Fault, InvalidValue
-from watchtower.core.revisions import LACKS_MAX
+from watchtower.core.records.revisions import LACKS_MAX
+from watchtower.core.rules.access import AccessRules, recalled, under_rules
 from watchtower.core.settings import HistorySettings, Settings
 from watchtower.errors import ConfigError, DeliveryError
 from watchtower.notify import channels

@@ -25,14 +25,13 @@ from watchtower.clock import IDLE_TICK_S, until_tick, wait_event
 from watchtower.cluster.alert_file import AlertFile
 from watchtower.cluster.lease import Lease
 from watchtower.cluster.raft import Cluster
-from watchtower.core import selfcheck
 from watchtower.core.agenda import Agenda
-from watchtower.core.alerts import Alert
-from watchtower.core.batches import rounds
 from watchtower.core.commands import Command, Found, Join, Leaving, Release, Report
 from watchtower.core.decide import is_as_before, is_idle, may_claim
 from watchtower.core.ledger import peers
+from watchtower.core.ledger.batches import rounds
 from watchtower.core.model import COMMAND_VERSION, Instant, Opinion, Result, ResultKind, State
+from watchtower.core.records.prometheus import Alert
 from watchtower.core.settings import (
     PEER_PREFIX,
     UNANSWERED_AFTER_S,
@@ -41,7 +40,7 @@ from watchtower.core.settings import (
     waits_for_start,
 )
 from watchtower.core.status import Clock, HistoryStats, ProbeStats, Snapshot, Submit, Trouble
-from watchtower.core.verdicts import quorum, route53
+from watchtower.core.verdicts import quorum, route53, selfcheck
 from watchtower.core.verdicts.observer import Observer
 from watchtower.core.view import View, listen
 from watchtower.errors import ClusterError, ConfigError

@@ -1,4 +1,4 @@
-"""Sends notifications while there is no quorum: the I/O around core/quorum_loss.py.
+"""Sends notifications while there is no quorum: the I/O around core/quorum_loss/sender.py.
 
 The sent alerts are saved to a file before and after each message, and published to the other peers at
 `/quorum`. That route needs no login, so they are encrypted and authenticated with the cluster secret (Fernet:
@@ -30,14 +30,14 @@ from watchtower.clock import next_tick
 from watchtower.cluster.alert_file import AlertFile
 from watchtower.cluster.raft import Cluster
 from watchtower.core.alerting.context import Context, severity
-from watchtower.core.alerts import Alert as PostedAlert
-from watchtower.core.alerts import is_posted
 from watchtower.core.commands import PutAlerts, Retract
 from watchtower.core.formatting import clean, listed
-from watchtower.core.ledger.alerts import batches
+from watchtower.core.ledger.prometheus import batches
 from watchtower.core.model import Instant, Level, Outcome, Severity
-from watchtower.core.prometheus import alert_severity
-from watchtower.core.quorum_loss import QuorumLoss
+from watchtower.core.quorum_loss.sender import QuorumLoss
+from watchtower.core.records.prometheus import Alert as PostedAlert
+from watchtower.core.records.prometheus import is_posted
+from watchtower.core.schema.prometheus import alert_severity
 from watchtower.core.settings import ClusterSettings, PeerSettings, Settings
 from watchtower.core.status import (
     EXCHANGE_PATH,

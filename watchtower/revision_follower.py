@@ -14,11 +14,10 @@ from msgspec.structs import replace
 from watchtower.clock import wait_event
 from watchtower.cluster.raft import Cluster
 from watchtower.cluster.texts import Current
-from watchtower.core.access_rules import AccessRules, Knowledge, grant_hashes, under_rules
 from watchtower.core.commands import AnswerRevision
 from watchtower.core.model import State
-from watchtower.core.rerouting import channels_to_notify, rerouted
-from watchtower.core.revisions import (
+from watchtower.core.records.oncall import Swaps
+from watchtower.core.records.revisions import (
     PeerAnswer,
     Revision,
     RevisionStage,
@@ -27,7 +26,8 @@ from watchtower.core.revisions import (
     pending,
     to_answer,
 )
-from watchtower.core.rotations import Swaps
+from watchtower.core.revisions.rerouting import channels_to_notify, rerouted
+from watchtower.core.rules.access import AccessRules, Knowledge, grant_hashes, under_rules
 from watchtower.core.settings import Settings, sharing_services
 from watchtower.core.status import Clock, RunningRevision
 from watchtower.errors import ConfigError

@@ -21,13 +21,12 @@ from watchtower.cluster.texts import Current, TextStore, hash_of_text
 from watchtower.config.changes import changes
 from watchtower.config.placeholders import mask_for_backup
 from watchtower.config.sources import normalized
-from watchtower.core.access_rules import AccessRules, new_grants
 from watchtower.core.chaos.restores import revision_refusal
 from watchtower.core.commands import ProposeRevision
 from watchtower.core.formatting import clean, listed
 from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Result
-from watchtower.core.revisions import (
+from watchtower.core.records.revisions import (
     LACKS_MAX,
     REVISIONS_SINCE,
     SUMMARY_MAX,
@@ -37,6 +36,7 @@ from watchtower.core.revisions import (
     by_id,
     in_force,
 )
+from watchtower.core.rules.access import AccessRules, new_grants
 from watchtower.core.settings import (
     Settings,
     reload_refusal,

@@ -9,11 +9,12 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core import oncall, risk, schedules
 from watchtower.core.commands import SendAudit
+from watchtower.core.dependencies import risk
 from watchtower.core.formatting import clean, listed, utc, with_more
 from watchtower.core.model import State, unless_ahead
-from watchtower.core.sent_audit import AUDITS_SINCE, NOT_CHECKED, SentAudit
+from watchtower.core.records.audit import AUDITS_SINCE, NOT_CHECKED, SentAudit
+from watchtower.core.rules import oncall, schedules
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot, Submit
 

@@ -7,7 +7,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
-from watchtower.core.uplinks import Uplinks
+from watchtower.core.diagnostics.uplinks import Uplinks
 from watchtower.proxies import proxy_for, proxy_name
 
 RESOLV_CONF: Final = Path("/etc/resolv.conf")

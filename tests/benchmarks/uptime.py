@@ -14,9 +14,9 @@ import msgspec
 from msgspec.structs import replace
 from support.web.world import BOOT, NOW, http_service, world
 
+from watchtower.core.history.spans import DAY_S, Cursor, Row, Spans
+from watchtower.core.history.uptime import Status, Uptime, sample_spans
 from watchtower.core.model import Instant, Level, Opinion
-from watchtower.core.spans import DAY_S, Cursor, Row, Spans
-from watchtower.core.uptime import Status, Uptime, sample_spans
 from watchtower.history.recording import Recorder
 from watchtower.history.rollups import line_of, line_point
 from watchtower.history.store import LINE_PROBES

@@ -15,7 +15,7 @@ import pytest
 from support.cluster.processes import ADMIN_TOKEN, Cluster, wait_for
 from support.sinks.http import HttpSink
 
-from watchtower.core.examination import API_PATH, SEALED, SEALED_PATH
+from watchtower.core.diagnostics.doctor import API_PATH, SEALED, SEALED_PATH
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from support.sinks.http import HttpSink
 from watchtower.cli.main import main
 from watchtower.config.loader import load
 from watchtower.core.formatting import rfc3339
-from watchtower.core.uptime import Status
+from watchtower.core.history.uptime import Status
 from watchtower.history.sample import seed
 
 pytestmark = pytest.mark.timeout(400)

@@ -28,7 +28,7 @@ from watchtower.core import commands as c
 from watchtower.core.commands import COMMAND_VERSION, Answer, Entry
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import Note, State
-from watchtower.core.rotations import Swap
+from watchtower.core.records.oncall import Swap
 
 SOURCE = "tests/unit/core"
 ENTRIES_MAX = 400

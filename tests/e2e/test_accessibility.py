@@ -11,8 +11,8 @@ from support.web.chromium import chromium, chromium_path
 from support.web.fleet import break_redis, fleet
 from support.web.world import WRITE, World, serving
 
-from watchtower.core import action_links
 from watchtower.core.model import Level
+from watchtower.core.rules import action_links
 
 pytestmark = [
     pytest.mark.skipif(chromium_path() is None, reason="needs chromium"),

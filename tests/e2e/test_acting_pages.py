@@ -13,9 +13,9 @@ from support.web.chromium import Tab, chromium, chromium_path
 from support.web.fleet import break_redis, fail, fleet
 from support.web.world import NOW, WRITE, World, serving, world
 
-from watchtower.core import action_links
 from watchtower.core.formatting import utc
 from watchtower.core.model import ChannelRow, Level, Muted, MuteReason, NoticeKind, Opinion, Stage
+from watchtower.core.rules import action_links
 
 pytestmark = [
     pytest.mark.skipif(chromium_path() is None, reason="needs chromium"),

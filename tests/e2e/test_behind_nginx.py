@@ -19,8 +19,8 @@ from support.web.proxies import blocks, localized, with_locations
 from support.web.world import WRITE, World, serving, world
 
 from watchtower.config.loader import load
-from watchtower.core import action_links
 from watchtower.core.model import Level
+from watchtower.core.rules import action_links
 from watchtower.core.settings import Settings
 
 pytestmark = [

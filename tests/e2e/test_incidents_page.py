@@ -9,7 +9,7 @@ from support.history.incidents import ended
 from support.web.chromium import chromium, chromium_path
 from support.web.world import NOW, serving, world
 
-from watchtower.core.archive import Archive
+from watchtower.core.history.archive import Archive
 
 pytestmark = [pytest.mark.skipif(chromium_path() is None, reason="needs chromium"), pytest.mark.timeout(300)]
 

@@ -12,7 +12,7 @@ from support.web.chromium import chromium, chromium_path
 from support.web.status_pages import published
 from support.web.world import WRITE, serving
 
-from watchtower.core.rotations import Rotation
+from watchtower.core.records.oncall import Rotation
 
 pytestmark = [pytest.mark.skipif(chromium_path() is None, reason="needs chromium"), pytest.mark.timeout(600)]
 

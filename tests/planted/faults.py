@@ -19,10 +19,9 @@ from watchtower import quorum_loss as notices
 from watchtower.cluster import library
 from watchtower.cluster.lease import Lease
 from watchtower.cluster.transport import GuardTransport, Quarantine, term_at
-from watchtower.core import alerts, lacking, retraction, rollout, selfcheck, situation, standing, unconfirmed
 from watchtower.core import commands as c
 from watchtower.core import decide as deciding
-from watchtower.core import selfcheck as rules
+from watchtower.core import rollout
 from watchtower.core import view as views
 from watchtower.core.alerting import (
     announce,
@@ -36,7 +35,7 @@ from watchtower.core.alerting import (
 )
 from watchtower.core.alerting import digests as digest_rules
 from watchtower.core.commands import Answer, ClaimLease, Release
-from watchtower.core.ledger import decisions, outbox, pages, peers, pruning, state_machine
+from watchtower.core.ledger import decisions, outbox, pagers, peers, pruning, state_machine
 from watchtower.core.ledger import digests as ledger_digests
 from watchtower.core.ledger import incidents as ledger_incidents
 from watchtower.core.model import (
@@ -49,11 +48,15 @@ from watchtower.core.model import (
     State,
 )
 from watchtower.core.model import Lease as LeaseRow
-from watchtower.core.peer_answers import PeerAnswers
-from watchtower.core.quorum_loss import QuorumLoss
+from watchtower.core.quorum_loss import context as situation
+from watchtower.core.quorum_loss import pending, retraction, turns, unconfirmed
+from watchtower.core.quorum_loss.peer_answers import PeerAnswers
+from watchtower.core.quorum_loss.sender import QuorumLoss
+from watchtower.core.records import prometheus
 from watchtower.core.settings import Settings
 from watchtower.core.status import Content
-from watchtower.core.verdicts import evaluate, quorum
+from watchtower.core.verdicts import evaluate, quorum, selfcheck
+from watchtower.core.verdicts import selfcheck as rules
 from watchtower.notify import claims, digests, watchdog
 from watchtower.notify.claims import Claims, Timers
 from watchtower.notify.dispatcher import Dispatcher
@@ -954,7 +957,7 @@ def _(patch):
 @fault("first-recovery-closes", PlanFile("page-of-a-digest"))
 def _(patch):
     """The page of a digest is closed by the recovery of any member."""
-    patch(pages, "stays_open", lambda *_: False)
+    patch(pagers, "stays_open", lambda *_: False)
 
 
 @fault("recoveries-go-first", PlanFile("recoveries-and-alerts"))
@@ -1037,23 +1040,23 @@ def _(patch):
 @fault("holds-alerts", PlanFile("without-alerts-by-one"))
 def _(patch):
     """Without a quorum, only its loss is notified, and no outage."""
-    wanted = lacking.wanted
+    wanted = pending.wanted
 
     def blind_only(*arguments):
         return (one for one in wanted(*arguments) if one.content is Content.NO_MAJORITY)
 
-    patch(lacking, "wanted", blind_only)
+    patch(pending, "wanted", blind_only)
 
 
 @fault("speaks-without-ledger", PlanFile("without-word-of-the-ledger"))
 def _(patch):
     """A peer with an empty disk offers to notify, and cannot."""
-    look = standing.Standing.observe
+    look = turns.Standing.observe
 
     def faulty_observe(self, context_, status, *rest):
         look(self, context_, replace(status, had_quorum=True, quarantine=""), *rest)
 
-    patch(standing.Standing, "observe", faulty_observe)
+    patch(turns.Standing, "observe", faulty_observe)
 
 
 @fault("trusts-no-service", PlanFile("without-proof-by-services"))
@@ -1152,7 +1155,7 @@ def _(patch):
 @fault("trusts-old-alerts", PlanFile("second-loss"))
 def _(patch):
     """A peer that was away takes what it had sent for the last word."""
-    patch(standing, "AWAY_S", math.inf)
+    patch(turns, "AWAY_S", math.inf)
 
 
 @fault("misses-the-end-of-another", PlanFile("ended-by-another-peer"))
@@ -1265,7 +1268,7 @@ def _(patch):
 )
 def _(patch):
     """After a retraction every follow-up names a new page, and the recovery may close the wrong one."""
-    patch(pages, "standing_key", lambda *_: None)
+    patch(pagers, "standing_key", lambda *_: None)
 
 
 @fault(
@@ -1392,7 +1395,7 @@ def _(patch):
 @fault("believes-a-clock-ahead", PlanFile("alerts-at-a-clock-ahead"))
 def _(patch):
     """A peer whose clock is ahead resolves the alerts that it gets, for as long as it is ahead."""
-    patch(alerts, "is_misdated", lambda *_: False)
+    patch(prometheus, "is_misdated", lambda *_: False)
 
 
 @fault(

@@ -12,7 +12,7 @@ from scenarios.dispatcher import described
 
 from watchtower.core.commands import Coalesce, Entry, Open, Shift
 from watchtower.core.model import Level, Notification, Stage, State
-from watchtower.core.revisions import Revision, by_number
+from watchtower.core.records.revisions import Revision, by_number
 
 TRACED_STAGES = (Stage.DEAD, Stage.CANCELLED, Stage.SUPERSEDED, Stage.UNCERTAIN)
 

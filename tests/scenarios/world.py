@@ -22,7 +22,6 @@ from support.core.builders import peer_services, service, settings
 
 from watchtower.config.loader import load
 from watchtower.core import commands as c
-from watchtower.core import matching, revisions
 from watchtower.core.agenda import Agenda
 from watchtower.core.commands import Answer, Command, Entry
 from watchtower.core.decide import may_claim
@@ -40,7 +39,9 @@ from watchtower.core.model import (
     State,
     Vote,
 )
-from watchtower.core.rerouting import channels_to_notify
+from watchtower.core.records import revisions
+from watchtower.core.revisions.rerouting import channels_to_notify
+from watchtower.core.rules import matching
 from watchtower.core.settings import PEER_PREFIX, Service, Settings
 from watchtower.core.targets import HeartbeatTarget, Target
 from watchtower.core.verdicts.observer import Observer

@@ -10,7 +10,7 @@ from simulation.plans import NODES, PODS, names
 from simulation.prometheus import SEND_EVERY_S
 
 from watchtower.config.estimate import detection_s
-from watchtower.core.routes import Route
+from watchtower.core.schema.routes import Route
 from watchtower.core.settings import Settings
 from watchtower.core.targets import HeartbeatTarget
 

@@ -15,10 +15,11 @@ from simulation.plans import NODES, Shape, names
 from support.core.builders import NEVER_FLAPS
 
 from watchtower.core.model import Matcher
-from watchtower.core.parts import Need
-from watchtower.core.prometheus import PrometheusSettings
-from watchtower.core.rotations import Rotation
-from watchtower.core.routes import Route
+from watchtower.core.records.oncall import Rotation
+from watchtower.core.schema.parts import Need
+from watchtower.core.schema.prometheus import PrometheusSettings
+from watchtower.core.schema.routes import Route
+from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.secret import Secret
 from watchtower.core.settings import (
     CLUSTER_SUBJECT,
@@ -38,7 +39,6 @@ from watchtower.core.settings import (
     Settings,
     WithoutQuorum,
 )
-from watchtower.core.status_pages import StatusPage
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
 from watchtower.probes.kinds.tcp import TcpTarget
 

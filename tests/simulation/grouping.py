@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from simulation.plans import NODES, PODS
 
 from watchtower.core.model import Matcher
-from watchtower.core.routes import Inhibition, Route
+from watchtower.core.schema.routes import Inhibition, Route
 from watchtower.core.settings import Settings
 
 PROGRAM: Final = "program"

@@ -18,7 +18,7 @@ from simulation.receivers import Delivery
 from watchtower.core.commands import Answer, Entry
 from watchtower.core.ledger import state_machine as ledger_apply
 from watchtower.core.model import Incident, Level, State
-from watchtower.core.standing import ASK_EVERY_S
+from watchtower.core.quorum_loss.turns import ASK_EVERY_S
 
 
 def cell(current: Level | None, verdict: Level) -> str:

@@ -19,9 +19,6 @@ from simulation.plans import PODS, TARGET_KINDS, Fault
 from simulation.process import Host, Process
 from simulation.texts import Stored
 
-from watchtower.core import label_matchers
-from watchtower.core.alerts import AS_SENT_SINCE
-from watchtower.core.chaos.runs import Run
 from watchtower.core.commands import (
     Acknowledge,
     AddPost,
@@ -34,9 +31,12 @@ from watchtower.core.commands import (
 )
 from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Acknowledgement, Matcher, Silence, SilenceKind
-from watchtower.core.posts import Impact, Post, PostStatus
-from watchtower.core.revisions import base_of
-from watchtower.core.rotations import Swap
+from watchtower.core.records.chaos import Run
+from watchtower.core.records.oncall import Swap
+from watchtower.core.records.prometheus import AS_SENT_SINCE
+from watchtower.core.records.revisions import base_of
+from watchtower.core.records.statuspage import Impact, Post, PostStatus
+from watchtower.core.schema import label_matchers
 
 if TYPE_CHECKING:
     from simulation.world import World

@@ -8,8 +8,8 @@ from simulation.grouping import GROUP_OF, WATCHDOG
 from simulation.plans import PODS
 from simulation.process import Process
 
-from watchtower.core.alerts import Alert, alert_subject, fingerprint, merged
 from watchtower.core.commands import PutAlerts
+from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint, merged
 from watchtower.core.verdicts.quorum import is_clock_off
 
 if TYPE_CHECKING:

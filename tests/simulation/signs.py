@@ -10,8 +10,8 @@ from collections.abc import Iterator
 
 from simulation.process import Process
 
-from watchtower.core import selfcheck
 from watchtower.core.status import Snapshot
+from watchtower.core.verdicts import selfcheck
 from watchtower.web.api.status import alarms
 from watchtower.web.health import Health
 

@@ -18,8 +18,8 @@ from simulation.replay import Replay
 from simulation.shrink import SEEDS
 from simulation.world import World
 
-from watchtower.core.chaos.runs import Run
-from watchtower.core.revisions import Revision, RevisionStage
+from watchtower.core.records.chaos import Run
+from watchtower.core.records.revisions import Revision, RevisionStage
 
 PLAN = """
 seed 1

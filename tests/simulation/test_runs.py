@@ -8,7 +8,7 @@ from simulation.plans import parse
 from simulation.replay import Replay
 from simulation.world import World
 
-from watchtower.core.chaos.runs import Restored, RunOutcome
+from watchtower.core.records.chaos import Restored, RunOutcome
 
 PLAN = """\
 seed 1

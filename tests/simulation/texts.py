@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from support.raft.sim_disk import SimDisk
 
 from watchtower.cluster.texts import Current
-from watchtower.core.access_rules import AccessRules
-from watchtower.core.revisions import Revision
+from watchtower.core.records.revisions import Revision
+from watchtower.core.rules.access import AccessRules
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 from watchtower.revisions import MissingTextError

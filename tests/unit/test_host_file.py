@@ -15,7 +15,7 @@ from watchtower.config.placeholders import (
     unmask,
     without_cluster_secret,
 )
-from watchtower.core.access_rules import grant_hashes
+from watchtower.core.rules.access import grant_hashes
 from watchtower.errors import ConfigError
 from watchtower.host_file import HostFile
 

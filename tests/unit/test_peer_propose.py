@@ -8,8 +8,8 @@ from itertools import count
 
 import pytest
 
-from watchtower.core.batches import ROUND_ENTRIES_MAX, rounds
 from watchtower.core.commands import Answer, Command, Gate
+from watchtower.core.ledger.batches import ROUND_ENTRIES_MAX, rounds
 from watchtower.peer import propose
 
 LOST, TOO_LONG, REFUSED = 3, 5, 7

@@ -13,8 +13,8 @@ from support.web.shop import shop
 
 from watchtower.audit.report import audit
 from watchtower.core.alerting.muting import unwanted
-from watchtower.core.parts import AuditSettings, Part
-from watchtower.core.sent_audit import AUDITS_SINCE
+from watchtower.core.records.audit import AUDITS_SINCE
+from watchtower.core.schema.parts import AuditSettings, Part
 from watchtower.core.settings import Settings
 from watchtower.notify.pagers import event_of
 from watchtower.notify.render import render

@@ -11,14 +11,14 @@ from typing import Final
 from msgspec import Struct
 
 from watchtower.audit.findings import Proof
-from watchtower.core import conditions
-from watchtower.core.chaos.runs import Run, RunOutcome, deciding_runs
-from watchtower.core.dependency_map import DependencyMap, Loss
+from watchtower.core.dependencies.dependency_map import DependencyMap, Loss
+from watchtower.core.diagnostics.uplinks import Uplinks
 from watchtower.core.formatting import clean, rfc3339
 from watchtower.core.model import Result
-from watchtower.core.parts import Part
+from watchtower.core.probing import conditions
+from watchtower.core.records.chaos import Run, RunOutcome, deciding_runs
+from watchtower.core.schema.parts import Part
 from watchtower.core.settings import Service, Settings
-from watchtower.core.uplinks import Uplinks
 
 QUARTER_DAYS: Final = 92
 """The longest quarter, so that a review on the same day of each quarter is never late."""

@@ -8,10 +8,10 @@ from typing import Final
 
 from watchtower.audit.evidence import NAMES_MAX, Evidence, is_mitigated
 from watchtower.audit.findings import Failed, Finding, Gap, Outcomes, Passed, Proof
-from watchtower.core.dependency_map import Loss, Pairs
+from watchtower.core.dependencies.dependency_map import Loss, Pairs
 from watchtower.core.formatting import listed, plural
 from watchtower.core.model import Severity
-from watchtower.core.parts import Part
+from watchtower.core.schema.parts import Part
 
 PAIRS_SHOWN_MAX: Final = 100
 _EXPERIMENT: Final = "take it away in staging: with `watchtower chaos run`, or by hand and note `proven:`"

@@ -10,9 +10,9 @@ from msgspec import Struct
 from watchtower.audit.evidence import Evidence, proofs_of
 from watchtower.audit.findings import Failed, Finding, Gap, Outcome, Passed, Proof
 from watchtower.audit.report import day_of, judge
-from watchtower.core.dependency_map import DependencyMap, map_of
+from watchtower.core.dependencies.dependency_map import DependencyMap, map_of
 from watchtower.core.model import State
-from watchtower.core.parts import AcceptedRisk, Part
+from watchtower.core.schema.parts import AcceptedRisk, Part
 from watchtower.core.settings import Settings
 
 

@@ -13,13 +13,13 @@ from msgspec.structs import replace
 
 from watchtower.audit.evidence import NAMES_MAX
 from watchtower.audit.findings import Finding, Gap, Outcomes, Passed
-from watchtower.core import oncall
 from watchtower.core.alerting import routing
-from watchtower.core.channels import read_by_people
+from watchtower.core.diagnostics.uplinks import Uplinks
 from watchtower.core.formatting import clean, listed
 from watchtower.core.model import Severity
+from watchtower.core.rules import oncall
+from watchtower.core.rules.channels import read_by_people
 from watchtower.core.settings import Channel, ClusterSettings, Settings
-from watchtower.core.uplinks import Uplinks
 
 SELF: Final = "watchtower"
 _TOPIC: Final = "monitoring"

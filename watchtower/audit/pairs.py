@@ -10,9 +10,9 @@ from typing import Final
 
 import msgspec
 
-from watchtower.core.dependency_map import PAIRS_MAX, DependencyMap, Pairs
+from watchtower.core.dependencies.dependency_map import PAIRS_MAX, DependencyMap, Pairs
 from watchtower.core.formatting import clean
-from watchtower.core.parts import Part
+from watchtower.core.schema.parts import Part
 from watchtower.process import end_with, module_command
 
 TIMEOUT_S: Final = 120.0

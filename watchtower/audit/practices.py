@@ -7,10 +7,10 @@ from typing import Final
 
 from watchtower.audit.evidence import NAMES_MAX, Evidence, is_mitigated
 from watchtower.audit.findings import Failed, Finding, Gap, Outcome, Outcomes, Passed
-from watchtower.core.conditions import Condition
 from watchtower.core.formatting import listed, plural
 from watchtower.core.model import Opinion, ResultKind
-from watchtower.core.parts import Part
+from watchtower.core.probing.conditions import Condition
+from watchtower.core.schema.parts import Part
 
 _BREAKER: Final = re.compile(r"json.*(?:breaker|circuit)", re.IGNORECASE)
 _HELD_BY_PEOPLE: Final = ("credential", "knowledge", "pipeline")

@@ -9,8 +9,8 @@ from watchtower.audit.evidence import NAMES_MAX, Evidence
 from watchtower.audit.findings import Failed, Finding, Gap, Outcome, Outcomes, Passed
 from watchtower.core.formatting import listed, plural
 from watchtower.core.model import Severity
-from watchtower.core.parts import Need, Part
-from watchtower.core.redundancy import Loss
+from watchtower.core.probing.redundancy import Loss
+from watchtower.core.schema.parts import Need, Part
 
 REPLICATED_PROBES: Final = ("redis", "postgres", "mysql", "amqp", "rds", "elasticache", "nat")
 _REPLICATED: Final = (*REPLICATED_PROBES, "database", "cache", "broker", "queue", "storage", "nat_gateway")

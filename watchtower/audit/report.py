@@ -15,10 +15,10 @@ from watchtower.audit.evidence import NAMES_MAX, Evidence
 from watchtower.audit.findings import Acceptance, Finding, Gap, Outcome, Outcomes, Proof
 from watchtower.audit.monitoring import monitoring, shared_uplinks
 from watchtower.audit.replicas import redundancy
-from watchtower.core.dependency_map import map_of
+from watchtower.core.dependencies.dependency_map import map_of
 from watchtower.core.formatting import listed, plural, rfc3339
 from watchtower.core.model import Severity
-from watchtower.core.parts import AcceptedRisk
+from watchtower.core.schema.parts import AcceptedRisk
 from watchtower.core.settings import Settings
 
 Verdict = Literal["clean", "findings", "not_judged"]

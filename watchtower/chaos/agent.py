@@ -21,8 +21,8 @@ from msgspec import Meta, Struct
 from watchtower.chaos.fault import Fault, FaultError
 from watchtower.chaos.guardian import STEP_S
 from watchtower.cluster.trust import Trust
-from watchtower.core.chaos.experiments import Experiment
 from watchtower.core.formatting import clean
+from watchtower.core.schema.chaos import Experiment
 from watchtower.core.secret import Secret
 from watchtower.core.settings import ClusterSettings
 from watchtower.outbound.sockets import NEXT_ADDRESS_AFTER_S

@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from watchtower.clock import next_tick
-from watchtower.core.chaos import builtin_runs, proposals, restores
-from watchtower.core.chaos.alerts import due_wall, may_start
-from watchtower.core.chaos.builtin import BREAK_CHANNEL
-from watchtower.core.chaos.experiments import BUILT_IN, AwsAction, Experiment
-from watchtower.core.chaos.runs import (
+from watchtower.core.chaos import builtin, proposals, restores
+from watchtower.core.commands import AbortRun, InterruptRun
+from watchtower.core.formatting import clean, listed
+from watchtower.core.ledger.chaos import TEXT_MAX
+from watchtower.core.records.chaos import (
     CHAOS_SINCE,
     RESTORE_TRIES,
     SILENT_MAX_S,
@@ -25,11 +25,11 @@ from watchtower.core.chaos.runs import (
     RunUpdate,
     active_run,
 )
-from watchtower.core.commands import AbortRun, InterruptRun
-from watchtower.core.formatting import clean, listed
-from watchtower.core.ledger.runs import TEXT_MAX
-from watchtower.core.selfcheck import BY_SCHEDULE
+from watchtower.core.rules.chaos_builtin import BREAK_CHANNEL
+from watchtower.core.schema.chaos import BUILT_IN, AwsAction, Experiment
 from watchtower.core.status import Snapshot, Submit
+from watchtower.core.verdicts.chaos import due_wall, may_start
+from watchtower.core.verdicts.selfcheck import BY_SCHEDULE
 
 log = logging.getLogger(__name__)
 
@@ -88,7 +88,7 @@ class Duties:
             return
         watch = self._watched(run, snap.now.boot)
         is_built_in = run.outcome is RunOutcome.RUNNING and run.experiment in BUILT_IN
-        if is_built_in and not run.abort and (cause := builtin_runs.stopped_by(run, snap)):
+        if is_built_in and not run.abort and (cause := builtin.stopped_by(run, snap)):
             log.warning("experiment %s is stopped by %s", run.experiment, cause)
             await self._submit(AbortRun(id=run.id, by=clean(cause, TEXT_MAX)))
         elif is_built_in and (run.by == BY_SCHEDULE or (run.abort and _is_abandoned(run, watch, snap))):
@@ -152,7 +152,7 @@ class Duties:
 
     async def _follow(self, run: Run, snap: Snapshot) -> None:
         """Record a built-in run that has no runner. The peer that began it may be the one that is frozen."""
-        now = builtin_runs.progress(run, snap)
+        now = builtin.progress(run, snap)
         update = RunUpdate(
             rev=run.rev + 1, outcome=now.outcome, summary=now.summary, events=now.events, checks=now.checks
         )
@@ -229,7 +229,7 @@ def _undone(experiment: Experiment, run: Run, watch: _Watch, snap: Snapshot) -> 
 
 def _observed(run: Run, watch: _Watch, snap: Snapshot) -> _Found | None:
     """What the verdicts say of a fault that only its guardian can end; None while that is open."""
-    if run.experiment in BUILT_IN and builtin_runs.progress(run, snap).is_gone:
+    if run.experiment in BUILT_IN and builtin.progress(run, snap).is_gone:
         return Restored.YES, "the peers have ended it"
     late_s = _elapsed_s(run, watch, snap) - run.deadline_s - GUARDIAN_S
     # A runner that saw the restore fail knows more than the probes.

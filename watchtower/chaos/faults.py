@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from watchtower.chaos import calls, guardian
 from watchtower.chaos.agent import AgentFault
 from watchtower.chaos.fault import Fault, FaultError
-from watchtower.core.chaos.experiments import AwsAction, BlockPort, Command, Experiment, HttpCall, StopProcess
-from watchtower.core.chaos.masking import masked_output
+from watchtower.core.schema.chaos import AwsAction, BlockPort, Command, Experiment, HttpCall, StopProcess
+from watchtower.core.schema.chaos_masking import masked_output
 from watchtower.core.settings import Settings
 
 __all__ = ["Fault", "FaultError", "direct_fault", "fault_of", "undo"]

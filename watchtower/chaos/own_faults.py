@@ -13,8 +13,8 @@ import math
 from collections.abc import Callable
 from typing import Final
 
-from watchtower.core.chaos.builtin import BREAK_CHANNEL, LEAD_S, OwnFault, wanted_fault
 from watchtower.core.model import State
+from watchtower.core.rules.chaos_builtin import BREAK_CHANNEL, LEAD_S, OwnFault, wanted_fault
 from watchtower.core.settings import Settings
 from watchtower.core.status import Clock
 

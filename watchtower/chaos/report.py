@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from watchtower.core.chaos.runs import Restored, Run, RunEvent, RunOutcome
 from watchtower.core.formatting import clean, duration, utc
+from watchtower.core.records.chaos import Restored, Run, RunEvent, RunOutcome
 from watchtower.notify.text_formats import escaped
 
 TEXT_MAX: Final = 1_000

@@ -17,12 +17,14 @@ from msgspec.structs import asdict, replace
 from watchtower.chaos.faults import Fault, FaultError, fault_of, undo
 from watchtower.clock import wait_event
 from watchtower.core.chaos import safety
-from watchtower.core.chaos.builtin_runs import Progress
-from watchtower.core.chaos.experiments import AwsAction, Experiment
+from watchtower.core.chaos.builtin import Progress
 from watchtower.core.chaos.judgement import Judge
-from watchtower.core.chaos.masking import masked_progress
 from watchtower.core.chaos.restores import hashes_of
-from watchtower.core.chaos.runs import (
+from watchtower.core.chaos.snapshot import ClusterSnapshot
+from watchtower.core.chaos.timeline import Timeline
+from watchtower.core.formatting import duration, listed
+from watchtower.core.model import Level
+from watchtower.core.records.chaos import (
     RENEW_EVERY_S,
     RESTORE_TRIES,
     SILENT_MAX_S,
@@ -33,10 +35,8 @@ from watchtower.core.chaos.runs import (
     RunUpdate,
     in_version,
 )
-from watchtower.core.chaos.snapshot import ClusterSnapshot
-from watchtower.core.chaos.timeline import Timeline
-from watchtower.core.formatting import duration, listed
-from watchtower.core.model import Level
+from watchtower.core.schema.chaos import AwsAction, Experiment
+from watchtower.core.schema.chaos_masking import masked_progress
 from watchtower.core.settings import Settings
 from watchtower.core.status import Clock
 from watchtower.errors import WatchtowerError

@@ -11,15 +11,15 @@ from msgspec.structs import replace
 from watchtower.chaos.fault import FaultError
 from watchtower.chaos.runner import LedgerError, Runner, RunRefusedError, check_refusals
 from watchtower.clock import SystemClock
-from watchtower.core.chaos import builtin_runs, proposals
-from watchtower.core.chaos.experiments import BuiltIn, Experiment
-from watchtower.core.chaos.masking import without_output
-from watchtower.core.chaos.runs import Run, RunUpdate
+from watchtower.core.chaos import builtin, proposals
 from watchtower.core.chaos.snapshot import ClusterSnapshot, snapshot_of
 from watchtower.core.commands import Answer, Command
-from watchtower.core.ledger import runs
-from watchtower.core.selfcheck import BY_SCHEDULE
+from watchtower.core.ledger import chaos
+from watchtower.core.records.chaos import Run, RunUpdate
+from watchtower.core.schema.chaos import BuiltIn, Experiment
+from watchtower.core.schema.chaos_masking import without_output
 from watchtower.core.status import Snapshot, Submit
+from watchtower.core.verdicts.selfcheck import BY_SCHEDULE
 
 log = logging.getLogger(__name__)
 
@@ -33,7 +33,7 @@ async def run_scheduled(experiment: Experiment, snapshot: Callable[[], Snapshot]
     try:
         if isinstance(experiment.action, BuiltIn):
             check_refusals(experiment, snap.settings, snapshot_of(snap), "")
-            plan = builtin_runs.plan(experiment.action.name, snap, experiment.action.target)
+            plan = builtin.plan(experiment.action.name, snap, experiment.action.target)
             if not plan.refusal:
                 await ledger.start(replace(plan.run, id=secrets.token_hex(4), by=BY_SCHEDULE))
             return plan.refusal
@@ -69,8 +69,8 @@ class _OwnLedger:
             raise LedgerError(answer.reason)
         return kept
 
-    async def progress(self, run_id: str) -> builtin_runs.Progress:
-        return builtin_runs.progress(self._kept(run_id), self._snapshot())
+    async def progress(self, run_id: str) -> builtin.Progress:
+        return builtin.progress(self._kept(run_id), self._snapshot())
 
     async def _commit(self, command: Command) -> Answer:
         answer = await self._submit(command)
@@ -79,7 +79,7 @@ class _OwnLedger:
         return answer
 
     def _kept(self, run_id: str) -> Run:
-        run = runs.find(self._snapshot().state, run_id)
+        run = chaos.find(self._snapshot().state, run_id)
         if run is None:
             raise RunRefusedError("the run is no longer kept")
         return run

@@ -47,14 +47,14 @@ from watchtower.cli.stored_revision import note_only_file
 from watchtower.clock import SystemClock
 from watchtower.config.map_file import read_map
 from watchtower.config.sources import at_home
-from watchtower.core.chaos.runs import Run, conclusive_runs
-from watchtower.core.conditions import Clause, Condition
-from watchtower.core.dependency_map import DependencyMap, map_of
+from watchtower.core.dependencies.dependency_map import DependencyMap, map_of
+from watchtower.core.diagnostics.uplinks import Uplinks
 from watchtower.core.formatting import clean, shown_key, suggestion
 from watchtower.core.keys import InvalidValue
 from watchtower.core.model import Result
+from watchtower.core.probing.conditions import Clause, Condition
+from watchtower.core.records.chaos import Run, conclusive_runs
 from watchtower.core.settings import Service, Settings
-from watchtower.core.uplinks import Uplinks
 from watchtower.errors import ConfigError
 from watchtower.notify.text_formats import escaped
 from watchtower.probes.kinds.aws import read_region

@@ -27,13 +27,13 @@ from watchtower.cli.options import FILE, confirm, yes_option
 from watchtower.cli.output import fail, print_json, print_table, time_text
 from watchtower.clock import SystemClock
 from watchtower.core.chaos import safety
-from watchtower.core.chaos.builtin_runs import BuiltinPlan
-from watchtower.core.chaos.experiments import BUILT_IN, BuiltIn, Experiment
+from watchtower.core.chaos.builtin import BuiltinPlan
 from watchtower.core.chaos.restores import Match
-from watchtower.core.chaos.runs import Restored, Run, RunEvent, RunOutcome, active_run, conclusive_runs
 from watchtower.core.chaos.timeline import FIRST_PEER
 from watchtower.core.formatting import clean, rfc3339, shown_key, suggestion, utc
 from watchtower.core.model import REASON_MAX
+from watchtower.core.records.chaos import Restored, Run, RunEvent, RunOutcome, active_run, conclusive_runs
+from watchtower.core.schema.chaos import BUILT_IN, BuiltIn, Experiment
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError, WatchtowerError
 

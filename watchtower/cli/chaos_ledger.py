@@ -10,12 +10,12 @@ import msgspec
 
 from watchtower.chaos.runner import LedgerError, RunRefusedError
 from watchtower.cli.client import READ_TIMEOUT_S, NoAnswerError, Peers, RefusedError
-from watchtower.core.chaos.builtin_runs import BuiltinPlan, Progress
-from watchtower.core.chaos.experiments import Experiment
+from watchtower.core.chaos.builtin import BuiltinPlan, Progress
 from watchtower.core.chaos.restores import Match, hashes_of
-from watchtower.core.chaos.runs import HASHES_SINCE, Run, RunUpdate
 from watchtower.core.chaos.snapshot import ClusterSnapshot
 from watchtower.core.formatting import clean
+from watchtower.core.records.chaos import HASHES_SINCE, Run, RunUpdate
+from watchtower.core.schema.chaos import Experiment
 
 CHAOS: Final = "/api/v1/chaos"
 _FINAL_STATUSES: Final = (400, 401, 403, 409)

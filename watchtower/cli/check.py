@@ -27,9 +27,9 @@ from watchtower.config.masking import InvalidConfig
 from watchtower.config.tolerated import IS_PLACEHOLDER
 from watchtower.core.alerting import mentions, routing
 from watchtower.core.commands import Answer, Command
-from watchtower.core.examination import Tried
+from watchtower.core.diagnostics.doctor import Tried
 from watchtower.core.formatting import duration_text, plural
-from watchtower.core.pings import schedule_text
+from watchtower.core.rules.heartbeat import schedule_text
 from watchtower.core.settings import Channel, Service, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.doctor.trials import Trials

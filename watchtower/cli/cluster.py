@@ -24,7 +24,7 @@ from watchtower.cli.output import Cell, Row, fail, print_json, print_table, time
 from watchtower.cli.status import exclusion_text
 from watchtower.core.formatting import clean
 from watchtower.core.model import trouble_text
-from watchtower.core.revisions import in_force
+from watchtower.core.records.revisions import in_force
 from watchtower.core.settings import Settings
 
 CLUSTER: Final = "/api/v1/cluster"

@@ -36,8 +36,8 @@ from watchtower.config.masking import parsed
 from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.schema import json_schema
 from watchtower.config.sources import REVISION, normalized
-from watchtower.core.access_rules import NO_LEDGER
 from watchtower.core.formatting import clean
+from watchtower.core.rules.access import NO_LEDGER
 from watchtower.core.values import NAME
 from watchtower.errors import ConfigError
 

@@ -16,8 +16,8 @@ from watchtower.cli.in_force import InForce
 from watchtower.cli.output import note, print_json
 from watchtower.cli.stored_revision import note_only_file, running_access, running_settings, stored_number
 from watchtower.core.formatting import duration_text, one_line
-from watchtower.core.outline import HeartbeatOutline, Outline, outline_of
-from watchtower.core.pings import curl_line, schedule_text, urls_at
+from watchtower.core.rules.heartbeat import curl_line, schedule_text, urls_at
+from watchtower.core.rules.outline import HeartbeatOutline, Outline, outline_of
 from watchtower.errors import ConfigError
 
 _NO_KEY: Final = "PING_KEY"

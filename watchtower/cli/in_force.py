@@ -18,7 +18,7 @@ from click.core import ParameterSource
 from watchtower.cli.client import Client, NoAnswerError, Peers, RefusedError, failure_text
 from watchtower.cli.options import DEFAULT_CONFIG
 from watchtower.cli.output import note
-from watchtower.core.outline import Outline, key_hash
+from watchtower.core.rules.outline import Outline, key_hash
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError

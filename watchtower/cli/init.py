@@ -26,7 +26,7 @@ from watchtower.cli.output import write_private
 from watchtower.config.loader import service_from_url
 from watchtower.config.urls import parse_channel_url
 from watchtower.core.addresses import parse_endpoint
-from watchtower.core.examination import Tried
+from watchtower.core.diagnostics.doctor import Tried
 from watchtower.core.formatting import joined
 from watchtower.core.keys import InvalidValue
 from watchtower.core.settings import Channel, Settings

@@ -20,15 +20,15 @@ from watchtower.cli.run import open_files_limit
 from watchtower.cluster.storage import located
 from watchtower.config import estimate
 from watchtower.config.values import weakness
-from watchtower.core import matching
 from watchtower.core.alerting import muting, routing
 from watchtower.core.alerting.context import severity
-from watchtower.core.channels import has_other_use, read_by_people
 from watchtower.core.formatting import listed
 from watchtower.core.ledger.peers import HEARTBEATS_MAX_AT_FIRST
 from watchtower.core.model import Level, Matcher, Severity, State
-from watchtower.core.prometheus import USUAL_LABELS
-from watchtower.core.response_status import unchecked_status_warning
+from watchtower.core.rules import matching
+from watchtower.core.rules.channels import has_other_use, read_by_people
+from watchtower.core.rules.response_status import unchecked_status_warning
+from watchtower.core.schema.prometheus import USUAL_LABELS
 from watchtower.core.secret import Secret
 from watchtower.core.settings import LAN, ClusterSettings, HttpSettings, Settings
 from watchtower.core.targets import HeartbeatTarget

@@ -20,10 +20,10 @@ from watchtower.cli.output import Health, Measure, NagiosCommand, nagios_line, p
 from watchtower.config.conditions import parse_condition
 from watchtower.config.loader import service_from_url
 from watchtower.config.sources import expanded
-from watchtower.core.conditions import Condition
 from watchtower.core.formatting import span
 from watchtower.core.keys import InvalidValue
 from watchtower.core.model import Opinion, Result
+from watchtower.core.probing.conditions import Condition
 from watchtower.core.settings import DnsSettings, Service
 from watchtower.core.targets import Trusting
 from watchtower.errors import ConfigError

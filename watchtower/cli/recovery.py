@@ -28,7 +28,7 @@ from watchtower.config.access import load_location
 from watchtower.config.loader import PEER_VARIABLE
 from watchtower.config.placeholders import restored
 from watchtower.core.formatting import listed, to_datetime
-from watchtower.core.revisions import Revision, base_of, in_force
+from watchtower.core.records.revisions import Revision, base_of, in_force
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 from watchtower.history import backup as history

@@ -21,7 +21,7 @@ from watchtower.core.alerting.announce import first_reminders_s
 from watchtower.core.alerting.route_trial import LEVELS, RoutedAlert, routed
 from watchtower.core.alerting.routing import Recipient
 from watchtower.core.formatting import duration_text, local_time, one_line
-from watchtower.core.label_matchers import NoMatcher
+from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.errors import ConfigError
 from watchtower.notify.cautions import is_slack
 

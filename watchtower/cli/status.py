@@ -41,8 +41,8 @@ from watchtower.cli.output import (
     time_text,
     worst,
 )
-from watchtower.core.alerts import is_posted
 from watchtower.core.formatting import clean, listed, plural
+from watchtower.core.records.prometheus import is_posted
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.errors import WatchtowerError
 

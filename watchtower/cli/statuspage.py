@@ -20,8 +20,8 @@ from watchtower.cli.client import (
 from watchtower.cli.groups import Group
 from watchtower.cli.output import fail, print_json, print_table, time_text
 from watchtower.core.formatting import clean, duration, listed, plural
-from watchtower.core.post_text import clean_line
-from watchtower.core.posts import TEXT_MAX, TITLE_MAX, Impact, PostStatus
+from watchtower.core.records.statuspage import TEXT_MAX, TITLE_MAX, Impact, PostStatus
+from watchtower.core.statuspage.post_text import clean_line
 from watchtower.web.statuspage import render
 from watchtower.web.statuspage.document import PublicPage, PublicStatus
 

@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 
 from watchtower.cluster.disk import reason
-from watchtower.core.access_rules import HOST_TOKEN_PREFIX, HostToken
+from watchtower.core.rules.access import HOST_TOKEN_PREFIX, HostToken
 from watchtower.core.settings import Settings
 from watchtower.errors import ClusterError
 

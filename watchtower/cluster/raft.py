@@ -33,7 +33,7 @@ from watchtower.cluster.storage import Storage, disk_name, open_folder
 from watchtower.cluster.trust import Trust
 from watchtower.core.commands import Answer, Command, Entry, encode
 from watchtower.core.model import Checkpoint, State
-from watchtower.core.progress import Progress
+from watchtower.core.quorum_loss.progress import Progress
 from watchtower.core.settings import PeerSettings, Settings
 from watchtower.core.status import SLOW_SYNC_S, WRITE_S, Clock, ClusterStatus
 from watchtower.errors import ClusterError

@@ -18,7 +18,7 @@ from watchtower.config.masking import InvalidConfig
 from watchtower.config.schema import FILE, HTTP, build_settings, file_content
 from watchtower.config.sources import Faults, Sources
 from watchtower.config.tolerated import without_placeholders
-from watchtower.core.access_rules import AccessRules
+from watchtower.core.rules.access import AccessRules
 from watchtower.core.settings import HttpSettings, Settings
 
 _NEEDED: Final = ("cluster", "http", "storage", "alerting", "allow")

@@ -20,8 +20,8 @@ from watchtower.config.chaos_grammar import ActionType
 from watchtower.config.document import Table, as_content
 from watchtower.config.services import ValidService
 from watchtower.config.sources import Expansion, at_home, is_local
-from watchtower.core.chaos.experiments import BuiltIn, Command, HttpCall
 from watchtower.core.keys import Fault, InvalidValue, Key, KeyPath, ListOf, Section, Value
+from watchtower.core.schema.chaos import BuiltIn, Command, HttpCall
 from watchtower.core.targets import Target, Trusting
 from watchtower.core.values import PEM_FILE, line
 

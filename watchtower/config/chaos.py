@@ -12,7 +12,11 @@ from msgspec.structs import replace
 from watchtower.config.chaos_grammar import FAULT_MAX_S, ActionType, HarmType, read_expectation, read_place
 from watchtower.config.command_text import command_outline
 from watchtower.config.values import read_hours
-from watchtower.core.chaos.experiments import (
+from watchtower.core.dependencies.dependency_map import map_of
+from watchtower.core.formatting import suggestion
+from watchtower.core.keys import Fault, InvalidValue, Key, KeyPath, ListOf, MapOf, Section, Value
+from watchtower.core.model import Level
+from watchtower.core.schema.chaos import (
     BUILT_IN,
     Action,
     AlertExpectation,
@@ -24,11 +28,7 @@ from watchtower.core.chaos.experiments import (
     HttpCall,
     LevelExpectation,
 )
-from watchtower.core.dependency_map import map_of
-from watchtower.core.formatting import suggestion
-from watchtower.core.keys import Fault, InvalidValue, Key, KeyPath, ListOf, MapOf, Section, Value
-from watchtower.core.model import Level
-from watchtower.core.parts import QUARTERLY
+from watchtower.core.schema.parts import QUARTERLY
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Settings
 from watchtower.core.targets import Keys

@@ -11,7 +11,20 @@ from msgspec.structs import replace
 
 from watchtower.config.command_text import SHELL, command_outline
 from watchtower.core.addresses import checked_host, parse_http_url, split_url
-from watchtower.core.chaos.experiments import (
+from watchtower.core.keys import (
+    Fault,
+    InvalidValue,
+    JsonSchema,
+    Key,
+    KeyPath,
+    ListOf,
+    MapOf,
+    Section,
+    Type,
+    Value,
+)
+from watchtower.core.model import Level
+from watchtower.core.schema.chaos import (
     BUILT_IN,
     Action,
     AlertExpectation,
@@ -26,19 +39,6 @@ from watchtower.core.chaos.experiments import (
     Place,
     StopProcess,
 )
-from watchtower.core.keys import (
-    Fault,
-    InvalidValue,
-    JsonSchema,
-    Key,
-    KeyPath,
-    ListOf,
-    MapOf,
-    Section,
-    Type,
-    Value,
-)
-from watchtower.core.model import Level
 from watchtower.core.secret import Secret
 from watchtower.core.values import (
     ARGUMENTS_MAX,

@@ -4,7 +4,7 @@
     clause = ["not "] field op [value]
 
 The kind of probe declares the fields; the type of a field decides its operators and values. Errors point at
-their column. core/conditions.py evaluates the result.
+their column. core/probing/conditions.py evaluates the result.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from typing import Final, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.conditions import PATTERN_MAX, Clause, Condition, Value
 from watchtower.core.formatting import suggestion
 from watchtower.core.keys import InvalidValue
+from watchtower.core.probing.conditions import PATTERN_MAX, Clause, Condition, Value
 from watchtower.core.values import parse_duration
 from watchtower.probes import kinds
 from watchtower.probes.kind import Field, ProbeKind

@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.schedules import longest_wait_s
+from watchtower.core.rules.schedules import longest_wait_s
 from watchtower.core.settings import (
     CONCURRENCY_MAX,
     EXTRA_SHARE,

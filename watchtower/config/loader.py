@@ -41,11 +41,11 @@ from watchtower.config.services import ServiceReader, ServiceType, build_service
 from watchtower.config.sources import Expansion, Faults, Source, Sources
 from watchtower.config.values import read_service_name
 from watchtower.core.chaos.safety import refusals_by_file
-from watchtower.core.conditions import Condition
 from watchtower.core.formatting import invisible, shown_key, suggestion
 from watchtower.core.keys import Fault, InvalidValue, KeyPath, Value
+from watchtower.core.probing.conditions import Condition
+from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.settings import HOST_KEYS, Service, Settings
-from watchtower.core.status_pages import StatusPage
 from watchtower.core.targets import Keys
 from watchtower.core.values import NAME
 from watchtower.errors import ConfigError

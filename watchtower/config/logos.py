@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from watchtower.core.keys import InvalidValue
-from watchtower.core.status_pages import Logo
+from watchtower.core.schema.statuspage import Logo
 
 LOGO_BYTES_MAX: Final = 262_144
 _SIGNATURES: Final = {

@@ -21,10 +21,10 @@ from msgspec.structs import replace
 from watchtower.config.map_script import SUFFIXES, read_literal
 from watchtower.config.parts import ALL, NEEDED_BY_ALL_MAX, PARTS_MAX, add_needs, all_services
 from watchtower.config.sources import ALL_BYTES_MAX
-from watchtower.core.dependency_map import DependencyMap
+from watchtower.core.dependencies.dependency_map import DependencyMap
 from watchtower.core.formatting import clean, invisible, is_line
 from watchtower.core.keys import InvalidValue
-from watchtower.core.parts import MITIGATION_MAX, Need, Part
+from watchtower.core.schema.parts import MITIGATION_MAX, Need, Part
 from watchtower.errors import ConfigError
 
 NAME_MAX: Final = 200

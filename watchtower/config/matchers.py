@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from watchtower.core import label_matchers, matching
 from watchtower.core.keys import Fault, InvalidValue, JsonSchema, KeyPath, ListOf, MapOf, Type, Value
-from watchtower.core.label_matchers import LIST_MAX, NoMatcher
 from watchtower.core.model import MATCHERS_MAX, Matcher
+from watchtower.core.rules import matching
+from watchtower.core.schema import label_matchers
+from watchtower.core.schema.label_matchers import LIST_MAX, NoMatcher
 from watchtower.core.values import line
 
 

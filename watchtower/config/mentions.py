@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from watchtower.core.keys import Fault, InvalidValue, Key, KeyPath, KnownValues, ListOf, Section, Value
 from watchtower.core.model import Severity
-from watchtower.core.routes import Mention
+from watchtower.core.schema.routes import Mention
 
 NAMED_MAX: Final = 20
 _ID: Final = "(?:[A-Z]{8}|(?=[A-Z]*[0-9])[A-Z0-9]{8,20})"

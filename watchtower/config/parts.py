@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from watchtower.config.values import GROUPS_MAX, NeedType
 from watchtower.core.keys import Key, ListOf, Section
-from watchtower.core.parts import Need, Part
+from watchtower.core.schema.parts import Need, Part
 from watchtower.core.targets import Keys
 from watchtower.core.values import line
 

@@ -13,10 +13,11 @@ from typing import Any, Final, TypeVar
 from watchtower.config.parts import ALL, NEEDED_BY_ALL_MAX
 from watchtower.config.sources import Faults
 from watchtower.config.values import NEED_FORMS, read_local_time
-from watchtower.core import label_matchers, matching, schedules
 from watchtower.core.formatting import duration_text, shown_key
 from watchtower.core.keys import InvalidValue, KeyPath
-from watchtower.core.label_matchers import NoMatcher
+from watchtower.core.rules import matching, schedules
+from watchtower.core.schema import label_matchers
+from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.core.settings import (
     DEFAULT_INTERVAL_S,
     FLAP_SHARE,

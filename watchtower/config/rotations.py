@@ -8,8 +8,8 @@ from datetime import date
 from typing import Final
 
 from watchtower.core.keys import InvalidValue, Key, ListOf, MapOf, Section, Value
-from watchtower.core.rotations import Rotation
-from watchtower.core.schedules import DAYS
+from watchtower.core.records.oncall import Rotation
+from watchtower.core.rules.schedules import DAYS
 from watchtower.core.values import CHANNEL, TIMEZONE, read_name
 from watchtower.probes.kinds.heartbeat import read_times
 

@@ -29,9 +29,7 @@ from watchtower.config.values import (
     read_storage_path,
     read_template,
 )
-from watchtower.core.action_links import label_key
 from watchtower.core.addresses import host_and_port, parse_endpoint, parse_http_url, parse_listen
-from watchtower.core.channels import first_channel, with_switches
 from watchtower.core.keys import (
     InvalidValue,
     JsonSchema,
@@ -44,10 +42,13 @@ from watchtower.core.keys import (
     sorted_items,
 )
 from watchtower.core.model import Severity
-from watchtower.core.parts import AuditSettings, Part
-from watchtower.core.prometheus import PrometheusSettings
-from watchtower.core.routes import Inhibition, Route
-from watchtower.core.schedules import earliest_wall, latest_wall
+from watchtower.core.rules.action_links import label_key
+from watchtower.core.rules.channels import first_channel, with_switches
+from watchtower.core.rules.schedules import earliest_wall, latest_wall
+from watchtower.core.schema.parts import AuditSettings, Part
+from watchtower.core.schema.prometheus import PrometheusSettings
+from watchtower.core.schema.routes import Inhibition, Route
+from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.secret import Secret
 from watchtower.core.settings import (
     PEER_PREFIX,
@@ -71,7 +72,6 @@ from watchtower.core.settings import (
     WatchdogSettings,
     Window,
 )
-from watchtower.core.status_pages import StatusPage
 from watchtower.core.targets import Keys, PeerTarget
 from watchtower.core.values import HEADER_VALUE, line, one_of, read_header_name, read_name
 from watchtower.probes.kinds.heartbeat import read_times

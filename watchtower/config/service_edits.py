@@ -20,7 +20,7 @@ from watchtower.config.placeholders import mask, masked_values
 from watchtower.config.references import needing
 from watchtower.config.rewriting import BLOCK_COMMENT, double_quoted
 from watchtower.config.syntax.events import NULLS, InvalidYaml
-from watchtower.core.editing import ServiceKeys
+from watchtower.core.revisions.editing import ServiceKeys
 from watchtower.errors import ConfigError
 
 _PLAIN: Final = re.compile(r"(?!(?:null|Null|NULL)$)\w(?:[\w./@=<>%+ -]|:(?=\S))*(?<! )")

@@ -11,9 +11,9 @@ from watchtower.config.masking import parsed
 from watchtower.config.parts import SERVICE_KEYS
 from watchtower.config.service_edits import masked_content
 from watchtower.config.services import Form, forms
-from watchtower.core.editing import FormKey, KindForm
 from watchtower.core.formatting import joined
 from watchtower.core.keys import Key, ListOf, MapOf, Section
+from watchtower.core.revisions.editing import FormKey, KindForm
 from watchtower.core.values import FLAG
 
 _LEFT_OUT: Final = frozenset({*SERVICE_KEYS, "enabled", "formerly", "confirm.peers"} - {"needs"})

@@ -11,10 +11,10 @@ from itertools import pairwise
 from typing import Final
 
 from watchtower.core.formatting import is_line, shown_key, suggestion
-from watchtower.core.hours import Hours
 from watchtower.core.keys import InvalidValue, JsonSchema, Type
-from watchtower.core.parts import Need
-from watchtower.core.schedules import DAYS, EVERY_DAY
+from watchtower.core.rules.schedules import DAYS, EVERY_DAY
+from watchtower.core.schema.hours import Hours
+from watchtower.core.schema.parts import Need
 from watchtower.core.secret import Secret
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 from watchtower.core.values import line, parse_count, read_name, read_timezone

@@ -13,19 +13,21 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core import decide, matching, oncall, schedules
-from watchtower.core.alerting import dependencies, due, muting, routing
+from watchtower.core import decide
+from watchtower.core.alerting import due, muting, routing
 from watchtower.core.alerting.context import Context, is_full, queued
 from watchtower.core.alerting.inhibition import Sources
 from watchtower.core.changes import changed, with_changed_incidents
 from watchtower.core.commands import Command, Drop, Enqueue, Mute, Transition
-from watchtower.core.deadlines import Deadlines
+from watchtower.core.dependencies import causes
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Instant, Level, MuteReason, Notification, State
-from watchtower.core.priority import Priority, SubjectQueue
+from watchtower.core.rules import matching, oncall, schedules
+from watchtower.core.rules.priority import Priority, SubjectQueue
 from watchtower.core.settings import Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import quorum
+from watchtower.core.verdicts.deadlines import Deadlines
 from watchtower.core.view import View
 
 URGENT_MIN: Final = 20
@@ -117,7 +119,7 @@ class Agenda:
             self._add(context, subject, self._urgent)
         rest = [
             one
-            for one in (*judged, *dependencies.dependents_of(settings, *judged, *written))
+            for one in (*judged, *causes.dependents_of(settings, *judged, *written))
             if state.service(one).open
         ]
         inhibited = self._with_other_source(before, context, [*judged, *written])

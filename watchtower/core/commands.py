@@ -11,8 +11,6 @@ from typing import Final
 import msgspec
 from msgspec import UNSET, Struct, UnsetType, field
 
-from watchtower.core.alerts import Alert
-from watchtower.core.chaos.runs import Run, RunUpdate
 from watchtower.core.model import (
     COMMAND_VERSION,
     Acknowledgement,
@@ -32,11 +30,13 @@ from watchtower.core.model import (
     Silence,
     Vote,
 )
-from watchtower.core.page_records import Announcement
-from watchtower.core.posts import Impact, Post, PostStatus
-from watchtower.core.revisions import Handovers, PeerAnswer
-from watchtower.core.rotations import Swap
-from watchtower.core.sent_audit import SentAudit
+from watchtower.core.records.audit import SentAudit
+from watchtower.core.records.chaos import Run, RunUpdate
+from watchtower.core.records.oncall import Swap
+from watchtower.core.records.prometheus import Alert
+from watchtower.core.records.revisions import Handovers, PeerAnswer
+from watchtower.core.records.statuspage import Impact, Post, PostStatus
+from watchtower.core.records.statuspage_rows import Announcement
 
 ENTRY_BYTES_MAX: Final = 65_536
 BATCHES_SINCE: Final = 9

@@ -11,7 +11,6 @@ from collections.abc import Iterator, Mapping
 from itertools import chain, filterfalse, islice
 from typing import Final
 
-from watchtower.core import selfcheck
 from watchtower.core.alerting.announce import announcements, flap_window_s
 from watchtower.core.alerting.assignment import (
     fallbacks,
@@ -26,7 +25,6 @@ from watchtower.core.alerting.flushes import flushes
 from watchtower.core.alerting.incidents import orphans, transitions
 from watchtower.core.alerting.missed import missed_summaries
 from watchtower.core.alerting.muting import expired_silences
-from watchtower.core.alerts import ALERT_PREFIX
 from watchtower.core.commands import (
     BATCHES_SINCE,
     Activate,
@@ -36,14 +34,15 @@ from watchtower.core.commands import (
     Gone,
     SweepAlerts,
 )
-from watchtower.core.ledger import alerts, peers
+from watchtower.core.ledger import peers, prometheus
 from watchtower.core.model import Instant, Level, State, distrusts_probes, service_of
-from watchtower.core.publishing.recording import page_records
-from watchtower.core.revisions import is_behind
+from watchtower.core.records.prometheus import ALERT_PREFIX
+from watchtower.core.records.revisions import is_behind
 from watchtower.core.rollout import rollout
 from watchtower.core.settings import CHANNEL_PREFIX, Settings
+from watchtower.core.statuspage.recording import page_records
 from watchtower.core.targets import HeartbeatTarget
-from watchtower.core.verdicts import quorum
+from watchtower.core.verdicts import quorum, selfcheck
 from watchtower.core.verdicts.evaluate import is_given_up
 from watchtower.core.view import HeldVerdict, View, last_unclaimed_boot
 
@@ -234,7 +233,7 @@ def _ended_alerts(context: Context) -> Iterator[Command]:
     state = context.state
     before_wall = context.now.wall - flap_window_s(ALERT_PREFIX, context.settings)
     old = [subject for subject, alert in (state.alerts or {}).items() if alert.ends_wall <= before_wall]
-    if any(alerts.has_ended(state, subject, before_wall - 60) for subject in old):
+    if any(prometheus.has_ended(state, subject, before_wall - 60) for subject in old):
         yield SweepAlerts(epoch=state.lease.epoch, before_wall=before_wall)
 
 

@@ -16,13 +16,13 @@ from typing import Final
 from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import replace
 
-from watchtower.core.alerts import AS_SENT_SINCE, Alert
-from watchtower.core.chaos.runs import Run
-from watchtower.core.page_records import PageRecord
-from watchtower.core.posts import Post
-from watchtower.core.revisions import Revision
-from watchtower.core.rotations import Swaps
-from watchtower.core.sent_audit import SentAudit
+from watchtower.core.records.audit import SentAudit
+from watchtower.core.records.chaos import Run
+from watchtower.core.records.oncall import Swaps
+from watchtower.core.records.prometheus import AS_SENT_SINCE, Alert
+from watchtower.core.records.revisions import Revision
+from watchtower.core.records.statuspage import Post
+from watchtower.core.records.statuspage_rows import PageRecord
 
 RUNS_SINCE: Final = 3
 """The first command version that tracks the runs of a job separately."""
@@ -547,7 +547,7 @@ class Notice(Struct, frozen=True, kw_only=True):
     """The content of a notification, fixed at the transition.
 
     `step` counts reminders and escalations. On a fallback, `instead_of` names the original channel.
-    `page`: its key at an on-call service, if that is not the incident's (ledger/pages.py).
+    `page`: its key at an on-call service, if that is not the incident's (ledger/pagers.py).
     `group`: the key of its group, if its route has `group_by`.
     """
 

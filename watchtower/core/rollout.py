@@ -12,7 +12,14 @@ from watchtower.core.alerting.context import Context
 from watchtower.core.commands import AcceptRevision, Command, EnactRevision, NotifyNewcomers, RefuseRevision
 from watchtower.core.formatting import duration
 from watchtower.core.ledger import peers, revisions
-from watchtower.core.revisions import NOTIFIED_MAX, Revision, RevisionStage, base_of, pending, with_newcomers
+from watchtower.core.records.revisions import (
+    NOTIFIED_MAX,
+    Revision,
+    RevisionStage,
+    base_of,
+    pending,
+    with_newcomers,
+)
 from watchtower.core.verdicts import quorum
 from watchtower.core.view import STILL_S
 

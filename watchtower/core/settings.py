@@ -14,20 +14,20 @@ from typing import Annotated, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerts import is_posted
-from watchtower.core.chaos.experiments import Experiment
-from watchtower.core.conditions import Condition
 from watchtower.core.formatting import duration_text
-from watchtower.core.graph import Graph, build_graph
 from watchtower.core.keys import InvalidValue, Key, ListOf, MapOf, Section, Value
 from watchtower.core.model import Matcher, Severity
-from watchtower.core.parts import AuditSettings, Need, Part
-from watchtower.core.prometheus import PrometheusSettings
-from watchtower.core.proxy_groups import GROUPS, SCOPE, ProxyGroups
-from watchtower.core.rotations import Rotation
-from watchtower.core.routes import Inhibition, Mention, Route
+from watchtower.core.probing.conditions import Condition
+from watchtower.core.records.oncall import Rotation
+from watchtower.core.records.prometheus import is_posted
+from watchtower.core.schema.chaos import Experiment
+from watchtower.core.schema.graph import Graph, build_graph
+from watchtower.core.schema.parts import AuditSettings, Need, Part
+from watchtower.core.schema.prometheus import PrometheusSettings
+from watchtower.core.schema.proxy_groups import GROUPS, SCOPE, ProxyGroups
+from watchtower.core.schema.routes import Inhibition, Mention, Route
+from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.secret import Secret
-from watchtower.core.status_pages import StatusPage
 from watchtower.core.targets import HeartbeatTarget, Target
 from watchtower.core.values import (
     BASE_URL,

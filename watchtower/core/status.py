@@ -12,13 +12,13 @@ from typing import Annotated, Final, Protocol
 
 from msgspec import Meta, Struct, field
 
-from watchtower.core.alerts import Alert as PostedAlert
-from watchtower.core.archive import Archive
 from watchtower.core.commands import Answer, Command
 from watchtower.core.formatting import listed
+from watchtower.core.history.archive import Archive
+from watchtower.core.history.uptime import Uptime
 from watchtower.core.model import SLOW_DISK, Incident, Instant, Result, State, Vote
+from watchtower.core.records.prometheus import Alert as PostedAlert
 from watchtower.core.settings import Service, Settings
-from watchtower.core.uptime import Uptime
 from watchtower.core.view import View
 
 

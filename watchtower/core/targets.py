@@ -14,9 +14,9 @@ from msgspec import Struct
 from msgspec.structs import StructConfig, replace
 
 from watchtower.core.addresses import parse_dns_name
-from watchtower.core.conditions import Clause
 from watchtower.core.formatting import endpoint_text, without_secrets
 from watchtower.core.keys import Key, Value
+from watchtower.core.probing.conditions import Clause
 from watchtower.core.secret import Secret
 from watchtower.core.values import FLAG, PEM_FILE, TIMEZONE, duration
 

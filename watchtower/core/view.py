@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from watchtower.core.changes import changed
 from watchtower.core.model import Incident, Instant, Level, State, Verdict
-from watchtower.core.revisions import RevisionStage, is_behind, pending
+from watchtower.core.records.revisions import RevisionStage, is_behind, pending
 
 CLOCK_SAMPLES: Final = 3
 STARTS_KEPT: Final = 10

@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 
 from msgspec import Struct
 
-from watchtower.core.examination import Kind, PeerReport, Tried, Visit, Why
+from watchtower.core.diagnostics.doctor import Kind, PeerReport, Tried, Visit, Why
 from watchtower.core.formatting import joined
 
 HERE: Final = "this machine"

@@ -13,7 +13,7 @@ from typing import Final, Generic, TypeVar
 
 import msgspec
 
-from watchtower.core.examination import Examination, PeerReport, Tried, Visit
+from watchtower.core.diagnostics.doctor import Examination, PeerReport, Tried, Visit
 from watchtower.core.formatting import clean, listed
 from watchtower.core.model import COMMAND_VERSION
 from watchtower.core.settings import Service, Settings

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from watchtower.core.examination import HIDDEN_NAME, Kind, PeerReport, Why
+from watchtower.core.diagnostics.doctor import HIDDEN_NAME, Kind, PeerReport, Why
 from watchtower.core.formatting import clean, joined, listed, plural, rounded_duration, span
 from watchtower.core.status import SLOW_SYNC_S
 from watchtower.core.verdicts.quorum import CLOCK_OFFSET_MAX_S

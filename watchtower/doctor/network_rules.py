@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.examination import Kind, Tried, Why
+from watchtower.core.diagnostics.doctor import Kind, Tried, Why
 from watchtower.core.formatting import joined
 from watchtower.doctor.evidence import HERE, LOG, Evidence, Finding, Status, grouped, they
 

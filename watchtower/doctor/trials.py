@@ -24,7 +24,7 @@ from watchtower.aws.readings import read_once
 from watchtower.clock import SystemClock
 from watchtower.cluster.disk import WAIT_S, reason
 from watchtower.cluster.trust import Trust
-from watchtower.core.examination import HIDDEN_NAME, Kind, Tried, Why
+from watchtower.core.diagnostics.doctor import HIDDEN_NAME, Kind, Tried, Why
 from watchtower.core.formatting import endpoint_text, listed, span
 from watchtower.core.settings import Channel, PeerSettings, Service, Settings
 from watchtower.missing_names import NO_SUCH_NAME

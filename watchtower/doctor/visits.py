@@ -22,7 +22,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 from yarl import URL
 
-from watchtower.core.examination import (
+from watchtower.core.diagnostics.doctor import (
     API_PATH,
     SEALED,
     SEALED_PATH,

@@ -15,10 +15,10 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from watchtower.core.archive import INCIDENTS_MAX, NOISE_MAX, Archive, Change
 from watchtower.core.commands import ForArchive
+from watchtower.core.history.archive import INCIDENTS_MAX, NOISE_MAX, Archive, Change
+from watchtower.core.history.spans import SPANS_MAX, Cursor, Row, Spans
 from watchtower.core.settings import Settings
-from watchtower.core.spans import SPANS_MAX, Cursor, Row, Spans
 from watchtower.errors import ClusterError
 from watchtower.history.files import ArchiveFile, SpanFile, pages_of
 

@@ -20,9 +20,9 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 
 import msgspec
 
-from watchtower.core.archive import Archive, Change, Record
+from watchtower.core.history.archive import Archive, Change, Record
+from watchtower.core.history.spans import Cursor, Row, Spans
 from watchtower.core.settings import Settings
-from watchtower.core.spans import Cursor, Row, Spans
 from watchtower.errors import HistoryError
 from watchtower.history.database import (
     Unusable,

@@ -11,9 +11,9 @@ from typing import Final
 
 from watchtower.core.alerting import muting
 from watchtower.core.changes import changed
+from watchtower.core.history.spans import CLUSTER, DAY_S, Layer, Span, Spans, split, union
 from watchtower.core.model import Incident, Level, Matcher, MuteReason
 from watchtower.core.settings import Settings
-from watchtower.core.spans import CLUSTER, DAY_S, Layer, Span, Spans, split, union
 from watchtower.core.status import Snapshot
 from watchtower.core.verdicts import quorum
 from watchtower.core.view import STILL_S, HeldVerdict

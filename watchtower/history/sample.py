@@ -9,10 +9,10 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
+from watchtower.core.history.spans import DAY_S
+from watchtower.core.history.uptime import Status, sample_spans
 from watchtower.core.model import Opinion
 from watchtower.core.settings import Settings
-from watchtower.core.spans import DAY_S
-from watchtower.core.uptime import Status, sample_spans
 from watchtower.history.database import HistoryFile, Known, Work
 from watchtower.history.files import SpanFile
 from watchtower.history.rollups import BUCKET_S, Bucket, Rollup

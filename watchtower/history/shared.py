@@ -22,13 +22,13 @@ from msgspec import Meta, Struct
 from msgspec.structs import astuple, replace
 
 from watchtower.clock import until_tick
-from watchtower.core.archive import Archive, Change, changed_records
 from watchtower.core.commands import ForArchive
+from watchtower.core.history.archive import Archive, Change, changed_records
+from watchtower.core.history.spans import DAY_S, KEPT_S, PAGE_SPANS, Cursor, Row, Second, Spans
+from watchtower.core.history.uptime import WINDOW_MAX_S, Uptime
 from watchtower.core.model import State
 from watchtower.core.settings import PeerSettings, Settings
-from watchtower.core.spans import DAY_S, KEPT_S, PAGE_SPANS, Cursor, Row, Second, Spans
 from watchtower.core.status import Latencies, LatencyReader, Snapshot
-from watchtower.core.uptime import WINDOW_MAX_S, Uptime
 from watchtower.errors import HistoryError
 from watchtower.history.backup import is_overfull, pack
 from watchtower.history.database import HOUR_S

@@ -9,13 +9,13 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from watchtower.core import matching
 from watchtower.core.alerting import groups
-from watchtower.core.alerts import api_fingerprint, fingerprint
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.model import Incident, NoticeKind, Notification, State
+from watchtower.core.records.prometheus import api_fingerprint, fingerprint
+from watchtower.core.rules import matching
 from watchtower.core.settings import Channel, Settings
-from watchtower.core.verdicts.alerts import EXPIRED
+from watchtower.core.verdicts.prometheus import EXPIRED
 from watchtower.notify import wording
 from watchtower.notify.message import AlertGroup, GroupedAlert, Message, Tone
 from watchtower.notify.text_formats import plain

@@ -35,7 +35,6 @@ from watchtower.core.alerting.delivery import (
 from watchtower.core.commands import Answer, Claim, Settle
 from watchtower.core.ledger.digests import can_split
 from watchtower.core.ledger.outbox import is_waiting
-from watchtower.core.local_incidents import is_outage
 from watchtower.core.model import (
     DEFERRED,
     REFUSED,
@@ -49,6 +48,7 @@ from watchtower.core.model import (
     Stage,
     State,
 )
+from watchtower.core.quorum_loss.incidents import is_outage
 from watchtower.core.settings import Channel, Settings
 from watchtower.core.status import Notified
 from watchtower.notify.recorder import Ending, Found, Trace

@@ -12,15 +12,15 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import matching
-from watchtower.core.alerting import dependencies
 from watchtower.core.alerting.groups import labels_of, route_of, shared_by, still_firing
 from watchtower.core.alerting.missed import DID_NOT_WORK
-from watchtower.core.alerts import SHORT_MAX, Alert, is_posted
+from watchtower.core.dependencies import causes as dependencies
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Incident, Level, NoticeKind, Notification, State
-from watchtower.core.prometheus import alert_summary, shown_labels
+from watchtower.core.records.prometheus import SHORT_MAX, Alert, is_posted
+from watchtower.core.rules import matching
+from watchtower.core.schema.prometheus import alert_summary, shown_labels
 from watchtower.core.settings import Settings
 from watchtower.notify import wording
 from watchtower.notify.layout import ACKNOWLEDGE, WHY

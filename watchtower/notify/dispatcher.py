@@ -115,7 +115,7 @@ class Dispatcher:
         self._state, self._session = state, session
 
     def on_notified(self, notified: Notified | None) -> None:
-        """Set what was notified without a quorum (core/quorum_loss.py). None pauses claims until known."""
+        """Set what was notified without a quorum (core/quorum_loss/sender.py). None pauses claims until known."""
         if notified != self._notified:
             self._notified = notified
             self._changed.set()

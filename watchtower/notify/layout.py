@@ -9,7 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.model import Opinion
-from watchtower.core.status_pages import StatusPage
+from watchtower.core.schema.statuspage import StatusPage
 from watchtower.notify.message import DURATION, Fact, Group, Link, Message, Outline, PeerEvidence
 
 ACKNOWLEDGE: Final = "Acknowledge"

@@ -10,7 +10,7 @@ from markupsafe import Markup, escape
 from msgspec import Struct
 
 from watchtower.core.formatting import utc
-from watchtower.core.status_pages import colour_on
+from watchtower.core.schema.statuspage import colour_on
 from watchtower.notify.layout import layout_of, post_layout
 from watchtower.notify.message import Message, Tone, with_at_signs
 from watchtower.notify.text_formats import around_links, defused, plain

@@ -16,7 +16,7 @@ from itertools import groupby
 from typing import Final
 
 from watchtower.core import formatting
-from watchtower.core.post_text import clean_line
+from watchtower.core.statuspage.post_text import clean_line
 from watchtower.notify.mail_addresses import Addresses, Mailbox
 from watchtower.notify.message import Message
 

@@ -16,11 +16,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core import formatting
-from watchtower.core.alerts import Alert
-from watchtower.core.post_text import clean_line, split_links
-from watchtower.core.prometheus import shown_text
+from watchtower.core.records.prometheus import Alert
+from watchtower.core.schema.prometheus import shown_text
+from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.settings import Settings
-from watchtower.core.status_pages import StatusPage
+from watchtower.core.statuspage.post_text import clean_line, split_links
 
 SUBJECT_MAX: Final = 150
 LINE_MAX: Final = 300

@@ -11,15 +11,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from watchtower.core.alerts import alert_title, is_posted
 from watchtower.core.formatting import listed, plural, to_datetime
 from watchtower.core.ledger import outbox
-from watchtower.core.ledger.posts import post_of
+from watchtower.core.ledger.statuspage import post_of
 from watchtower.core.model import DRILL_PREFIX, Arrival, Level, NoticeKind, Notification, Severity, State
-from watchtower.core.posts import PostStatus
+from watchtower.core.records.prometheus import alert_title, is_posted
+from watchtower.core.records.statuspage import PostStatus
 from watchtower.core.settings import Settings
 from watchtower.core.status import Content, Outgoing
-from watchtower.core.verdicts.alerts import EXPIRED
+from watchtower.core.verdicts.prometheus import EXPIRED
 from watchtower.notify.digests import ended_keys
 from watchtower.notify.message import SUBJECT_MAX, Member, Message, Tone
 from watchtower.notify.quorum_loss import NOTICE

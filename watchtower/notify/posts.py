@@ -7,12 +7,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.formatting import utc
-from watchtower.core.ledger.posts import post_of
+from watchtower.core.ledger.statuspage import post_of
 from watchtower.core.model import Notification, State
-from watchtower.core.post_text import split_links
-from watchtower.core.posts import TEXT_MAX, Post, PostStatus
+from watchtower.core.records.statuspage import TEXT_MAX, Post, PostStatus
+from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.settings import Settings
-from watchtower.core.status_pages import StatusPage
+from watchtower.core.statuspage.post_text import split_links
 from watchtower.notify.message import LINE_MAX, SUBJECT_MAX, Link, Message, Tone, clean_post
 
 _TONES: Final = {PostStatus.RESOLVED: Tone.SUCCESS, PostStatus.NOTICE: Tone.INFO}

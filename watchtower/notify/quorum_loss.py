@@ -11,10 +11,10 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerts import Alert, is_posted
 from watchtower.core.formatting import listed, plural, utc_and_local
 from watchtower.core.model import Level, NoticeKind, Severity, State, Vote
-from watchtower.core.prometheus import shown_labels
+from watchtower.core.records.prometheus import Alert, is_posted
+from watchtower.core.schema.prometheus import shown_labels
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Content, Outgoing
 from watchtower.notify import alertmanager

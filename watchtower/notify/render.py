@@ -14,13 +14,11 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import failover
-from watchtower.core.alerting import announce, delivery, dependencies, mentions
-from watchtower.core.chaos import alerts
-from watchtower.core.chaos.builtin import TEST_OUTAGE
+from watchtower.core.alerting import announce, delivery, mentions
+from watchtower.core.dependencies import causes
 from watchtower.core.formatting import listed, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
-from watchtower.core.ledger.pages import Pages
+from watchtower.core.ledger.pagers import Pages
 from watchtower.core.model import (
     DRILL_PREFIX,
     Arrival,
@@ -34,8 +32,11 @@ from watchtower.core.model import (
     State,
     finding_of,
 )
-from watchtower.core.sent_audit import NOT_CHECKED, SentAudit
+from watchtower.core.probing import route53
+from watchtower.core.records.audit import NOT_CHECKED, SentAudit
+from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.settings import CHANNEL_PREFIX, PEER_PREFIX, Settings
+from watchtower.core.verdicts import chaos as alerts
 from watchtower.notify import alertmanager, digests, wording
 from watchtower.notify.layout import WHY
 from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Opened, Outline, Tone, clean
@@ -305,7 +306,7 @@ def _resolved(it: _Context) -> Message:
     began_wall = incident.since_wall if incident else notice.since_wall
     state, text = _end(it)
     # Dependents that did not recover with this service.
-    found = dependencies.impact(it.state, it.settings, it.item.service)
+    found = causes.impact(it.state, it.settings, it.item.service)
     names = [row.title for row in found.rows if row.is_failing]
     facts = {
         "Began": utc_and_local(began_wall, zone),
@@ -343,11 +344,11 @@ def _has_failed_back(it: _Context) -> bool:
     service = it.settings.services.get(it.item.service)
     if it.incident is None or service is None or not service.target.has_findings:
         return False
-    is_said = any(one.text.startswith(failover.FAILED_BACK) for one in it.item.notice.evidence)
+    is_said = any(one.text.startswith(route53.FAILED_BACK) for one in it.item.notice.evidence)
     # A closed incident has the evidence of its worst level; this is about its last finding.
     changes = (step.finding for step in reversed(it.incident.timeline) if step.finding)
     finding = next(changes, finding_of(it.incident.evidence))
-    return finding in failover.ON_SECONDARY or (is_said and finding != failover.Finding.STANDBY_DOWN)
+    return finding in route53.ON_SECONDARY or (is_said and finding != route53.Finding.STANDBY_DOWN)
 
 
 def _end(it: _Context) -> tuple[str, str]:
@@ -370,7 +371,7 @@ _KINDS: Final[dict[NoticeKind, Callable[[_Context], Message]]] = {
 def _alert(it: _Context, state: str, start: str, phrase: str, remark: str = "") -> Message:
     """A message about an open incident. Its subject begins with `start`; `phrase` follows the name."""
     notice, subject = it.item.notice, it.item.service
-    found = dependencies.impact(it.state, it.settings, subject)
+    found = causes.impact(it.state, it.settings, subject)
     around, groups = wording.impact(found, it.item.incident, it.state, it.settings)
     cause = wording.headline_cause(notice.evidence, it.cause)
     if subject.startswith(TEST_OUTAGE):  # `state` stays, so that pagers and webhooks treat it as an outage
@@ -398,7 +399,7 @@ def _alert(it: _Context, state: str, start: str, phrase: str, remark: str = "") 
 def _facts(it: _Context, around: list[Fact]) -> dict[str, str]:
     """The facts of an open incident, under the labels that webhooks and templates know."""
     notice, subject = it.item.notice, it.item.service
-    advice = failover.advice(finding_of(notice.evidence)) or alerts.advice(subject, it.state)
+    advice = route53.advice(finding_of(notice.evidence)) or alerts.advice(subject, it.state)
     return {
         "What to do": clean(advice, LINE_MAX),
         "At risk": wording.at_risk(subject, notice, it.state, it.settings),
@@ -416,7 +417,7 @@ def _facts(it: _Context, around: list[Fact]) -> dict[str, str]:
 
 
 def _outline(
-    it: _Context, headline: str, remark: str, facts: dict[str, str], found: dependencies.Impact
+    it: _Context, headline: str, remark: str, facts: dict[str, str], found: causes.Impact
 ) -> Outline:
     reason, acknowledged = _beyond_votes(facts["Why"]), facts["Acknowledged"]
     why = reason if it.cause in reason else it.cause

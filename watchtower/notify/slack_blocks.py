@@ -10,7 +10,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from watchtower.core.alerting.mentions import EVERYBODY
-from watchtower.core.status_pages import StatusPage
+from watchtower.core.schema.statuspage import StatusPage
 from watchtower.notify.layout import PEERS, Layout, layout_of, post_layout
 from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Tone
 from watchtower.notify.text_formats import FEWER_LINES, UNLIMITED, around_links, plain, with_details_cut

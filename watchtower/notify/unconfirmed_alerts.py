@@ -7,7 +7,7 @@ from typing import Final
 
 from watchtower.core.formatting import plural, utc_and_local
 from watchtower.core.model import Incident, Level, NoticeKind
-from watchtower.core.prometheus import shown_labels
+from watchtower.core.schema.prometheus import shown_labels
 from watchtower.core.settings import Settings
 from watchtower.core.status import Content, Outgoing
 from watchtower.notify import digests, wording

@@ -1,6 +1,6 @@
 """Pings an external dead man's switch (Healthchecks, Dead Man's Snitch) while monitoring works.
 
-The alerter pings for the cluster, and each peer pings its own URL if it has one. core/selfcheck.py decides
+The alerter pings for the cluster, and each peer pings its own URL if it has one. core/verdicts/selfcheck.py decides
 whether a ping may be sent. The URLs are secrets, so logs and pages use the names `cluster` and `peer`.
 """
 
@@ -19,11 +19,11 @@ from yarl import URL
 from watchtower import __version__
 from watchtower.breaker import Breakers, Purpose
 from watchtower.clock import next_tick
-from watchtower.core import selfcheck
-from watchtower.core.revisions import REVISIONS_SINCE
+from watchtower.core.records.revisions import REVISIONS_SINCE
 from watchtower.core.secret import Secret
-from watchtower.core.selfcheck import nobody_reached
 from watchtower.core.status import Clock, Snapshot, WatchdogStats
+from watchtower.core.verdicts import selfcheck
+from watchtower.core.verdicts.selfcheck import nobody_reached
 from watchtower.outbound import files
 from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.failures import NO_ANSWER, at_last_known, network_phrase, proxy_phrase

@@ -15,7 +15,7 @@ from apprise.plugins.custom_json import NotifyJSON
 from msgspec import to_builtins
 
 from watchtower.core.formatting import rfc3339
-from watchtower.core.prometheus import shown_annotations, shown_labels
+from watchtower.core.schema.prometheus import shown_annotations, shown_labels
 from watchtower.core.settings import Channel
 from watchtower.notify import recorder
 from watchtower.notify.alertmanager import alertmanager_body

@@ -12,13 +12,9 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
-from watchtower.core import action_links, redundancy, risk
-from watchtower.core.alerting import dependencies
 from watchtower.core.alerting.incidents import GONE
-from watchtower.core.alerts import Alert, alert_title, is_posted
-from watchtower.core.chaos.builtin import TEST_OUTAGE
-from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
-from watchtower.core.failover import Finding
+from watchtower.core.dependencies import causes as dependencies
+from watchtower.core.dependencies import risk
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local, with_more
 from watchtower.core.model import (
     DRILL_PREFIX,
@@ -32,9 +28,15 @@ from watchtower.core.model import (
     State,
     finding_of,
 )
-from watchtower.core.prometheus import alert_links, shown_labels
+from watchtower.core.probing import redundancy
+from watchtower.core.probing.route53 import Finding
+from watchtower.core.records.chaos import EXPERIMENT_PREFIX, RESTORE_PREFIX
+from watchtower.core.records.prometheus import Alert, alert_title, is_posted
+from watchtower.core.rules import action_links
+from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
+from watchtower.core.schema.prometheus import alert_links, shown_labels
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, PEER_PREFIX, Settings
-from watchtower.core.verdicts.alerts import EXPIRED
+from watchtower.core.verdicts.prometheus import EXPIRED
 from watchtower.notify.message import (
     LINE_MAX,
     SUBJECT_MAX,

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from watchtower.core.model import Result
-from watchtower.core.priority import SHARE, Priority, Turns
+from watchtower.core.rules.priority import SHARE, Priority, Turns
 from watchtower.core.settings import (
     EXTRA_SHARE,
     Service,

@@ -20,9 +20,9 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from watchtower.core.conditions import Condition, Unmet, judge
 from watchtower.core.formatting import clean, endpoint_text
 from watchtower.core.model import Basis, Opinion, ResultKind
+from watchtower.core.probing.conditions import Condition, Unmet, judge
 from watchtower.core.status import Clock
 
 PHASES: Final = {

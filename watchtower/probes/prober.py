@@ -16,10 +16,10 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from watchtower.core.conditions import Clause, Condition, Unmet
 from watchtower.core.formatting import HIDDEN, clean
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Basis, Opinion, Result, ResultKind
-from watchtower.core.response_status import fails_on_server_error
+from watchtower.core.probing.conditions import Clause, Condition, Unmet
+from watchtower.core.rules.response_status import fails_on_server_error
 from watchtower.core.settings import Service
 from watchtower.core.status import Clock
 from watchtower.core.targets import Target

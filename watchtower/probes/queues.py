@@ -1,13 +1,13 @@
-"""Queues of services in the order of core/priority.py. They remember whose turn it is. Pure."""
+"""Queues of services in the order of core/rules/priority.py. They remember whose turn it is. Pure."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterator
 
-from watchtower.core import matching
 from watchtower.core.model import Level, Severity
-from watchtower.core.priority import Priority, SubjectQueue, priority
+from watchtower.core.rules import matching
+from watchtower.core.rules.priority import Priority, SubjectQueue, priority
 from watchtower.core.settings import PEER_PREFIX, Settings
 
 

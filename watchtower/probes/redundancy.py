@@ -10,9 +10,9 @@ from typing import Any, Final, Literal, get_args
 
 from msgspec import Struct
 
-from watchtower.core.conditions import Condition, shortened
 from watchtower.core.keys import InvalidValue
-from watchtower.core.redundancy import FIELDS, Loss, is_watched
+from watchtower.core.probing.conditions import Condition, shortened
+from watchtower.core.probing.redundancy import FIELDS, Loss, is_watched
 from watchtower.probes.kind import Field
 from watchtower.probes.probe import ProbeRun, unmet
 

@@ -6,9 +6,9 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
-from watchtower.core.alerting import dependencies
+from watchtower.core.dependencies import causes
 from watchtower.core.model import Instant, Opinion, Result
-from watchtower.core.priority import Priority
+from watchtower.core.rules.priority import Priority
 from watchtower.core.settings import Settings
 from watchtower.probes.queues import Priorities
 
@@ -52,9 +52,9 @@ class DependencyProbes:
         wanted: dict[str, None] = {}
         for name, is_failing in changed.items():
             if is_failing:
-                wanted.update(dict.fromkeys(dependencies.needed_by(settings, name)))
+                wanted.update(dict.fromkeys(causes.needed_by(settings, name)))
             else:
-                related = dependencies.dependents_of(settings, name) + dependencies.needed_by(settings, name)
+                related = causes.dependents_of(settings, name) + causes.needed_by(settings, name)
                 wanted.update((one, None) for one in related if _fails(results, one))
         due: dict[Priority, list[str]] = {}
         for name in self._not_repeated(wanted, now):
@@ -73,11 +73,11 @@ class DependencyProbes:
     def _schedule(self, names: list[str], priority: Priority, now: Instant) -> None:
         """Each priority is paced by itself, so that a cause does not wait for thousands of recoveries."""
         in_s = max(0.0, self._free_boot.get(priority, 0.0) - now.boot)
-        names = names[: max(0, dependencies.PROBES_MAX - round(in_s * dependencies.PROBES_PER_S))]
+        names = names[: max(0, causes.PROBES_MAX - round(in_s * causes.PROBES_PER_S))]
         for begin in range(0, len(names), DEPENDENCY_BATCH):
             batch = tuple(names[begin : begin + DEPENDENCY_BATCH])
             self._probe_now(batch, in_s)
-            in_s += len(batch) / dependencies.PROBES_PER_S
+            in_s += len(batch) / causes.PROBES_PER_S
         self._free_boot[priority] = now.boot + in_s
 
 

@@ -21,9 +21,9 @@ from urllib.parse import urlsplit
 from aiohttp import web
 from msgspec import Struct
 
-from watchtower.core.access_rules import HOST_TOKEN_PREFIX, NO_LEDGER, HostToken, Knowledge
 from watchtower.core.formatting import clean
 from watchtower.core.model import AUTHOR_MAX
+from watchtower.core.rules.access import HOST_TOKEN_PREFIX, NO_LEDGER, HostToken, Knowledge
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Settings, Token
 

@@ -11,9 +11,9 @@ from urllib.parse import urlencode
 from aiohttp import web
 from msgspec.structs import replace
 
-from watchtower.core.editing import ChangeBody, KindForm, Plan, ServiceKeys
-from watchtower.core.response_status import unchecked_status_warning
-from watchtower.core.revisions import base_of
+from watchtower.core.records.revisions import base_of
+from watchtower.core.revisions.editing import ChangeBody, KindForm, Plan, ServiceKeys
+from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.status import Snapshot
 from watchtower.web.api.config import ESCAPED_BYTES_MAX, ConfigApi
 from watchtower.web.auth import Scope

@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from watchtower.core.changes import written
 from watchtower.core.model import Incident, Notification, PeerRow, State
-from watchtower.core.revisions import by_number
+from watchtower.core.records.revisions import by_number
 from watchtower.core.status import ClusterStatus
 from watchtower.core.view import HeldVerdict
 from watchtower.web.api.cluster import alerter_of

@@ -7,10 +7,10 @@ from collections.abc import Callable
 
 from aiohttp import web
 
-from watchtower.core.chaos.alerts import due_wall
-from watchtower.core.chaos.masking import masked_run
 from watchtower.core.formatting import to_datetime
+from watchtower.core.schema.chaos_masking import masked_run
 from watchtower.core.status import Snapshot
+from watchtower.core.verdicts.chaos import due_wall
 from watchtower.web.auth import Scope
 from watchtower.web.pages import HTML, Templates
 from watchtower.web.routes import route

@@ -10,8 +10,8 @@ from typing import Final
 
 from aiohttp import web
 
-from watchtower.core.selfcheck import nobody_reached
 from watchtower.core.status import PADDING_BYTES, Snapshot
+from watchtower.core.verdicts.selfcheck import nobody_reached
 from watchtower.web.routes import json_response, route
 
 HEALTH_JSON: Final = "application/health+json"

@@ -7,8 +7,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.dependency_map import DependencyMap
-from watchtower.core.parts import Need
+from watchtower.core.dependencies.dependency_map import DependencyMap
+from watchtower.core.schema.parts import Need
 
 PARTS_MAX: Final = 40
 """Of a larger map only the surroundings of the selected part are drawn."""

@@ -11,9 +11,9 @@ from urllib.parse import urlencode
 from aiohttp import web
 from msgspec import Struct
 
-from watchtower.core import risk
-from watchtower.core.chaos.runs import deciding_runs
-from watchtower.core.dependency_map import DependencyMap, Loss
+from watchtower.core.dependencies import risk
+from watchtower.core.dependencies.dependency_map import DependencyMap, Loss
+from watchtower.core.records.chaos import deciding_runs
 from watchtower.core.status import Snapshot
 from watchtower.web import map_layout
 from watchtower.web.api.services import NO_VERDICT

@@ -9,8 +9,8 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from watchtower.core import oncall, schedules
 from watchtower.core.formatting import local_time
+from watchtower.core.rules import oncall, schedules
 from watchtower.core.status import Snapshot
 from watchtower.web.api.oncall import OnCallApi, SwapBody, on_call_doc
 from watchtower.web.auth import Scope, author

@@ -11,11 +11,11 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.alerting.dependencies import Causes
-from watchtower.core.alerts import is_posted
+from watchtower.core.dependencies.causes import Causes
 from watchtower.core.formatting import duration, listed, plural
-from watchtower.core.graph import Graph
 from watchtower.core.model import DRILL_PREFIX, Level, MuteReason, Opinion, trouble_text
+from watchtower.core.records.prometheus import is_posted
+from watchtower.core.schema.graph import Graph
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.verdicts.quorum import INELIGIBLE_TEXT
 from watchtower.web.api.cluster import PeerDoc

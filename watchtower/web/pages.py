@@ -18,10 +18,9 @@ from markupsafe import Markup
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from watchtower.core import action_links, risk
-from watchtower.core.access_rules import NO_LEDGER
 from watchtower.core.alerting import announce
 from watchtower.core.alerting.context import Context
+from watchtower.core.dependencies import risk
 from watchtower.core.formatting import (
     duration,
     lifetime,
@@ -36,6 +35,8 @@ from watchtower.core.formatting import (
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX
 from watchtower.core.model import DRILL_PREFIX, Incident, Matcher, SilenceKind
+from watchtower.core.rules import action_links
+from watchtower.core.rules.access import NO_LEDGER
 from watchtower.core.status import Snapshot
 from watchtower.web import trends
 from watchtower.web.api.incidents import (

@@ -17,13 +17,13 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct
 
-from watchtower.core.access_rules import HostToken, Knowledge
-from watchtower.core.alerts import Alert
 from watchtower.core.commands import Answer, Command
-from watchtower.core.editing import Editor
-from watchtower.core.examination import Examiner
+from watchtower.core.diagnostics.doctor import Examiner
 from watchtower.core.formatting import clean
 from watchtower.core.ledger.peers import version_of_all
+from watchtower.core.records.prometheus import Alert
+from watchtower.core.revisions.editing import Editor
+from watchtower.core.rules.access import HostToken, Knowledge
 from watchtower.core.settings import Channel
 from watchtower.core.status import Snapshot, Submit
 from watchtower.core.verdicts.quorum import clock_error_s, is_clock_off

@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from watchtower.core.editing import FormKey, KindForm, ServiceKeys
 from watchtower.core.formatting import joined, listed
+from watchtower.core.revisions.editing import FormKey, KindForm, ServiceKeys
 from watchtower.core.settings import Settings
 from watchtower.web.routes import BadBody
 

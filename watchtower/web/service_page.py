@@ -9,12 +9,13 @@ from typing import Final
 from aiohttp import web
 from msgspec import Struct
 
-from watchtower.core import pings, risk
 from watchtower.core.alerting import routing
-from watchtower.core.archive import Selection
-from watchtower.core.chaos.runs import deciding_runs
+from watchtower.core.dependencies import risk
 from watchtower.core.formatting import to_datetime
-from watchtower.core.response_status import unchecked_status_warning
+from watchtower.core.history.archive import Selection
+from watchtower.core.records.chaos import deciding_runs
+from watchtower.core.rules import heartbeat
+from watchtower.core.rules.response_status import unchecked_status_warning
 from watchtower.core.settings import Service
 from watchtower.core.status import Snapshot
 from watchtower.core.targets import HeartbeatTarget
@@ -92,6 +93,6 @@ def _job(snap: Snapshot, service: Service, *, is_admin: bool) -> _Job | None:
     target = service.target
     if not isinstance(target, HeartbeatTarget):
         return None
-    urls = pings.ping_urls(snap.settings, service.name) if is_admin else []
+    urls = heartbeat.ping_urls(snap.settings, service.name) if is_admin else []
     deadline_wall = ping_deadline_wall(service.name, target, snap.state, snap.view, snap.now)
-    return _Job(to_datetime(deadline_wall), urls, pings.curl_line(urls))
+    return _Job(to_datetime(deadline_wall), urls, heartbeat.curl_line(urls))

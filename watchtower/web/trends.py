@@ -12,11 +12,11 @@ from markupsafe import Markup
 from msgspec import Struct
 
 from watchtower.core.formatting import duration, span, utc
+from watchtower.core.history.spans import DAY_S
+from watchtower.core.history.uptime import WINDOW_MAX_S, Outage, Period, Status, Uptime
 from watchtower.core.model import Incident
-from watchtower.core.schedules import zone
-from watchtower.core.spans import DAY_S
+from watchtower.core.rules.schedules import zone
 from watchtower.core.status import Latencies, Snapshot
-from watchtower.core.uptime import WINDOW_MAX_S, Outage, Period, Status, Uptime
 from watchtower.web import charts
 
 _MINUTE: Final = "%Y-%m-%d %H:%M"

@@ -16,7 +16,7 @@ from support.core.scripted_ledger import ScriptedLedger
 from watchtower.chaos.faults import Fault, FaultError, direct_fault
 from watchtower.chaos.runner import Runner, RunRefusedError
 from watchtower.clock import SystemClock
-from watchtower.core.chaos.experiments import AwsAction, Experiment, HttpCall
+from watchtower.core.schema.chaos import AwsAction, Experiment, HttpCall
 from watchtower.core.secret import Secret
 
 pytestmark = pytest.mark.timeout(300)

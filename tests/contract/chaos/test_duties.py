@@ -13,10 +13,10 @@ from support.sinks.http import HttpSink
 from support.web.world import World
 
 from watchtower.chaos.duties import Duties
-from watchtower.core.chaos.experiments import Experiment, HttpCall
 from watchtower.core.chaos.restores import hashes_of, keyed
-from watchtower.core.chaos.runs import HASHES_SINCE, Restored, RunOutcome
 from watchtower.core.commands import Answer, Command
+from watchtower.core.records.chaos import HASHES_SINCE, Restored, RunOutcome
+from watchtower.core.schema.chaos import Experiment, HttpCall
 from watchtower.core.secret import Secret
 from watchtower.core.status import Snapshot
 

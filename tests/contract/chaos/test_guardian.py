@@ -18,7 +18,7 @@ from support.servers.sshd import ssh_login
 
 from watchtower.chaos import guardian
 from watchtower.chaos.faults import FaultError, direct_fault
-from watchtower.core.chaos.experiments import Command, Experiment, Place, StopProcess
+from watchtower.core.schema.chaos import Command, Experiment, Place, StopProcess
 
 
 def sh(script: str) -> Command:
@@ -208,7 +208,7 @@ def test_ssh_says_why_it_cannot_connect(bench: _Bench, monkeypatch, *, ends_firs
 IN_A_NAMESPACE = """
 import asyncio, socket, subprocess
 from watchtower.chaos.faults import direct_fault
-from watchtower.core.chaos.experiments import BlockPort, Experiment
+from watchtower.core.schema.chaos import BlockPort, Experiment
 
 def connects(server, timeout_s=10):
     with socket.socket() as client:

@@ -20,7 +20,7 @@ from support.servers.targets import HttpServer, http
 
 from watchtower.cli.audit import remember_run
 from watchtower.cli.main import main
-from watchtower.core.chaos.runs import Run
+from watchtower.core.records.chaos import Run
 
 pytestmark = pytest.mark.timeout(300)
 

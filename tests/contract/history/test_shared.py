@@ -18,12 +18,12 @@ from support.history.builders import SetClock, Stepped
 from support.history.incidents import ended
 from support.web.world import NOW, http_service, world
 
+from watchtower.core.history.spans import DAY_S, PAGE_SPANS, Cursor, Layer
+from watchtower.core.history.uptime import Status, Uptime, sample_spans
 from watchtower.core.model import Opinion
 from watchtower.core.secret import Secret
 from watchtower.core.settings import PeerSettings, Slo
-from watchtower.core.spans import DAY_S, PAGE_SPANS, Cursor, Layer
 from watchtower.core.status import EXCHANGE_PATH, HistoryStats, Snapshot
-from watchtower.core.uptime import Status, Uptime, sample_spans
 from watchtower.errors import ClusterError
 from watchtower.history.backup import unpack
 from watchtower.history.files import ArchiveFile, SpanFile

@@ -15,9 +15,9 @@ from support.notify.builders import MESSAGE
 from support.ports import free_port
 
 from watchtower.core.model import Outcome
+from watchtower.core.schema.statuspage import Logo
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.core.status_pages import Logo
 from watchtower.notify import channels, recorder, transport
 from watchtower.notify.email import compose
 from watchtower.notify.graph import Graph

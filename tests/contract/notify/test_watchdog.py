@@ -1,6 +1,6 @@
 """Pings against a real HTTP server that plays the dead man's switch: when they come, and when they stop.
 
-When a ping is sent: tests/unit/core/test_selfcheck_watchdog.py. Tested here: that it arrives, that a
+When a ping is sent: tests/unit/core/verdicts/test_selfcheck_watchdog.py. Tested here: that it arrives, that a
 held ping does not, and that the URL is in no log.
 """
 
@@ -18,7 +18,7 @@ from support.web.world import eventually, world
 
 from watchtower.breaker import Breakers, Purpose
 from watchtower.clock import SystemClock
-from watchtower.core.revisions import REVISIONS_SINCE
+from watchtower.core.records.revisions import REVISIONS_SINCE
 from watchtower.core.secret import Secret
 from watchtower.core.settings import BreakerSettings, WatchdogSettings
 from watchtower.core.status import Snapshot

@@ -22,8 +22,8 @@ from support.servers.targets import (
 )
 
 from watchtower import __version__
-from watchtower.core.conditions import Condition
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Opinion, Result, ResultKind
+from watchtower.core.probing.conditions import Condition
 from watchtower.core.secret import Secret
 from watchtower.probes.kinds.http import HttpTarget
 

@@ -13,8 +13,8 @@ import pytest
 from support.probes.probing import PATIENCE_S, all_at_deadline, at_deadline, condition, probe_once
 from support.servers.targets import Handler, HttpServer, endless, hang, http, say
 
-from watchtower.core.conditions import Clause, Condition
 from watchtower.core.model import Opinion, Result, ResultKind
+from watchtower.core.probing.conditions import Clause, Condition
 from watchtower.core.secret import Secret
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.net.http import Cookies

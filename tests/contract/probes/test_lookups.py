@@ -17,8 +17,8 @@ from support.probes.vantage import result, watching
 from support.servers.targets import Listener
 
 from watchtower.clock import SystemClock
-from watchtower.core.conditions import Clause, Condition
 from watchtower.core.model import Basis, Opinion, Result
+from watchtower.core.probing.conditions import Clause, Condition
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.lookups import CONTROL, SILENT, SLOW, UNRELIABLE, Lookups, ResolverCheck, responds
 from watchtower.probes.net.connection import Resolver

@@ -27,8 +27,8 @@ from support.servers.targets import (
 )
 
 from watchtower.clock import SystemClock
-from watchtower.core.conditions import Condition
 from watchtower.core.model import Opinion, Result, ResultKind
+from watchtower.core.probing.conditions import Condition
 from watchtower.core.secret import Secret
 from watchtower.core.targets import PeerTarget
 from watchtower.probes.kinds.tcp import TcpTarget

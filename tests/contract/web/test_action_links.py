@@ -9,10 +9,10 @@ import pytest
 from msgspec.structs import replace
 from support.web.world import NOW, World, serving, world
 
-from watchtower.core import action_links
-from watchtower.core.archive import Archive, changed_records
 from watchtower.core.commands import Acknowledge, Answer, SetSilence
+from watchtower.core.history.archive import Archive, changed_records
 from watchtower.core.model import Acknowledgement, Matcher, SilenceKind, State
+from watchtower.core.rules import action_links
 from watchtower.core.secret import Secret
 from watchtower.web.pages import LINK_GRACE_S
 

@@ -19,7 +19,6 @@ from watchtower.core.commands import (
     TryChannels,
 )
 from watchtower.core.ledger.outbox import try_channels
-from watchtower.core.matching import read_text
 from watchtower.core.model import (
     MATCHERS_MAX,
     Acknowledgement,
@@ -34,6 +33,7 @@ from watchtower.core.model import (
     SilenceKind,
     Stage,
 )
+from watchtower.core.rules.matching import read_text
 from watchtower.core.settings import PrometheusSettings, Window
 
 ACTS: tuple[tuple[str, str, dict[str, Any]], ...] = (

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from support.web.world import NOW, READ, WRITE, World, bearer, serving, world
 
 from watchtower.core.alerting import muting
-from watchtower.core.alerts import AS_SENT_SINCE
 from watchtower.core.formatting import rfc3339
-from watchtower.core.label_matchers import parse
-from watchtower.core.prometheus import PrometheusSettings
-from watchtower.core.routes import Inhibition, Route
+from watchtower.core.records.prometheus import AS_SENT_SINCE
+from watchtower.core.schema.label_matchers import parse
+from watchtower.core.schema.prometheus import PrometheusSettings
+from watchtower.core.schema.routes import Inhibition, Route
 from watchtower.web.api.silences import silence_from_form
 
 

@@ -9,7 +9,7 @@ import logging
 import pytest
 from support.web.world import ADMIN, World, eventually, serving, world
 
-from watchtower.core import action_links
+from watchtower.core.rules import action_links
 
 PATHS = ("/login", "/a/17/{code}", "/silences", "/incidents/17/ack", "/api/v1/silences")
 FORM = "application/x-www-form-urlencoded"

@@ -19,8 +19,8 @@ from support.web.world import ADMIN, PING_KEY, READ, World, ask, bearer, serving
 
 from watchtower.config.access import load_rules
 from watchtower.config.loader import load
-from watchtower.core.access_rules import Knowledge, grant_hashes, new_grants, recalled, under_rules
-from watchtower.core.proxy_groups import ProxyGroups
+from watchtower.core.rules.access import Knowledge, grant_hashes, new_grants, recalled, under_rules
+from watchtower.core.schema.proxy_groups import ProxyGroups
 from watchtower.errors import ConfigError
 from watchtower.web.auth import Access
 

@@ -18,7 +18,7 @@ from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Enqueue
 from watchtower.core.formatting import utc
 from watchtower.core.model import Acknowledgement, Heartbeat, Instant, Muted, MuteReason, Watch
-from watchtower.core.rotations import Swap
+from watchtower.core.records.oncall import Swap
 
 _FILE = """\
 notify: {chat: 'json://chat.test', ann: 'json://ann.test', bob: 'json://bob.test'}

@@ -17,7 +17,7 @@ from support.web.fleet import break_redis, fleet
 from support.web.world import NOW, World, http_service, serving, settings, world
 
 from watchtower.config.conditions import parse_condition
-from watchtower.core import action_links
+from watchtower.core.history.uptime import Status, Uptime, sample_spans
 from watchtower.core.model import (
     Acknowledgement,
     Attempt,
@@ -34,7 +34,7 @@ from watchtower.core.model import (
     Stage,
     Step,
 )
-from watchtower.core.uptime import Status, Uptime, sample_spans
+from watchtower.core.rules import action_links
 from watchtower.notify.wording import links as message_links
 from watchtower.notify.wording import overview
 

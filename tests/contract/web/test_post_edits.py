@@ -13,8 +13,8 @@ from support.web.status_pages import published
 from support.web.world import WRITE, World, ask, bearer
 
 from watchtower.core.model import Level
-from watchtower.core.parts import Need
-from watchtower.core.posts import EDITS_SINCE
+from watchtower.core.records.statuspage import EDITS_SINCE
+from watchtower.core.schema.parts import Need
 
 PAGE, POSTS = "/status/customers", "/api/v1/status-pages/customers/posts"
 

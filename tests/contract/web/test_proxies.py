@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from support.web.world import WRITE, World, bearer, serving, world
 
-from watchtower.core import action_links
 from watchtower.core.commands import Acknowledge, SetSilence
+from watchtower.core.rules import action_links
 from watchtower.web.auth import COOKIE
 
 PUBLIC = "https://watch.example.com"

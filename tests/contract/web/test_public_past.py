@@ -17,17 +17,17 @@ from support.web.world import NOW, World, http_service, serving, settings
 from watchtower.config.loader import load
 from watchtower.core.alerting import muting
 from watchtower.core.alerting.context import Context
-from watchtower.core.archive import Archive, Record
-from watchtower.core.batches import BATCH_BYTES_MAX
 from watchtower.core.commands import RecordPage
 from watchtower.core.formatting import utc
-from watchtower.core.ledger.posts import record_page
-from watchtower.core.matching import read_text
+from watchtower.core.history.archive import Archive, Record
+from watchtower.core.history.spans import DAY_S
+from watchtower.core.history.uptime import Status, Uptime, sample_spans
+from watchtower.core.ledger.batches import BATCH_BYTES_MAX
+from watchtower.core.ledger.statuspage import record_page
 from watchtower.core.model import ConfigInForce, Silence, SilenceKind
-from watchtower.core.page_records import PAGE_RECORDS_SINCE
-from watchtower.core.publishing.recording import page_records
-from watchtower.core.spans import DAY_S
-from watchtower.core.uptime import Status, Uptime, sample_spans
+from watchtower.core.records.statuspage_rows import PAGE_RECORDS_SINCE
+from watchtower.core.rules.matching import read_text
+from watchtower.core.statuspage.recording import page_records
 from watchtower.errors import ConfigError
 from watchtower.web.statuspage import render
 from watchtower.web.statuspage.document import PublicPage

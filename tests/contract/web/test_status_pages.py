@@ -13,11 +13,11 @@ from support.cli.commands import asked, refusing_address
 from support.web.status_pages import add_trouble, post, published
 from support.web.world import NOW, READ, WRITE, World, ask, bearer
 
+from watchtower.core.history.spans import DAY_S
+from watchtower.core.history.uptime import Status, Uptime, sample_spans
 from watchtower.core.model import Level, Matcher, Silence, SilenceKind
-from watchtower.core.posts import POSTS_SINCE, TEXT_MAX, TITLE_MAX
-from watchtower.core.spans import DAY_S
-from watchtower.core.status_pages import Logo
-from watchtower.core.uptime import Status, Uptime, sample_spans
+from watchtower.core.records.statuspage import POSTS_SINCE, TEXT_MAX, TITLE_MAX
+from watchtower.core.schema.statuspage import Logo
 
 PAGE = "/status/customers"
 BEGAN = int(NOW) - 2 * DAY_S

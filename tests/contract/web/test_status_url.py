@@ -11,11 +11,11 @@ import pytest
 from msgspec.structs import replace
 from support.web.world import READ, World, ask, bearer, http_service, serving, world
 
-from watchtower.core.access_rules import Knowledge
 from watchtower.core.alerting.incidents import GONE
-from watchtower.core.alerts import Alert
 from watchtower.core.model import Level, Opinion, Step, Verdict
-from watchtower.core.prometheus import PrometheusSettings
+from watchtower.core.records.prometheus import Alert
+from watchtower.core.rules.access import Knowledge
+from watchtower.core.schema.prometheus import PrometheusSettings
 from watchtower.core.status import Stall
 from watchtower.web import auth, server
 

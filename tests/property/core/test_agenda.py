@@ -16,11 +16,9 @@ from support.core.checked_passes import CheckedAgenda, CheckedObserver
 from watchtower.core import agenda
 from watchtower.core import commands as c
 from watchtower.core.alerting import queue
-from watchtower.core.alerts import Alert
-from watchtower.core.batches import rounds
 from watchtower.core.decide import decide
-from watchtower.core.hours import Hours
 from watchtower.core.ledger import state_machine
+from watchtower.core.ledger.batches import rounds
 from watchtower.core.model import (
     COMMAND_VERSION,
     Acknowledgement,
@@ -35,9 +33,11 @@ from watchtower.core.model import (
     Stage,
     Vote,
 )
-from watchtower.core.parts import Need
-from watchtower.core.rotations import Rotation, Swap
-from watchtower.core.routes import Inhibition, Route
+from watchtower.core.records.oncall import Rotation, Swap
+from watchtower.core.records.prometheus import Alert
+from watchtower.core.schema.hours import Hours
+from watchtower.core.schema.parts import Need
+from watchtower.core.schema.routes import Inhibition, Route
 from watchtower.core.settings import Alerting, EscalationStep, Flap, Settings, Window
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.view import View, listen

@@ -16,8 +16,8 @@ from watchtower.core import commands as c
 from watchtower.core.commands import Command
 from watchtower.core.decide import COMMANDS_MAX, decide
 from watchtower.core.ledger import state_machine
-from watchtower.core.matching import read_text
 from watchtower.core.model import NoticeKind, State
+from watchtower.core.rules.matching import read_text
 from watchtower.core.settings import Alerting, Flap, Window
 from watchtower.core.verdicts import evaluate
 from watchtower.core.view import View

@@ -13,8 +13,8 @@ from zoneinfo import ZoneInfo
 import pytest
 from support.history.builders import START, history_settings
 
-from watchtower.core.spans import DAY_S, Cursor, Layer, Spans
-from watchtower.core.uptime import Period, Status, Uptime, sample_spans
+from watchtower.core.history.spans import DAY_S, Cursor, Layer, Spans
+from watchtower.core.history.uptime import Period, Status, Uptime, sample_spans
 from watchtower.history.files import SpanFile
 from watchtower.history.recording import Recorder
 

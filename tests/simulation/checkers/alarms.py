@@ -18,9 +18,9 @@ from simulation.history import History
 from simulation.plans import PODS
 from simulation.replay import Closed, Opened, Replay, members
 
-from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX
 from watchtower.core.commands import decode
 from watchtower.core.model import Level, NoticeKind, Opinion
+from watchtower.core.records.chaos import EXPERIMENT_PREFIX, RESTORE_PREFIX
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.probes.health import STEP_REMEMBERED_S
 

@@ -13,7 +13,7 @@ from simulation.plans import PODS
 from simulation.replay import Replay
 
 from watchtower.core.model import ChannelRow, Level, Severity, State
-from watchtower.core.revisions import in_force
+from watchtower.core.records.revisions import in_force
 from watchtower.core.verdicts.evaluate import CRASH_LOOP_STARTS
 from watchtower.probes.health import STEP_REMEMBERED_S
 

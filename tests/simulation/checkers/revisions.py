@@ -11,7 +11,7 @@ from simulation.history import History
 from simulation.replay import Replay
 
 from watchtower.core import commands as c
-from watchtower.core.revisions import Revision, RevisionStage, in_force, pending
+from watchtower.core.records.revisions import Revision, RevisionStage, in_force, pending
 
 AWAY_S: Final = 29.9
 """Thirty seconds by a clock that drifts."""

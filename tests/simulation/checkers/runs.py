@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from simulation.history import History
 from simulation.replay import Replay
 
-from watchtower.core.chaos.runs import RESTORE_PREFIX
+from watchtower.core.records.chaos import RESTORE_PREFIX
 
 
 def check(history: History, replay: Replay) -> Iterator[str]:

@@ -11,9 +11,9 @@ from support.core.checked_passes import CheckedAgenda, CheckedObserver
 from watchtower.config.loader import load
 from watchtower.core import commands as c
 from watchtower.core.alerting import muting, queue
-from watchtower.core.alerts import Alert, alert_subject, fingerprint
-from watchtower.core.batches import rounds
+from watchtower.core.ledger.batches import rounds
 from watchtower.core.model import COMMAND_VERSION, Acknowledgement, Incident, Instant, Opinion, Outcome, Vote
+from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
 from watchtower.core.view import View, listen
 from watchtower.notify.alertmanager import alertmanager_body
 from watchtower.notify.message import Message

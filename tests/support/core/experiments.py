@@ -9,9 +9,9 @@ from typing import Any
 from msgspec.structs import replace
 from support.cli.config_files import load_text
 
-from watchtower.core.chaos.runs import Restored, Run, RunOutcome
 from watchtower.core.chaos.snapshot import ClusterSnapshot
 from watchtower.core.model import COMMAND_VERSION, Level
+from watchtower.core.records.chaos import Restored, Run, RunOutcome
 from watchtower.core.settings import Settings
 
 MONDAY_NOON_WALL = 1_767_614_400.0

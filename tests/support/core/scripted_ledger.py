@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import asdict, replace
 from support.core.experiments import seen
 
-from watchtower.core.chaos.runs import Run, RunUpdate
 from watchtower.core.chaos.snapshot import ClusterSnapshot
+from watchtower.core.records.chaos import Run, RunUpdate
 
 
 class ScriptedLedger:

@@ -10,7 +10,7 @@ from support.core.builders import PEERS, Book, down, instant
 
 from watchtower.core import commands as c
 from watchtower.core.agenda import Agenda
-from watchtower.core.batches import rounds
+from watchtower.core.ledger.batches import rounds
 from watchtower.core.model import COMMAND_VERSION, NoticeKind, Outcome
 from watchtower.core.settings import Settings
 from watchtower.core.verdicts.observer import Observer

@@ -27,7 +27,7 @@ from watchtower.core.model import (
     State,
     Step,
 )
-from watchtower.core.parts import Need
+from watchtower.core.schema.parts import Need
 from watchtower.core.settings import Alerting, Service, Settings
 from watchtower.notify.message import Message
 from watchtower.notify.render import render

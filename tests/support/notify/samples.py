@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from support.notify import builders as made
 from support.notify import digests as storms
 
-from watchtower.core import alerts
 from watchtower.core.alerting.missed import DID_NOT_WORK
 from watchtower.core.model import (
     EVIDENCE_TEXT_MAX,
@@ -28,13 +27,14 @@ from watchtower.core.model import (
     State,
     Vote,
 )
-from watchtower.core.parts import Need
-from watchtower.core.posts import Post, PostStatus
+from watchtower.core.records import prometheus
+from watchtower.core.records.audit import SentAudit
+from watchtower.core.records.statuspage import Post, PostStatus
+from watchtower.core.schema.parts import Need
+from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.secret import Secret
-from watchtower.core.sent_audit import SentAudit
 from watchtower.core.settings import Channel, Rate
 from watchtower.core.status import Alert, Content, Obstacles, Outgoing
-from watchtower.core.status_pages import StatusPage
 from watchtower.notify import quorum_loss
 from watchtower.notify.message import Message
 from watchtower.notify.render import render
@@ -251,7 +251,7 @@ def post(
 
 def _from_prometheus() -> Message:
     subject, reason = "alert/DiskFull/db1:9100/0a1b", "The disk is 97 % full"
-    alert = alerts.Alert(
+    alert = prometheus.Alert(
         starts_wall=made.BEGAN_WALL,
         ends_wall=0.0,
         received_wall=made.BEGAN_WALL,

@@ -16,8 +16,8 @@ from support.servers.targets import Handler, Listener
 
 from watchtower.clock import SystemClock
 from watchtower.config.loader import service_from_url
-from watchtower.core.conditions import Clause, Condition, Value
 from watchtower.core.model import Opinion, Result, ResultKind
+from watchtower.core.probing.conditions import Clause, Condition, Value
 from watchtower.core.targets import Target
 from watchtower.probes.prober import Prober
 

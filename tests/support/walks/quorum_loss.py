@@ -28,10 +28,10 @@ from watchtower.core.model import (
     State,
     Verdict,
 )
-from watchtower.core.peer_answers import PRESENT_S
-from watchtower.core.quorum_loss import QuorumLoss
+from watchtower.core.quorum_loss.peer_answers import PRESENT_S
+from watchtower.core.quorum_loss.sender import QuorumLoss
+from watchtower.core.quorum_loss.turns import ASK_EVERY_S, AWAY_S, HANDOVER_S, LOST_S
 from watchtower.core.settings import CLUSTER_SUBJECT, WithoutQuorum
-from watchtower.core.standing import ASK_EVERY_S, AWAY_S, HANDOVER_S, LOST_S
 from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes
 from watchtower.core.view import HeldVerdict, View
 

@@ -8,11 +8,11 @@ import random
 from msgspec.structs import replace
 from support.web.world import NOW, PEERS, World, http_service, settings
 
+from watchtower.core.history.uptime import WINDOW_MAX_S, Status, Uptime, sample_spans
 from watchtower.core.model import COMMAND_VERSION, Level, Muted, MuteReason, Note, Opinion
-from watchtower.core.parts import Need
+from watchtower.core.schema.parts import Need
 from watchtower.core.settings import Slo
 from watchtower.core.status import Figures, Latencies, LatencyReader
-from watchtower.core.uptime import WINDOW_MAX_S, Status, Uptime, sample_spans
 
 _NAMES = ("redis", "shop", "login", "search", "payments", "orders-db", "images", "mail", "recommendations")
 _GROUPS = ("storefront", "platform", "internal")

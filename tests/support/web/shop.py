@@ -10,7 +10,7 @@ from support.web.fleet import fail
 from support.web.world import World, settings
 
 from watchtower.core.model import Level
-from watchtower.core.redundancy import Loss
+from watchtower.core.probing.redundancy import Loss
 
 _FILE = """\
 components:

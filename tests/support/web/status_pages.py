@@ -9,13 +9,13 @@ from msgspec.structs import replace
 from support.web.world import NOW, World, http_service, settings
 
 from watchtower.core.commands import AddPost
-from watchtower.core.ledger.posts import add_post
+from watchtower.core.history.spans import DAY_S
+from watchtower.core.history.uptime import Status, Uptime, sample_spans
+from watchtower.core.ledger.statuspage import add_post
 from watchtower.core.model import Level, Matcher
-from watchtower.core.posts import EDITS_SINCE, Post, PostStatus
+from watchtower.core.records.statuspage import EDITS_SINCE, Post, PostStatus
+from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.settings import Window
-from watchtower.core.spans import DAY_S
-from watchtower.core.status_pages import StatusPage
-from watchtower.core.uptime import Status, Uptime, sample_spans
 
 TITLES = ("Checkout", "Login", "API", "Search", "Order confirmations by email and text message", "Webhooks")
 

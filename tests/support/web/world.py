@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from watchtower.breaker import Breakers, Purpose
 from watchtower.core import commands
 from watchtower.core.commands import Answer, Command
-from watchtower.core.ledger import alerts, outbox, posts, state_machine, swaps
+from watchtower.core.ledger import oncall, outbox, prometheus, state_machine, statuspage
 from watchtower.core.model import (
     Attempt,
     ConfigInForce,
@@ -70,17 +70,17 @@ TOKENS = (
 )
 _EFFECTS: Final[dict[type, Callable[[State, Any], tuple[State, Answer]]]] = {
     commands.Acknowledge: state_machine.acknowledge,
-    commands.PutAlerts: alerts.put,
+    commands.PutAlerts: prometheus.put,
     commands.AddNote: state_machine.add_note,
     commands.SetSilence: state_machine.set_silence,
     commands.EndSilence: state_machine.end_silence,
     commands.TryChannels: outbox.try_channels,
     commands.StartDrill: outbox.start_drill,
-    commands.AddSwap: swaps.add_swap,
-    commands.EndSwap: swaps.end_swap,
-    commands.AddPost: posts.add_post,
-    commands.EditPost: posts.edit_post,
-    commands.DeletePost: posts.delete_post,
+    commands.AddSwap: oncall.add_swap,
+    commands.EndSwap: oncall.end_swap,
+    commands.AddPost: statuspage.add_post,
+    commands.EditPost: statuspage.edit_post,
+    commands.DeletePost: statuspage.delete_post,
 }
 
 

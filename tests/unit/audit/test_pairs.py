@@ -8,8 +8,8 @@ from watchtower.audit.evidence import Evidence
 from watchtower.audit.failures import double_failures
 from watchtower.audit.findings import Gap
 from watchtower.audit.pairs import find_pairs
-from watchtower.core.dependency_map import DependencyMap, Pair, Pairs
-from watchtower.core.parts import Need, Part
+from watchtower.core.dependencies.dependency_map import DependencyMap, Pair, Pairs
+from watchtower.core.schema.parts import Need, Part
 
 MEMBERS = [Part(name=name, confirmed=date(2026, 10, 1)) for name in "abc"]
 GRAPH = DependencyMap([*MEMBERS, Part(name="shop", needs=(Need(names=("a", "b", "c"), at_least=2),))])

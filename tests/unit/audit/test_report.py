@@ -14,9 +14,9 @@ from watchtower.audit.evidence import Evidence
 from watchtower.audit.failures import double_failures
 from watchtower.audit.findings import Gap, Proof
 from watchtower.audit.report import Report, audit, compared, judge, report_of
-from watchtower.core.dependency_map import DependencyMap
+from watchtower.core.dependencies.dependency_map import DependencyMap
 from watchtower.core.model import Opinion, Result, ResultKind
-from watchtower.core.parts import Need, Part
+from watchtower.core.schema.parts import Need, Part
 
 TODAY = date(2026, 12, 1)
 NOW = datetime(2026, 12, 1, 23, 59, tzinfo=UTC).timestamp()

@@ -11,8 +11,8 @@ from watchtower.audit import render
 from watchtower.audit.findings import Finding, Gap
 from watchtower.audit.monitoring import shared_uplinks
 from watchtower.audit.report import report_of
+from watchtower.core.diagnostics.uplinks import Uplinks
 from watchtower.core.model import Severity
-from watchtower.core.uplinks import Uplinks
 from watchtower.uplinks import read_uplinks
 
 ONE, TWO, THREE, PROXY = "192.0.2.1", "192.0.2.2", "192.0.2.3", "proxy.example:3128"

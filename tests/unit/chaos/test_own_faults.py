@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from support.core.builders import WALL, instant, settings
 
 from watchtower.chaos.own_faults import OwnFaults
-from watchtower.core.chaos.runs import Run
 from watchtower.core.model import Instant, State
+from watchtower.core.records.chaos import Run
 
 CUT = Run(id="1", experiment="cut-network", target="a", deadline_s=32, started_wall=WALL + 10)
 BREAK = replace(CUT, experiment="break-channel", target="chat")

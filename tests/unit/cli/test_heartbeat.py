@@ -7,7 +7,7 @@ import shlex
 from msgspec.structs import replace
 from support.web.world import PING_KEY, settings
 
-from watchtower.core.pings import curl_line, ping_urls
+from watchtower.core.rules.heartbeat import curl_line, ping_urls
 
 
 def test_every_peer_is_tried() -> None:

@@ -19,12 +19,12 @@ from support.history.incidents import ended
 from watchtower.cluster import offline, snapshot
 from watchtower.cluster.snapshot import Content
 from watchtower.cluster.storage import EMPTY, Storage, open_folder
-from watchtower.core.archive import Archive
 from watchtower.core.commands import Entry, Found, Join, Ping, encode
+from watchtower.core.history.archive import Archive
+from watchtower.core.history.spans import Spans
 from watchtower.core.model import State
-from watchtower.core.revisions import Revision, RevisionStage
+from watchtower.core.records.revisions import Revision, RevisionStage
 from watchtower.core.settings import Settings
-from watchtower.core.spans import Spans
 from watchtower.errors import ClusterError
 from watchtower.history import backup
 

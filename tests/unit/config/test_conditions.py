@@ -1,6 +1,6 @@
 """The grammar of conditions: what a line becomes, and where a mistake is.
 
-What a condition means against facts is tests/unit/core/test_conditions.py.
+What a condition means against facts is tests/unit/core/probing/test_conditions.py.
 """
 
 from __future__ import annotations
@@ -8,8 +8,8 @@ from __future__ import annotations
 import pytest
 
 from watchtower.config.conditions import parse_condition
-from watchtower.core.conditions import Clause
 from watchtower.core.keys import InvalidValue
+from watchtower.core.probing.conditions import Clause
 from watchtower.probes import kinds
 
 FIELDS = {kind.name: [field.name for field in kind.fields] for kind in kinds.every() if kind.probe}

@@ -10,8 +10,8 @@ from support.cli.config_files import load_text
 
 from watchtower.config.loader import load
 from watchtower.core.addresses import parse_listen
-from watchtower.core.conditions import judge
 from watchtower.core.keys import InvalidValue
+from watchtower.core.probing.conditions import judge
 from watchtower.core.settings import Service
 from watchtower.core.values import read_timezone
 from watchtower.errors import ConfigError

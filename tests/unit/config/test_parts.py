@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from support.cli.config_files import load_text
 
-from watchtower.core.dependency_map import Loss, map_of
-from watchtower.core.parts import QUARTERLY, AcceptedRisk, Need
+from watchtower.core.dependencies.dependency_map import Loss, map_of
+from watchtower.core.schema.parts import QUARTERLY, AcceptedRisk, Need
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 

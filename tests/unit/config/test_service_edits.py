@@ -10,7 +10,7 @@ from watchtower.config.document import as_content
 from watchtower.config.masking import parsed
 from watchtower.config.placeholders import mask, unmask
 from watchtower.config.service_edits import service_keys, with_service
-from watchtower.core.editing import ServiceKeys
+from watchtower.core.revisions.editing import ServiceKeys
 from watchtower.errors import ConfigError
 
 PAUSE: ServiceKeys = {"enabled": "false"}

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from support.cli.config_files import load_text
 
-from watchtower.core.parts import Need
+from watchtower.core.schema.parts import Need
 from watchtower.core.settings import Alerting
 from watchtower.errors import ConfigError
 

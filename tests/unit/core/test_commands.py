@@ -13,8 +13,6 @@ from support.core.builders import WALL, Book, down, notice
 
 from watchtower.core import commands as c
 from watchtower.core import commands as r
-from watchtower.core.alerts import Alert
-from watchtower.core.chaos.runs import Run, RunOutcome, RunUpdate
 from watchtower.core.commands import ENTRY_BYTES_MAX, Command, Entry, NewerVersion, decode, encode
 from watchtower.core.model import (
     COMMAND_VERSION,
@@ -32,10 +30,12 @@ from watchtower.core.model import (
     Silence,
     SilenceKind,
 )
-from watchtower.core.posts import Post, PostStatus
-from watchtower.core.revisions import PeerAnswer
-from watchtower.core.rotations import Swap
-from watchtower.core.sent_audit import SentAudit
+from watchtower.core.records.audit import SentAudit
+from watchtower.core.records.chaos import Run, RunOutcome, RunUpdate
+from watchtower.core.records.oncall import Swap
+from watchtower.core.records.prometheus import Alert
+from watchtower.core.records.revisions import PeerAnswer
+from watchtower.core.records.statuspage import Post, PostStatus
 
 BOOK = Book()
 QUIET = Silence(

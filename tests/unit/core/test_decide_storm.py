@@ -10,7 +10,7 @@ from support.core.builders import PEERS, Book, down, instant, peer_services, ser
 from watchtower.core.commands import Command, Enqueue, Open
 from watchtower.core.decide import COMMANDS_MAX, decide
 from watchtower.core.model import MuteReason
-from watchtower.core.parts import Need
+from watchtower.core.schema.parts import Need
 from watchtower.core.settings import Settings
 from watchtower.core.verdicts import evaluate
 from watchtower.core.view import View

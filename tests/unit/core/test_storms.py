@@ -14,7 +14,7 @@ from watchtower.core.alerting import announce, digests, queue
 from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import outbox
 from watchtower.core.model import COMMAND_VERSION, NoticeKind, Outcome, Severity
-from watchtower.core.parts import Need
+from watchtower.core.schema.parts import Need
 from watchtower.core.settings import EscalationStep, Rate, Settings
 from watchtower.core.verdicts import evaluate
 

@@ -11,7 +11,7 @@ from ruamel.yaml import YAML
 from support.repo.source import ROOT
 
 from watchtower.config.loader import load
-from watchtower.core.chaos.builtin import FREEZE_S
+from watchtower.core.rules.chaos_builtin import FREEZE_S
 
 MANIFEST = ROOT / "deploy" / "kubernetes" / "watchtower.yaml"
 TEXT = MANIFEST.read_text(encoding="utf-8")

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from watchtower.core.examination import HIDDEN_NAME, Kind, PeerReport, Tried, Visit, Why
+from watchtower.core.diagnostics.doctor import HIDDEN_NAME, Kind, PeerReport, Tried, Visit, Why
 from watchtower.doctor.evidence import HERE, Evidence, Status
 from watchtower.doctor.judging import judge
 

@@ -8,11 +8,11 @@ import pytest
 from msgspec.structs import replace
 from support.web.world import BOOT, NOW, World, http_service, world
 
-from watchtower.core.matching import read_text
+from watchtower.core.history.spans import CLUSTER, DAY_S, Cursor, Layer, Spans
+from watchtower.core.history.uptime import Status, Uptime, sample_spans
 from watchtower.core.model import Incident, Instant, Level, Muted, MuteReason, ServiceRow
+from watchtower.core.rules.matching import read_text
 from watchtower.core.settings import Window
-from watchtower.core.spans import CLUSTER, DAY_S, Cursor, Layer, Spans
-from watchtower.core.uptime import Status, Uptime, sample_spans
 from watchtower.history.recording import Recorder
 from watchtower.web.statuspage.document import PublicStatus
 from watchtower.web.statuspage.publish import service_status

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from watchtower.config.loader import load
-from watchtower.core import matching
 from watchtower.core.alerting import routing
-from watchtower.core.alerts import Alert
 from watchtower.core.model import Level, Severity
+from watchtower.core.records.prometheus import Alert
+from watchtower.core.rules import matching
 from watchtower.core.settings import Settings
 from watchtower.importers.prometheus import alertmanager
 from watchtower.importers.result import CannotImport

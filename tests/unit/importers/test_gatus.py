@@ -11,8 +11,8 @@ import pytest
 from watchtower.config.conditions import parse_condition
 from watchtower.config.loader import load
 from watchtower.config.sources import expanded
-from watchtower.core.conditions import judge
-from watchtower.core.response_status import fails_on_server_error
+from watchtower.core.probing.conditions import judge
+from watchtower.core.rules.response_status import fails_on_server_error
 from watchtower.importers import gatus
 from watchtower.importers.gatus.conditions import translate
 from watchtower.importers.result import CannotImport, Result

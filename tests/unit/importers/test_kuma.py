@@ -15,7 +15,7 @@ from ruamel.yaml import YAML
 from watchtower.cli.main import main
 from watchtower.config.conditions import parse_condition
 from watchtower.config.loader import load
-from watchtower.core.conditions import judge
+from watchtower.core.probing.conditions import judge
 
 Rows = list[dict[str, Any]]
 MONITOR = {"name": "shop", "type": "http", "url": "https://shop.test/", "interval": 60, "active": 1}

@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 
 from watchtower.config.loader import load
-from watchtower.core import matching
 from watchtower.core.alerting import routing
-from watchtower.core.alerts import Alert
 from watchtower.core.model import Level
-from watchtower.core.prometheus import alert_severity
+from watchtower.core.records.prometheus import Alert
+from watchtower.core.rules import matching
+from watchtower.core.schema.prometheus import alert_severity
 from watchtower.core.settings import Settings
 from watchtower.importers.prometheus import alertmanager, blackbox
 from watchtower.importers.result import Result

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from support.core.alerter import Alerter
 
-from watchtower.core.alerts import Alert
 from watchtower.core.model import Incident, Level
+from watchtower.core.records.prometheus import Alert
 from watchtower.notify.message import Message, Tone
 from watchtower.notify.slack_blocks import BLOCKS_SIZE_MAX, SECTION_MAX, slack_payload
 from watchtower.notify.text_formats import markdown, plain

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 from support.core.builders import settings
 
-from watchtower.core import action_links
+from watchtower.core.rules import action_links
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
 from watchtower.notify.channels import MASK, Redactor, restrict_library_logs

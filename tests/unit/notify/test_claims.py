@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from support.core.builders import Book, instant, service, settings
 from support.notify.claims_bench import ABSENT, ACCEPTED, BUSY, LOST, NOT_SENT, WRONG, Bench
 
-from watchtower.core import selfcheck
 from watchtower.core.commands import Answer, Assign, Claim, Coalesce, Settle
 from watchtower.core.model import TOO_LATE, Arrival, ChannelRow, NoticeKind, Outcome, Stage
+from watchtower.core.verdicts import selfcheck
 from watchtower.notify.claims import BUDGET_S, HOLD_S, Claims, Orders, rival_wait_s
 from watchtower.notify.recorder import Ending
 

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 from support.core.builders import WALL, instant, service, settings
 from support.notify.claims_bench import ACCEPTED, LOST, NOT_SENT, Bench
 
-from watchtower.core import selfcheck
 from watchtower.core.alerting import delivery
 from watchtower.core.alerting.digests import APART_MAX
 from watchtower.core.commands import Coalesce, Enqueue, Split
 from watchtower.core.ledger.digests import SPLITS_SINCE
 from watchtower.core.model import Arrival, NoticeKind, Notification, Outcome, Stage
+from watchtower.core.verdicts import selfcheck
 from watchtower.notify.dispatcher import is_failure
 from watchtower.notify.recorder import Ending
 

@@ -9,8 +9,8 @@ from support.notify.claims_bench import ABSENT, LOST, PRESENT, SILENT, Bench
 
 from watchtower.core import commands as r
 from watchtower.core.ledger.outbox import notified_channels
-from watchtower.core.matching import read_text
 from watchtower.core.model import Acknowledgement, NoticeKind, Outcome, Silence, SilenceKind, Stage
+from watchtower.core.rules.matching import read_text
 from watchtower.core.settings import Window
 from watchtower.notify.claims import Claims, rival_wait_s
 from watchtower.notify.recorder import Found

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from support.notify import digests as made
 
 from watchtower.core.alerting.incidents import GONE
-from watchtower.core.alerts import Alert, alert_subject, fingerprint
 from watchtower.core.model import Incident, Level, NoticeKind, Notification, Opinion
-from watchtower.core.verdicts.alerts import EXPIRED
+from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
+from watchtower.core.verdicts.prometheus import EXPIRED
 from watchtower.notify.message import Message
 from watchtower.notify.text_formats import plain
 from watchtower.notify.webhook import webhook_body

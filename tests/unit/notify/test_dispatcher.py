@@ -14,7 +14,7 @@ from support.notify.samples import unconfirmed
 
 from watchtower.core.commands import Answer, Claim, Command, Settle
 from watchtower.core.model import Instant, Outcome, Severity, Stage
-from watchtower.core.routes import Mention
+from watchtower.core.schema.routes import Mention
 from watchtower.core.settings import BreakerSettings, Channel
 from watchtower.core.status import Content
 from watchtower.notify.claims import BUDGET_S, HOLD_S

@@ -15,9 +15,9 @@ from support.notify.injection import assert_inert_slack, slack_texts
 
 from watchtower.config.loader import load
 from watchtower.core.model import Evidence, NoticeKind, Opinion
-from watchtower.core.parts import Need
+from watchtower.core.schema.parts import Need
+from watchtower.core.schema.statuspage import Logo
 from watchtower.core.settings import ChannelTemplate
-from watchtower.core.status_pages import Logo
 from watchtower.notify import channels, transport
 from watchtower.notify.layout import layout_of
 from watchtower.notify.mail_body import mail_parts

@@ -8,9 +8,9 @@ from support.notify import builders as made
 from support.notify import digests
 
 from watchtower.core.model import Arrival, Level, NoticeKind, Severity
-from watchtower.core.posts import Post, PostStatus
+from watchtower.core.records.statuspage import Post, PostStatus
+from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.status import Alert, Content, Outgoing
-from watchtower.core.status_pages import StatusPage
 from watchtower.notify import pagers, plain_form, quorum_loss
 from watchtower.notify.message import Link, Message, Tone
 from watchtower.notify.render import render

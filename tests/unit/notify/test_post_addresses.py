@@ -8,7 +8,7 @@ import json
 import pytest
 from support.notify.samples import post
 
-from watchtower.core.post_text import clean_line, split_links
+from watchtower.core.statuspage.post_text import clean_line, split_links
 from watchtower.notify.mail_body import mail_parts
 from watchtower.notify.mail_headers import clean_subject
 from watchtower.notify.slack_blocks import slack_payload

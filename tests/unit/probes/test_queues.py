@@ -1,4 +1,4 @@
-"""The queues between a probe and its report serve by the one rule of core/priority.py."""
+"""The queues between a probe and its report serve by the one rule of core/rules/priority.py."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from hypothesis import strategies as st
 from support.core.builders import service, settings
 
 from watchtower.core.model import Matcher, Severity
-from watchtower.core.parts import Need
-from watchtower.core.priority import by_priority
-from watchtower.core.routes import Route
+from watchtower.core.rules.priority import by_priority
+from watchtower.core.schema.parts import Need
+from watchtower.core.schema.routes import Route
 from watchtower.probes.queues import PacedQueue, Priorities, ServiceQueue
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from support.core.builders import instant, service, settings
 
-from watchtower.core.alerting.dependencies import PROBES_MAX, PROBES_PER_S
+from watchtower.core.dependencies.causes import PROBES_MAX, PROBES_PER_S
 from watchtower.core.model import Opinion, Result, ResultKind
-from watchtower.core.parts import Need
+from watchtower.core.schema.parts import Need
 from watchtower.probes.related import DEPENDENCY_BATCH, DependencyProbes
 
 

@@ -8,7 +8,7 @@ from support.core.builders import down
 from support.probes.vantage import DEGRADED, DOWN, UNKNOWN, UP, Watch, result, watching
 
 from watchtower.core.model import EVIDENCE_TEXT_MAX, ResultKind, Vote
-from watchtower.core.revisions import Revision
+from watchtower.core.records.revisions import Revision
 from watchtower.core.settings import ProbeSettings, Service
 from watchtower.core.targets import PeerTarget
 from watchtower.probes.track import Track

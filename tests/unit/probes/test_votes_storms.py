@@ -14,7 +14,7 @@ from support.core.builders import down
 from support.probes.vantage import DEGRADED, DOWN, UNKNOWN, UP, Watch, watching
 
 from watchtower.core.model import Opinion, ResultKind, Severity, Vote
-from watchtower.core.parts import Need
+from watchtower.core.schema.parts import Need
 from watchtower.core.status import Trouble
 from watchtower.probes.health import Reach
 from watchtower.probes.track import Track

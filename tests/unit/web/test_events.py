@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from support.web.world import World, held_verdict, world
 
 from watchtower.core.model import Lease, Level, Opinion, Stage, State
-from watchtower.core.revisions import PeerAnswer, Revision, RevisionStage
+from watchtower.core.records.revisions import PeerAnswer, Revision, RevisionStage
 from watchtower.core.status import ClusterStatus
 from watchtower.web.events import Event, cluster_changes, state_changes, verdict_changes
 

@@ -7,8 +7,8 @@ from itertools import combinations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from watchtower.core.dependency_map import DependencyMap
-from watchtower.core.parts import Need, Part
+from watchtower.core.dependencies.dependency_map import DependencyMap
+from watchtower.core.schema.parts import Need, Part
 from watchtower.web.map_layout import draw
 
 _NAMES = list("abcdefgh")

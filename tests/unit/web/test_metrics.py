@@ -16,13 +16,13 @@ from prometheus_client import Metric
 from prometheus_client.parser import text_string_to_metric_families
 from support.web.world import NOW, PEERS, World, http_service, world
 
-from watchtower.core.chaos.runs import Run, RunOutcome
-from watchtower.core.conditions import Clause, Condition
+from watchtower.core.history.uptime import Status, Uptime, sample_spans
 from watchtower.core.model import Drill, Layout, Level, Opinion, Reading, Side, Stage
-from watchtower.core.redundancy import Loss
+from watchtower.core.probing.conditions import Clause, Condition
+from watchtower.core.probing.redundancy import Loss
+from watchtower.core.records.chaos import Run, RunOutcome
 from watchtower.core.settings import Service, Slo
 from watchtower.core.status import WatchdogStats
-from watchtower.core.uptime import Status, Uptime, sample_spans
 from watchtower.probes.kinds.dns import DnsTarget
 from watchtower.probes.kinds.dns_zone import ZoneTarget
 from watchtower.probes.kinds.domain import DomainTarget

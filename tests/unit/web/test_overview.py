@@ -11,7 +11,7 @@ from support.web.world import World, http_service, settings, world
 
 from watchtower.core.formatting import duration
 from watchtower.core.model import Level, Opinion
-from watchtower.core.parts import Need
+from watchtower.core.schema.parts import Need
 from watchtower.core.status import Stall
 from watchtower.web.api.status import status_doc
 from watchtower.web.overview import Overview, headline, notices, overview

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from watchtower.config.loader import load
-from watchtower.core.spans import DAY_S
-from watchtower.core.uptime import Status
+from watchtower.core.history.spans import DAY_S
+from watchtower.core.history.uptime import Status
 from watchtower.history.sample import seed
 
 DAYS: Final = 90

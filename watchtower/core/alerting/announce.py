@@ -23,9 +23,8 @@ from watchtower.core.alerting.context import (
     open_incidents,
 )
 from watchtower.core.alerting.routing import Audience, Recipient
-from watchtower.core.chaos.builtin import wanted_fault
 from watchtower.core.commands import Command, Draft, Enqueue, Mute
-from watchtower.core.ledger import incidents, outbox, pages
+from watchtower.core.ledger import incidents, outbox, pagers
 from watchtower.core.ledger.groups import row_of
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import (
@@ -40,6 +39,7 @@ from watchtower.core.model import (
     Opinion,
     finding_of,
 )
+from watchtower.core.rules.chaos_builtin import wanted_fault
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Settings
 from watchtower.core.verdicts import evaluate, quorum
 
@@ -283,13 +283,13 @@ def _page(context: Context, incident: Incident, channel: str, items: list[Notifi
     state = context.state
     mine = [item for item in items if item.channel == channel]
     if any(item.is_retracted for item in mine):
-        if (key := pages.standing_key(state, mine)) is not None:
+        if (key := pagers.standing_key(state, mine)) is not None:
             return key  # it must lead to the same page if the first is retracted too
         # The peer that has reported the end may close the old page at any time.
         return f"{outbox.incident_key(narrowed(context), incident.number)}-{state.last_order}"
     # A renamed pager still has the page that was opened under its old name.
     return next(
-        filter(None, (pages.shared_key(state, item) for item in items if _is_lost(context, item))), ""
+        filter(None, (pagers.shared_key(state, item) for item in items if _is_lost(context, item))), ""
     )
 
 

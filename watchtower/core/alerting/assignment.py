@@ -23,10 +23,10 @@ from watchtower.core.alerting.delivery import (
 )
 from watchtower.core.commands import Assign, Command, Draft
 from watchtower.core.formatting import duration
-from watchtower.core.ledger import outbox, pages
+from watchtower.core.ledger import outbox, pagers
 from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import NoticeKind, Notification, Stage, State
-from watchtower.core.priority import by_priority
+from watchtower.core.rules.priority import by_priority
 from watchtower.core.settings import CHANNEL_PREFIX
 from watchtower.core.verdicts import quorum
 
@@ -122,7 +122,7 @@ def fallbacks(context: Context) -> Iterator[Command]:
             continue
         drafted.add(key)
         # Only a flush can tell when the page of a group may be closed, and a copy has none.
-        page = UNSET if pages.is_of_group(item.notice.page or "") else item.notice.page
+        page = UNSET if pagers.is_of_group(item.notice.page or "") else item.notice.page
         copy = _copy(
             state,
             replace(item, notice=replace(item.notice, page=page)),
@@ -160,7 +160,7 @@ def successors(context: Context) -> Iterator[Command]:
         incident, reason = state.incidents[item.incident], f"{item.channel} is no longer configured"
         for name in routing.channels(context, incident) if incident.closed_wall <= context.now.wall else ():
             key = outbox.transition_key(item, name)
-            if key in known or is_full(context, name) or pages.stays_open(closed, item.incident, name):
+            if key in known or is_full(context, name) or pagers.stays_open(closed, item.incident, name):
                 continue
             if not routing.wants_end(context, incident, name, replace(item.notice, level=incident.level)):
                 continue
@@ -168,7 +168,7 @@ def successors(context: Context) -> Iterator[Command]:
             found = NextAttempt(peer=context.view.me, channel=name, at_wall=context.now.wall, reason=reason)
             # If that is the same pager under a new name, it has the page of the old one.
             mine = (one for one in notifications_of(context, incident) if one.channel == item.channel)
-            page = next(filter(None, (pages.shared_key(state, one) for one in mine)), UNSET)
+            page = next(filter(None, (pagers.shared_key(state, one) for one in mine)), UNSET)
             paged = replace(item, notice=replace(item.notice, page=page))
             yield context.enqueue(item.incident, _copy(state, paged, found, 0))
 

@@ -26,8 +26,8 @@ from watchtower.core.model import (
     State,
     finding_of,
 )
-from watchtower.core.prometheus import alert_severity
-from watchtower.core.redundancy import is_watched
+from watchtower.core.probing.redundancy import is_watched
+from watchtower.core.schema.prometheus import alert_severity
 from watchtower.core.settings import Settings
 from watchtower.core.verdicts import evaluate
 from watchtower.core.view import View

@@ -14,7 +14,6 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import oncall
 from watchtower.core.formatting import clean
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.digests import can_split
@@ -35,6 +34,7 @@ from watchtower.core.model import (
     State,
     unless_ahead,
 )
+from watchtower.core.rules import oncall
 from watchtower.core.settings import Channel, Rate, Settings
 
 BACKOFF_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0, 30.0)

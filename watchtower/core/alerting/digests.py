@@ -27,7 +27,7 @@ from watchtower.core.commands import Coalesce, Command, Draft, Split
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.digests import MEMBERS_MAX, SPLIT, can_split, is_part, lanes
 from watchtower.core.ledger.outbox import DIGEST_SUBJECT
-from watchtower.core.ledger.pages import PAGES_SINCE, Pages, is_shared
+from watchtower.core.ledger.pagers import PAGES_SINCE, Pages, is_shared
 from watchtower.core.model import (
     DRILL_PREFIX,
     HOUR_S,

@@ -16,7 +16,7 @@ from watchtower.core.alerting import digests, groups, muting
 from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import Context, per_pass, queued
 from watchtower.core.commands import Command, Flush
-from watchtower.core.ledger import outbox, pages
+from watchtower.core.ledger import outbox, pagers
 from watchtower.core.ledger.digests import MEMBERS_MAX
 from watchtower.core.ledger.groups import flushed_wall, row_of
 from watchtower.core.model import NoticeKind, Notification
@@ -140,11 +140,11 @@ def _by_page(context: Context, items: list[Notification]) -> dict[str, list[Noti
         if not item.kind.is_alert or item.notice.page or follows:
             found.setdefault("", []).append(item)
         elif opened:
-            found.setdefault(opened if pages.is_shared(opened) else "", []).append(item)
+            found.setdefault(opened if pagers.is_shared(opened) else "", []).append(item)
         else:
             new.append(item)
     if new:
-        found.setdefault(_page_to_join(context, new) or pages.group_page(new[0].id), []).extend(new)
+        found.setdefault(_page_to_join(context, new) or pagers.group_page(new[0].id), []).extend(new)
     return found
 
 
@@ -169,8 +169,8 @@ def _page_sharers(context: Context, item: Notification) -> list[Notification]:
 
 
 @per_pass
-def _pages(context: Context) -> pages.Pages:
-    return pages.Pages(context.state)
+def _pages(context: Context) -> pagers.Pages:
+    return pagers.Pages(context.state)
 
 
 @per_pass
@@ -180,9 +180,9 @@ def _on_pages(context: Context) -> dict[tuple[str, str], list[Notification]]:
     for item in state.notifications.values():
         page = item.notice.page or ""
         if (
-            pages.is_of_group(page)
+            pagers.is_of_group(page)
             and outbox.is_open(state, item)
-            and pages.standing_key(state, [item]) == page
+            and pagers.standing_key(state, [item]) == page
         ):
             found.setdefault((item.channel, page), []).append(item)
     return found

@@ -15,16 +15,16 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core import matching
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import Context, notifications_of, per_pass
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.groups import GROUPS_SINCE, flushed_wall, row_of
-from watchtower.core.matching import Facts
 from watchtower.core.model import Incident, Notice, NoticeKind, Notification, State, unless_ahead
-from watchtower.core.routes import ALL_LABELS, Route
+from watchtower.core.rules import matching
+from watchtower.core.rules.matching import Facts
+from watchtower.core.schema.routes import ALL_LABELS, Route
 from watchtower.core.settings import Settings
-from watchtower.core.verdicts.alerts import KEPT_WRITTEN_S
+from watchtower.core.verdicts.prometheus import KEPT_WRITTEN_S
 
 GATHER_S: Final = 1.0
 GATHER_MAX_S: Final = 10.0

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from watchtower.core import matching
-from watchtower.core.matching import Facts
-from watchtower.core.routes import Inhibition
+from watchtower.core.rules import matching
+from watchtower.core.rules.matching import Facts
+from watchtower.core.schema.routes import Inhibition
 from watchtower.core.settings import Settings
 
 _Place = tuple[int, tuple[str, ...], bool]

@@ -8,16 +8,16 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
-from watchtower.core import matching, oncall
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import severity
-from watchtower.core.alerts import Alert
-from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.ledger import outbox
-from watchtower.core.matching import Facts
 from watchtower.core.model import Level, NoticeKind, Notification, State
-from watchtower.core.prometheus import alert_level, alert_severity
-from watchtower.core.rotations import Swaps
+from watchtower.core.records.oncall import Swaps
+from watchtower.core.records.prometheus import Alert
+from watchtower.core.rules import matching, oncall
+from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
+from watchtower.core.rules.matching import Facts
+from watchtower.core.schema.prometheus import alert_level, alert_severity
 from watchtower.core.settings import Settings
 
 MENTIONS_MAX: Final = 40

@@ -12,7 +12,6 @@ from msgspec import UNSET
 
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import Context, is_full, narrowed, per_pass
-from watchtower.core.channels import read_by_people
 from watchtower.core.commands import Command, Draft, Enqueue
 from watchtower.core.ledger import outbox
 from watchtower.core.model import (
@@ -25,6 +24,7 @@ from watchtower.core.model import (
     Stage,
     State,
 )
+from watchtower.core.rules.channels import read_by_people
 from watchtower.core.settings import Settings
 
 NOTED_SINCE: Final = 3

@@ -21,18 +21,16 @@ from typing import Final
 
 from msgspec import UNSET, Struct
 
-from watchtower.core import matching, schedules
-from watchtower.core.alerting import delivery, dependencies
+from watchtower.core.alerting import delivery
 from watchtower.core.alerting.context import Context, per_pass, severity, severity_now
-from watchtower.core.alerting.dependencies import Causes
 from watchtower.core.alerting.inhibition import Sources
-from watchtower.core.alerts import alert_title, is_posted
 from watchtower.core.commands import Command, Sweep
+from watchtower.core.dependencies import causes as dependencies
+from watchtower.core.dependencies.causes import Causes
 from watchtower.core.formatting import utc
-from watchtower.core.ledger import incidents, outbox, posts
+from watchtower.core.ledger import incidents, outbox, statuspage
 from watchtower.core.ledger.groups import GROUPS_SINCE
 from watchtower.core.ledger.incidents import Move
-from watchtower.core.matching import Index
 from watchtower.core.model import (
     DRILL_PREFIX,
     HOUR_S,
@@ -51,7 +49,10 @@ from watchtower.core.model import (
     SilenceKind,
     State,
 )
-from watchtower.core.parts import Need
+from watchtower.core.records.prometheus import alert_title, is_posted
+from watchtower.core.rules import matching, schedules
+from watchtower.core.rules.matching import Index
+from watchtower.core.schema.parts import Need
 from watchtower.core.settings import Service, Settings
 from watchtower.core.verdicts import evaluate, quorum
 
@@ -237,7 +238,7 @@ def unwanted(
     """Why an unsent notification must no longer be sent, or "". `active` saves time if many are checked."""
     active = active or Silences(state, settings, now_wall)
     if item.kind is NoticeKind.POST:
-        return "" if posts.post_of(state, item) else "the post was deleted"
+        return "" if statuspage.post_of(state, item) else "the post was deleted"
     # Routing never chooses such a channel, but a reload can hand one with a queue to a status page.
     if item.kind is not NoticeKind.TEST and settings.is_public(item.channel):
         return "the channel now belongs to a status page"

@@ -10,11 +10,11 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import Final
 
-from watchtower.core.alerting import dependencies
+from watchtower.core.dependencies import causes
 from watchtower.core.ledger import outbox
-from watchtower.core.ledger.pages import Pages
+from watchtower.core.ledger.pagers import Pages
 from watchtower.core.model import ChannelRow, NoticeKind, Notification, Stage, State
-from watchtower.core.priority import SHARE, Priority, by_priority, priority
+from watchtower.core.rules.priority import SHARE, Priority, by_priority, priority
 from watchtower.core.settings import Settings
 
 _CAN_WAIT: Final = (NoticeKind.RESOLVED, NoticeKind.MISSED, NoticeKind.REMINDER)
@@ -71,7 +71,7 @@ def _ranks(state: State, settings: Settings, queued: list[Notification]) -> dict
         parts = _parts(state, item) or [item]
         own = _lane_ranks(parts)
         rank = ranks[item.id] = min(*own.values(), *(lanes.get(lane, one) for lane, one in own.items()))
-        needed = dependencies.needed_by(settings, *(part.service for part in parts))
+        needed = causes.needed_by(settings, *(part.service for part in parts))
         for lane in (*own, *(outbox.lane_of(name, item.channel) for name in needed)):
             lanes[lane] = min(rank, lanes.get(lane, rank))
     return ranks

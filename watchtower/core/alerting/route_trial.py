@@ -8,17 +8,18 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core import matching, prometheus, schedules
 from watchtower.core.alerting import groups, mentions, routing
 from watchtower.core.alerting.context import severity
 from watchtower.core.alerting.routing import Audience
-from watchtower.core.alerts import ALERT_PREFIX, Alert, alert_subject, fingerprint
 from watchtower.core.formatting import shown_key, suggestion, to_datetime
-from watchtower.core.label_matchers import NoMatcher
 from watchtower.core.model import Level, Severity
-from watchtower.core.passwords import masked
-from watchtower.core.rotations import Swaps
-from watchtower.core.routes import Route
+from watchtower.core.records.oncall import Swaps
+from watchtower.core.records.prometheus import ALERT_PREFIX, Alert, alert_subject, fingerprint
+from watchtower.core.rules import matching, schedules
+from watchtower.core.schema import prometheus
+from watchtower.core.schema.label_matchers import NoMatcher
+from watchtower.core.schema.passwords import masked
+from watchtower.core.schema.routes import Route
 from watchtower.core.settings import Channel, Settings
 
 LEVELS: Final = ("down", "partial", "degraded")

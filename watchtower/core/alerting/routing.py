@@ -12,19 +12,20 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import matching, oncall, schedules, selfcheck
 from watchtower.core.alerting.context import Context, per_pass, severity_now
-from watchtower.core.alerts import Alert
-from watchtower.core.channels import first_channel
-from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.formatting import clean
-from watchtower.core.hours import Hours
-from watchtower.core.matching import Facts
 from watchtower.core.model import DRILL_PREFIX, REASON_MAX, Incident, Level, Notice, Notification, Severity
-from watchtower.core.priority import Priority, by_priority, causes_first, priority
-from watchtower.core.rotations import Swaps
-from watchtower.core.routes import Route
+from watchtower.core.records.oncall import Swaps
+from watchtower.core.records.prometheus import Alert
+from watchtower.core.rules import matching, oncall, schedules
+from watchtower.core.rules.channels import first_channel
+from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
+from watchtower.core.rules.matching import Facts
+from watchtower.core.rules.priority import Priority, by_priority, causes_first, priority
+from watchtower.core.schema.hours import Hours
+from watchtower.core.schema.routes import Route
 from watchtower.core.settings import CHANNEL_PREFIX, Service, Settings
+from watchtower.core.verdicts import selfcheck
 
 _T = TypeVar("_T")
 

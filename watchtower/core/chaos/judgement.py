@@ -7,13 +7,13 @@ from collections import Counter
 
 from msgspec import Struct
 
-from watchtower.core import oncall
-from watchtower.core.chaos.experiments import AlertExpectation, AwsAction, Experiment, LevelExpectation
-from watchtower.core.chaos.runs import RunCheck, RunOutcome
 from watchtower.core.chaos.safety import NAMES_MAX, predict, steady_services
 from watchtower.core.chaos.snapshot import ClusterSnapshot, is_service
 from watchtower.core.formatting import listed, plural
 from watchtower.core.model import Level, NoticeKind, Notification, Outcome, Stage
+from watchtower.core.records.chaos import RunCheck, RunOutcome
+from watchtower.core.rules import oncall
+from watchtower.core.schema.chaos import AlertExpectation, AwsAction, Experiment, LevelExpectation
 from watchtower.core.settings import Settings
 
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core.chaos.masking import masked_progress, masked_run, without_output
 from watchtower.core.chaos.restores import keyed
-from watchtower.core.chaos.runs import HASHES_SINCE, Restored, Run, RunUpdate, in_version
 from watchtower.core.commands import SetRestored, StartRun, UpdateRun
 from watchtower.core.formatting import clean
-from watchtower.core.ledger.runs import TEXT_MAX, cleaned
+from watchtower.core.ledger.chaos import TEXT_MAX, cleaned
+from watchtower.core.records.chaos import HASHES_SINCE, Restored, Run, RunUpdate, in_version
+from watchtower.core.schema.chaos_masking import masked_progress, masked_run, without_output
 from watchtower.core.status import Snapshot
 
 

@@ -13,10 +13,10 @@ from enum import StrEnum
 
 import msgspec
 
-from watchtower.core.action_links import signing_keys
-from watchtower.core.chaos.experiments import Action, AwsAction, Command, Experiment, HttpCall
-from watchtower.core.chaos.runs import Restored, Run, RunOutcome, StepHashes, active_run
 from watchtower.core.model import Level, State
+from watchtower.core.records.chaos import Restored, Run, RunOutcome, StepHashes, active_run
+from watchtower.core.rules.action_links import signing_keys
+from watchtower.core.schema.chaos import Action, AwsAction, Command, Experiment, HttpCall
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot

@@ -8,13 +8,13 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core import schedules
-from watchtower.core.chaos.experiments import Experiment, Harm, LevelExpectation
-from watchtower.core.chaos.runs import RunOutcome, active_run
 from watchtower.core.chaos.snapshot import ClusterSnapshot
-from watchtower.core.dependency_map import Loss, map_of
+from watchtower.core.dependencies.dependency_map import Loss, map_of
 from watchtower.core.formatting import duration_text, listed
 from watchtower.core.model import Level, unless_ahead
+from watchtower.core.records.chaos import RunOutcome, active_run
+from watchtower.core.rules import schedules
+from watchtower.core.schema.chaos import Experiment, Harm, LevelExpectation
 from watchtower.core.settings import CHANNEL_PREFIX, Settings
 
 NAMES_MAX: Final = 8

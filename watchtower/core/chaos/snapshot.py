@@ -6,10 +6,10 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.chaos.runs import Run, active_run
+from watchtower.core.dependencies.risk import risk_of
 from watchtower.core.model import Incident, Level, Notification, Severity
-from watchtower.core.risk import risk_of
-from watchtower.core.rotations import Swap
+from watchtower.core.records.chaos import Run, active_run
+from watchtower.core.records.oncall import Swap
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 from watchtower.core.status import Snapshot
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from watchtower.core.chaos.builtin_runs import may_repeat, sender_of
-from watchtower.core.chaos.runs import EXPERIMENT_PREFIX, RESTORE_PREFIX, RunEvent
+from watchtower.core.chaos.builtin import may_repeat, sender_of
 from watchtower.core.chaos.snapshot import ClusterSnapshot
 from watchtower.core.model import Level, NoticeKind, Notification, Stage
+from watchtower.core.records.chaos import EXPERIMENT_PREFIX, RESTORE_PREFIX, RunEvent
 
 FIRST_PEER: Final = "first_peer"
 """Known only once the incident has opened, so after events that are later."""

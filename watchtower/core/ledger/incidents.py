@@ -13,7 +13,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from watchtower.core.commands import AddNote, Close, Draft, Mute, Open, Shift
-from watchtower.core.ledger import outbox, pages
+from watchtower.core.ledger import outbox, pagers
 from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import (
     AUTHOR_MAX,
@@ -301,5 +301,5 @@ def _resolved_drafts(transaction: Transaction, incident: Incident, command: Clos
         )
         for channel in outbox.notified_channels(state, items)
         if channel not in (command.declined or ())
-        and not pages.stays_open(transaction, incident.number, channel)
+        and not pagers.stays_open(transaction, incident.number, channel)
     )

@@ -13,8 +13,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core import commands as c
-from watchtower.core.chaos.masking import masked_run
-from watchtower.core.chaos.runs import HASHES_SINCE
 from watchtower.core.commands import Answer, Entry
 from watchtower.core.model import (
     EVIDENCE_TEXT_MAX,
@@ -26,6 +24,8 @@ from watchtower.core.model import (
     State,
     Watch,
 )
+from watchtower.core.records.chaos import HASHES_SINCE
+from watchtower.core.schema.chaos_masking import masked_run
 from watchtower.core.settings import ClusterSettings
 from watchtower.core.view import STILL_S
 

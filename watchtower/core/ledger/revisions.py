@@ -10,7 +10,7 @@ from watchtower.core import commands as c
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.peers import DONE, Applied, majority, refuse
 from watchtower.core.model import AUTHOR_MAX, Level, Notice, NoticeKind, Notification, Severity, Stage, State
-from watchtower.core.revisions import (
+from watchtower.core.records.revisions import (
     DIFFERENCES_SINCE,
     LACKS_MAX,
     NOTIFIED_MAX,

@@ -18,17 +18,17 @@ from msgspec.structs import replace
 from watchtower.core import commands as c
 from watchtower.core.commands import Entry
 from watchtower.core.ledger import (
-    alerts,
+    chaos,
     decisions,
     digests,
     incidents,
+    oncall,
     outbox,
     peers,
-    posts,
+    prometheus,
     pruning,
     revisions,
-    runs,
-    swaps,
+    statuspage,
 )
 from watchtower.core.ledger.peers import (
     DONE,
@@ -56,7 +56,7 @@ from watchtower.core.model import (
     State,
     proven,
 )
-from watchtower.core.sent_audit import AUDITS_SINCE
+from watchtower.core.records.audit import AUDITS_SINCE
 
 ONLY_BY_LINK: Final = "a fire drill is acknowledged by the link in its message, which proves that it arrived"
 _Effect = Callable[[State, Entry, Any], Applied]
@@ -321,8 +321,8 @@ _EFFECTS: Final[dict[type, _Effect]] = {
     c.Forget: _by_alerter(_forget),
     c.SetReadings: _by_alerter(_set_readings),
     c.SendAudit: _by_alerter(_send_audit),
-    c.PutAlerts: _by_any_peer(alerts.put),
-    c.SweepAlerts: _by_alerter(alerts.sweep),
+    c.PutAlerts: _by_any_peer(prometheus.put),
+    c.SweepAlerts: _by_alerter(prometheus.sweep),
     c.Enqueue: decisions.apply,
     c.Mute: decisions.apply,
     c.Drop: decisions.apply,
@@ -341,17 +341,17 @@ _EFFECTS: Final[dict[type, _Effect]] = {
     c.AddNote: _by_any_peer(add_note),
     c.TryChannels: _by_any_peer(outbox.try_channels),
     c.StartDrill: _by_any_peer(outbox.start_drill),
-    c.AddPost: _by_any_peer(posts.add_post),
-    c.EditPost: _by_any_peer(posts.edit_post),
-    c.DeletePost: _by_any_peer(posts.delete_post),
-    c.RecordPage: _by_alerter(posts.record_page),
-    c.AddSwap: _by_any_peer(swaps.add_swap),
-    c.EndSwap: _by_any_peer(swaps.end_swap),
-    c.StartRun: _by_any_peer(runs.start),
-    c.UpdateRun: _by_any_peer(runs.update),
-    c.AbortRun: _by_any_peer(runs.abort),
-    c.InterruptRun: _by_alerter(runs.interrupt),
-    c.SetRestored: _by_any_peer(runs.set_restored),
+    c.AddPost: _by_any_peer(statuspage.add_post),
+    c.EditPost: _by_any_peer(statuspage.edit_post),
+    c.DeletePost: _by_any_peer(statuspage.delete_post),
+    c.RecordPage: _by_alerter(statuspage.record_page),
+    c.AddSwap: _by_any_peer(oncall.add_swap),
+    c.EndSwap: _by_any_peer(oncall.end_swap),
+    c.StartRun: _by_any_peer(chaos.start),
+    c.UpdateRun: _by_any_peer(chaos.update),
+    c.AbortRun: _by_any_peer(chaos.abort),
+    c.InterruptRun: _by_alerter(chaos.interrupt),
+    c.SetRestored: _by_any_peer(chaos.set_restored),
     c.ProposeRevision: revisions.propose,
     c.AnswerRevision: revisions.answer,
     c.AcceptRevision: _by_alerter(revisions.accept),

@@ -16,8 +16,6 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.chaos.alerts import experiment_verdicts
-from watchtower.core.chaos.builtin import outage_verdicts
 from watchtower.core.formatting import coarse_duration, plural, utc
 from watchtower.core.ledger import peers
 from watchtower.core.ledger.peers import BLIND_GAP_S
@@ -40,13 +38,15 @@ from watchtower.core.model import (
     trouble_text,
     unless_ahead,
 )
-from watchtower.core.revisions import base_of, is_behind
-from watchtower.core.schedules import first_due, first_due_since
-from watchtower.core.selfcheck import channel_verdicts, drill_verdicts
+from watchtower.core.records.revisions import base_of, is_behind
+from watchtower.core.rules.chaos_builtin import outage_verdicts
+from watchtower.core.rules.schedules import first_due, first_due_since
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Settings
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
 from watchtower.core.verdicts import quorum, route53
-from watchtower.core.verdicts.alerts import alert_verdict
+from watchtower.core.verdicts.chaos import experiment_verdicts
+from watchtower.core.verdicts.prometheus import alert_verdict
+from watchtower.core.verdicts.selfcheck import channel_verdicts, drill_verdicts
 from watchtower.core.view import STILL_S, HeldVerdict, View
 
 _DIFFERS: Final = "the state of peers "

@@ -11,11 +11,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.changes import changed, written
-from watchtower.core.deadlines import Deadlines
 from watchtower.core.model import Instant, Opinion, State
 from watchtower.core.settings import Service, Settings
 from watchtower.core.verdicts import evaluate
-from watchtower.core.verdicts.alerts import lasts_s
+from watchtower.core.verdicts.deadlines import Deadlines
+from watchtower.core.verdicts.prometheus import lasts_s
 from watchtower.core.view import HeldVerdict, View
 
 _NOT_FAILING: Final = frozenset((None, Opinion.UP, Opinion.UNKNOWN))

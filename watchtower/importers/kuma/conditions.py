@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from watchtower.core.conditions import PATTERN_MAX
+from watchtower.core.probing.conditions import PATTERN_MAX
 from watchtower.importers.kuma.database import Row
 from watchtower.importers.text import operand
 

@@ -8,7 +8,7 @@ from collections import defaultdict
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from watchtower.core.matching import PATTERNS_MAX
+from watchtower.core.rules.matching import PATTERNS_MAX
 from watchtower.importers.kuma.database import Database, Row, converting
 from watchtower.importers.kuma.probes import probes_of
 from watchtower.importers.result import Result

@@ -13,8 +13,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
-from watchtower.core.matching import BUILT_IN
 from watchtower.core.model import Severity
+from watchtower.core.rules.matching import BUILT_IN
 from watchtower.importers.foreign_yaml import documents, lists
 from watchtower.importers.kubernetes import Search
 from watchtower.importers.prometheus.modules import convert_module

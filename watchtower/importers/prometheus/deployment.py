@@ -8,7 +8,7 @@ from functools import reduce
 from pathlib import Path
 from typing import Any, Final
 
-from watchtower.core.label_matchers import text_of
+from watchtower.core.schema.label_matchers import text_of
 from watchtower.importers.foreign_yaml import flag, items, mapping, string
 from watchtower.importers.kubernetes import Found, Search, at, over
 from watchtower.importers.prometheus.matchers import matcher, matchers, texts

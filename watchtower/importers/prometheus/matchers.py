@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from watchtower.core.label_matchers import NoMatcher, accepts, make, parse, text_of
 from watchtower.core.model import Matcher, Syntax
+from watchtower.core.schema.label_matchers import NoMatcher, accepts, make, parse, text_of
 from watchtower.importers.prometheus.section import Section
 from watchtower.importers.result import CannotImport
 from watchtower.importers.variables import MARKER, shown

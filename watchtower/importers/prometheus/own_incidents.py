@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from watchtower.core.alerts import ALERT_PREFIX
-from watchtower.core.channels import ALWAYS_FIRING
-from watchtower.core.chaos.runs import RESTORE_PREFIX
-from watchtower.core.matching import fits
+from watchtower.core.records.chaos import RESTORE_PREFIX
+from watchtower.core.records.prometheus import ALERT_PREFIX
+from watchtower.core.rules.channels import ALWAYS_FIRING
+from watchtower.core.rules.matching import fits
 from watchtower.core.settings import CLUSTER_SUBJECT, PAGERS, PEER_PREFIX
 from watchtower.importers.prometheus.routes import Row
 from watchtower.importers.result import Result

@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from watchtower.core import schedules
 from watchtower.core.keys import InvalidValue, Key, Value
+from watchtower.core.rules import schedules
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.values import duration
 from watchtower.probes.kind import ProbeKind

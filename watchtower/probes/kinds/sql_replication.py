@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.formatting import listed, span
-from watchtower.core.redundancy import FIELDS
+from watchtower.core.probing.redundancy import FIELDS
 from watchtower.probes.failures import FAILURES, ProtocolError, failure
 from watchtower.probes.kinds.login import LoginTarget, without_password
 from watchtower.probes.probe import ProbeRun

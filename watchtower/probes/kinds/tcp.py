@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 from msgspec import Struct
 
 from watchtower.core.addresses import host_and_port
-from watchtower.core.conditions import Clause, Condition, is_negative
 from watchtower.core.formatting import clean, milliseconds
 from watchtower.core.keys import InvalidValue, Key, Value
+from watchtower.core.probing.conditions import Clause, Condition, is_negative
 from watchtower.core.secret import Secret
 from watchtower.core.targets import Target
 from watchtower.probes.kind import BANNER, IP, ProbeKind, times

@@ -11,8 +11,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.conditions import Clause, Condition
-from watchtower.core.text_search import TextSearch
+from watchtower.core.probing.conditions import Clause, Condition
+from watchtower.core.probing.text_search import TextSearch
 from watchtower.probes.net.compression import CompressionError, Decompressor, codings_of
 from watchtower.probes.probe import LIMIT_S, ConditionTimeoutError, cpu_limit
 

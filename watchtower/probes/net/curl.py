@@ -22,7 +22,7 @@ from cryptography import x509
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.conditions import Condition
+from watchtower.core.probing.conditions import Condition
 from watchtower.probes.net.body import BODY_BYTES_MAX, Body, BodyReader
 from watchtower.probes.net.certificates import CHAIN_MAX, Certificate, from_x509
 

@@ -11,17 +11,17 @@ import msgspec
 from aiohttp import web
 from msgspec import Struct, field
 
-from watchtower.core.action_links import signing_keys
-from watchtower.core.alerts import (
+from watchtower.core.commands import PutAlerts
+from watchtower.core.formatting import clean, plural, shown_key
+from watchtower.core.ledger import prometheus as ledger
+from watchtower.core.ledger.prometheus_intake import ALERT_BYTES_MAX, LABELS_MAX, Reception
+from watchtower.core.records.prometheus import (
     ALERTS_SINCE,
     SHORT_MAX,
     Alert,
     merged,
 )
-from watchtower.core.commands import PutAlerts
-from watchtower.core.formatting import clean, plural, shown_key
-from watchtower.core.ledger import alerts as ledger
-from watchtower.core.received_alerts import ALERT_BYTES_MAX, LABELS_MAX, Reception
+from watchtower.core.rules.action_links import signing_keys
 from watchtower.core.verdicts.quorum import is_clock_off
 from watchtower.web.auth import Scope
 from watchtower.web.routes import (

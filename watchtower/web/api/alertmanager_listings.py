@@ -12,24 +12,24 @@ from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import matching, schedules
-from watchtower.core.action_links import label_key
 from watchtower.core.alerting import groups, routing
 from watchtower.core.alerting.inhibition import Sources
-from watchtower.core.alerts import (
-    Alert,
-    api_fingerprint,
-)
 from watchtower.core.formatting import endpoint_text, to_datetime
-from watchtower.core.kept_alerts import overlaid
-from watchtower.core.ledger import alerts as ledger
+from watchtower.core.ledger import prometheus as ledger
 from watchtower.core.model import (
     Level,
 )
-from watchtower.core.prometheus import alert_level, alert_severity
+from watchtower.core.quorum_loss.prometheus_buffer import overlaid
+from watchtower.core.records.prometheus import (
+    Alert,
+    api_fingerprint,
+)
+from watchtower.core.rules import matching, schedules
+from watchtower.core.rules.action_links import label_key
+from watchtower.core.schema.prometheus import alert_level, alert_severity
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot
-from watchtower.core.verdicts.alerts import lifetime_s
+from watchtower.core.verdicts.prometheus import lifetime_s
 from watchtower.web.api.alertmanager import PostedAlert
 from watchtower.web.api.alertmanager_matchers import (
     FILTER,

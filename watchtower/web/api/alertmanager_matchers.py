@@ -10,13 +10,13 @@ from typing import Final
 from aiohttp import web
 from msgspec import Struct
 
-from watchtower.core import label_matchers
-from watchtower.core.alerts import ALERT_PREFIX
 from watchtower.core.formatting import HIDDEN, is_line, shown_key
-from watchtower.core.globs import WILDCARDS, NoGlobsError, globs_of
-from watchtower.core.label_matchers import NoMatcher
-from watchtower.core.matching import PATTERN_MAX, PATTERNS_MAX
 from watchtower.core.model import POSTED_MATCHERS_MAX, Matcher, Syntax
+from watchtower.core.records.prometheus import ALERT_PREFIX
+from watchtower.core.rules.matching import PATTERN_MAX, PATTERNS_MAX
+from watchtower.core.schema import label_matchers
+from watchtower.core.schema.globs import WILDCARDS, NoGlobsError, globs_of
+from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.web.routes import BadBody, BadQuery, Param
 
 FILTER: Final = Param("filter", "Matchers that must all hold.", list[str], ['team="web"'])

@@ -12,12 +12,6 @@ from aiohttp import web
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
-from watchtower.core import matching
-from watchtower.core.action_links import label_key
-from watchtower.core.alerts import (
-    ALERT_PREFIX,
-    AS_SENT_SINCE,
-)
 from watchtower.core.formatting import to_datetime
 from watchtower.core.model import (
     POSTED_MATCHERS_MAX,
@@ -26,7 +20,13 @@ from watchtower.core.model import (
     SilenceDetails,
     SilenceKind,
 )
-from watchtower.core.passwords import masked
+from watchtower.core.records.prometheus import (
+    ALERT_PREFIX,
+    AS_SENT_SINCE,
+)
+from watchtower.core.rules import matching
+from watchtower.core.rules.action_links import label_key
+from watchtower.core.schema.passwords import masked
 from watchtower.core.status import Snapshot
 from watchtower.web.api.alertmanager import wall_of
 from watchtower.web.api.alertmanager_matchers import (

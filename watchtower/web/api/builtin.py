@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from watchtower.core.chaos.builtin_runs import BuiltinPlan, Progress, plan, progress
-from watchtower.core.chaos.experiments import BUILT_IN
-from watchtower.core.chaos.runs import Restored
+from watchtower.core.chaos.builtin import BuiltinPlan, Progress, plan, progress
 from watchtower.core.formatting import clean, suggestion
+from watchtower.core.records.chaos import Restored
+from watchtower.core.schema.chaos import BUILT_IN
 from watchtower.web.auth import Scope
 from watchtower.web.routes import HttpError, NotFound, Param, Resource, route
 

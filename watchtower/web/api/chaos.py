@@ -10,13 +10,13 @@ from aiohttp import web
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from watchtower.core.chaos import builtin_runs, proposals, restores
-from watchtower.core.chaos.experiments import BUILT_IN
-from watchtower.core.chaos.masking import masked_run
-from watchtower.core.chaos.runs import CHAOS_SINCE, Restored, Run, RunUpdate, StepHashes, in_version
+from watchtower.core.chaos import builtin, proposals, restores
 from watchtower.core.chaos.snapshot import ClusterSnapshot, snapshot_of
 from watchtower.core.commands import AbortRun, Command
-from watchtower.core.ledger import runs
+from watchtower.core.ledger import chaos as runs
+from watchtower.core.records.chaos import CHAOS_SINCE, Restored, Run, RunUpdate, StepHashes, in_version
+from watchtower.core.schema.chaos import BUILT_IN
+from watchtower.core.schema.chaos_masking import masked_run
 from watchtower.core.status import Snapshot
 from watchtower.web.auth import Scope, author
 from watchtower.web.routes import (
@@ -70,7 +70,7 @@ def _shown(run: Run, request: web.Request) -> Run:
 
 def _start_refusal(run: Run, snap: Snapshot) -> str:
     """The record of a built-in experiment starts its fault, and its plan may be minutes old."""
-    own = builtin_runs.refusal(run.experiment, run.target, snap) if run.experiment in BUILT_IN else ""
+    own = builtin.refusal(run.experiment, run.target, snap) if run.experiment in BUILT_IN else ""
     return runs.start_refusal(snap.state, run) or own
 
 

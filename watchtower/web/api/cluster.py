@@ -12,11 +12,11 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from watchtower.core.commands import Resize
+from watchtower.core.diagnostics.uplinks import Uplinks
 from watchtower.core.formatting import to_datetime
 from watchtower.core.keys import InvalidValue
 from watchtower.core.model import COMMAND_VERSION, State
 from watchtower.core.status import Snapshot
-from watchtower.core.uplinks import Uplinks
 from watchtower.core.values import parse_duration
 from watchtower.core.verdicts.quorum import FRESH_S, Ineligible, ineligible
 from watchtower.errors import HistoryError

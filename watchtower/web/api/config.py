@@ -10,10 +10,10 @@ from typing import Final
 from aiohttp import web
 from msgspec import Struct
 
-from watchtower.core.editing import ChangeBody, Difference, Editor, Plan
 from watchtower.core.formatting import to_datetime
 from watchtower.core.ledger.revisions import running_on
-from watchtower.core.revisions import Revision, RevisionStage, base_of, by_number, in_force
+from watchtower.core.records.revisions import Revision, RevisionStage, base_of, by_number, in_force
+from watchtower.core.revisions.editing import ChangeBody, Difference, Editor, Plan
 from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
 from watchtower.web.auth import Scope, author

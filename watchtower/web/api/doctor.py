@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from watchtower.core.examination import API_PATH, SEALED, SEALED_PATH, Examination
+from watchtower.core.diagnostics.doctor import API_PATH, SEALED, SEALED_PATH, Examination
 from watchtower.web.auth import Scope
 from watchtower.web.routes import HttpError, NotFound, Resource, route
 

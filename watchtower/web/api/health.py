@@ -9,10 +9,10 @@ from typing import Final, Literal
 from aiohttp import web
 from msgspec import Struct
 
-from watchtower.core.filters import Filter
+from watchtower.core.alerting.service_health import ServiceHealth
 from watchtower.core.formatting import listed, plural, shown_key, suggestion
 from watchtower.core.model import Level, MuteReason
-from watchtower.core.service_health import ServiceHealth
+from watchtower.core.rules.filters import Filter
 from watchtower.core.settings import PEER_PREFIX
 from watchtower.core.status import Snapshot
 from watchtower.web.api.status import MATCH, REBUILD_S, StatusCache

@@ -12,9 +12,9 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from watchtower.core.alerting.route_trial import RoutedAlert, routed
-from watchtower.core.label_matchers import NoMatcher
-from watchtower.core.outline import Outline, key_hash, outline_of
-from watchtower.core.revisions import in_force
+from watchtower.core.records.revisions import in_force
+from watchtower.core.rules.outline import Outline, key_hash, outline_of
+from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.core.status import Snapshot
 from watchtower.web.api.config import CONFIG
 from watchtower.web.auth import Scope

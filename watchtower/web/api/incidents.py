@@ -18,11 +18,10 @@ from msgspec import Meta, Struct
 from msgspec.structs import asdict
 
 from watchtower.core.alerting import routing
-from watchtower.core.alerting.dependencies import Impact, impact
-from watchtower.core.alerts import Alert
-from watchtower.core.archive import Selection
 from watchtower.core.commands import Acknowledge, AddNote
+from watchtower.core.dependencies.causes import Impact, impact
 from watchtower.core.formatting import clean, to_datetime
+from watchtower.core.history.archive import Selection
 from watchtower.core.keys import InvalidValue
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX, note_refusal
 from watchtower.core.model import (
@@ -36,7 +35,8 @@ from watchtower.core.model import (
     Severity,
     State,
 )
-from watchtower.core.prometheus import alert_links, shown_annotations, shown_labels
+from watchtower.core.records.prometheus import Alert
+from watchtower.core.schema.prometheus import alert_links, shown_annotations, shown_labels
 from watchtower.core.status import Snapshot
 from watchtower.core.values import parse_duration
 from watchtower.web.api.notifications import (

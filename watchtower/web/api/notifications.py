@@ -16,14 +16,10 @@ from aiohttp import web
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
-from watchtower.core import oncall, selfcheck
 from watchtower.core.alerting import groups
 from watchtower.core.alerting.assignment import channels
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.delivery import ChannelState, next_attempt
-from watchtower.core.alerts import alert_title, is_posted
-from watchtower.core.channels import read_by_people
-from watchtower.core.chaos.builtin import TEST_OUTAGE
 from watchtower.core.commands import StartDrill, TryChannels
 from watchtower.core.formatting import plural, shown_key, stage_called, stage_word, suggestion, to_datetime
 from watchtower.core.ledger import outbox
@@ -45,8 +41,13 @@ from watchtower.core.model import (
     Stage,
     State,
 )
+from watchtower.core.records.prometheus import alert_title, is_posted
+from watchtower.core.rules import oncall
+from watchtower.core.rules.channels import read_by_people
+from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.settings import CHANNEL_PREFIX, Channel
 from watchtower.core.status import BreakerView, Snapshot
+from watchtower.core.verdicts import selfcheck
 from watchtower.web.auth import Scope, author
 from watchtower.web.routes import (
     CURSOR,

@@ -11,13 +11,13 @@ from aiohttp import web
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
-from watchtower.core import oncall, schedules
 from watchtower.core.commands import AddSwap, EndSwap
 from watchtower.core.formatting import clean, suggestion, to_datetime
 from watchtower.core.keys import InvalidValue
-from watchtower.core.ledger.swaps import swap_refusal
+from watchtower.core.ledger.oncall import swap_refusal
 from watchtower.core.model import REASON_MAX
-from watchtower.core.rotations import Swap, Swaps
+from watchtower.core.records.oncall import Swap, Swaps
+from watchtower.core.rules import oncall, schedules
 from watchtower.core.settings import Settings
 from watchtower.core.values import parse_duration
 from watchtower.web.auth import Scope, author

@@ -14,12 +14,20 @@ from msgspec.structs import replace
 
 from watchtower.core.commands import AddPost, DeletePost, EditPost
 from watchtower.core.formatting import listed, shown_key, suggestion, to_datetime
-from watchtower.core.ledger.posts import edit_refusal, post_refusal
-from watchtower.core.post_text import clean_line
-from watchtower.core.posts import AFFECTED_MAX, TEXT_MAX, TITLE_MAX, Impact, Post, PostStatus, by_incident
-from watchtower.core.publishing.recording import record_of
-from watchtower.core.publishing.rows import Row, affected_rows, by_key, rows_of
+from watchtower.core.ledger.statuspage import edit_refusal, post_refusal
+from watchtower.core.records.statuspage import (
+    AFFECTED_MAX,
+    TEXT_MAX,
+    TITLE_MAX,
+    Impact,
+    Post,
+    PostStatus,
+    by_incident,
+)
 from watchtower.core.status import Snapshot
+from watchtower.core.statuspage.post_text import clean_line
+from watchtower.core.statuspage.recording import record_of
+from watchtower.core.statuspage.rows import Row, affected_rows, by_key, rows_of
 from watchtower.web.auth import Scope, author
 from watchtower.web.routes import BadBody, HttpError, NotFound, Resource, ShortText, json_body, route
 

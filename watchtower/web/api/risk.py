@@ -8,7 +8,7 @@ from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from watchtower.core import risk
+from watchtower.core.dependencies import risk
 from watchtower.web.auth import Scope
 from watchtower.web.routes import NAME, NotFound, Resource, route
 

@@ -16,13 +16,14 @@ from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from watchtower.core import risk
-from watchtower.core.alerting import dependencies, routing
-from watchtower.core.alerting.dependencies import Causes
+from watchtower.core.alerting import routing
+from watchtower.core.dependencies import causes as dependencies
+from watchtower.core.dependencies import risk
+from watchtower.core.dependencies.causes import Causes
 from watchtower.core.formatting import shown_key, suggestion, to_datetime
-from watchtower.core.graph import Graph
 from watchtower.core.model import Heartbeat, Level, Opinion, Reading, Result, ResultKind, Severity, Verdict
-from watchtower.core.schedules import first_due
+from watchtower.core.rules.schedules import first_due
+from watchtower.core.schema.graph import Graph
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Figures, HistoryReader, Snapshot
 from watchtower.core.targets import HeartbeatTarget, Target

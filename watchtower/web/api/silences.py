@@ -17,15 +17,15 @@ from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 from msgspec.structs import replace
 
-from watchtower.core import matching, schedules
-from watchtower.core.action_links import label_key
 from watchtower.core.alerting import muting
 from watchtower.core.commands import EndSilence, SetSilence
 from watchtower.core.formatting import clean, redact, shown_key, suggestion, to_datetime
 from watchtower.core.keys import InvalidValue
-from watchtower.core.label_matchers import NoMatcher
 from watchtower.core.model import AUTHOR_MAX, MATCHERS_MAX, REASON_MAX, Matcher, Silence, SilenceKind, Syntax
-from watchtower.core.prometheus import shown_labels
+from watchtower.core.rules import matching, schedules
+from watchtower.core.rules.action_links import label_key
+from watchtower.core.schema.label_matchers import NoMatcher
+from watchtower.core.schema.prometheus import shown_labels
 from watchtower.core.settings import Window
 from watchtower.core.status import Snapshot
 from watchtower.core.values import parse_duration

@@ -13,18 +13,19 @@ from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from watchtower.core import matching, selfcheck
 from watchtower.core.alerting import delivery
 from watchtower.core.alerting.delivery import Waiting
-from watchtower.core.alerts import is_posted
-from watchtower.core.filters import Filter, Filters
 from watchtower.core.formatting import duration, listed, plural, shown_key, utc
-from watchtower.core.label_matchers import NoMatcher
 from watchtower.core.model import Level, MuteReason
-from watchtower.core.selfcheck import nobody_reached
+from watchtower.core.records.prometheus import is_posted
+from watchtower.core.rules import matching
+from watchtower.core.rules.filters import Filter, Filters
+from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Settings
 from watchtower.core.status import Snapshot
+from watchtower.core.verdicts import selfcheck
 from watchtower.core.verdicts.quorum import NO_QUORUM
+from watchtower.core.verdicts.selfcheck import nobody_reached
 from watchtower.web.api.cluster import PeerDoc, alerter_of, peer_docs
 from watchtower.web.api.incidents import IncidentDoc, open_incident_docs
 from watchtower.web.api.notifications import title_of

@@ -15,9 +15,9 @@ from msgspec.structs import asdict
 
 from watchtower.core import values
 from watchtower.core.formatting import to_datetime
+from watchtower.core.history.uptime import DAYS_MAX, Budget, Period, Status, Uptime
 from watchtower.core.settings import Service
 from watchtower.core.status import EXCHANGE_PATH, Figures, Snapshot
-from watchtower.core.uptime import DAYS_MAX, Budget, Period, Status, Uptime
 from watchtower.errors import HistoryError
 from watchtower.web.api.services import parse_window, parse_windows, rounded_ms, service_named
 from watchtower.web.auth import Scope

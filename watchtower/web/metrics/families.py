@@ -7,9 +7,8 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from watchtower.breaker import Event, Position
-from watchtower.core import risk, selfcheck
 from watchtower.core.alerting import delivery
-from watchtower.core.chaos.runs import Restored, Run, RunOutcome, conclusive_runs
+from watchtower.core.dependencies import risk
 from watchtower.core.model import (
     COMMAND_VERSION,
     ChannelRow,
@@ -19,7 +18,9 @@ from watchtower.core.model import (
     SilenceKind,
     Stage,
 )
+from watchtower.core.records.chaos import Restored, Run, RunOutcome, conclusive_runs
 from watchtower.core.status import Snapshot, WorkerStats
+from watchtower.core.verdicts import selfcheck
 from watchtower.core.verdicts.route53 import reading_of
 from watchtower.log_output import dropped_lines
 from watchtower.web.api.cluster import ineligibility

@@ -12,14 +12,14 @@ from typing import Final, Generic, TypeVar
 
 from msgspec import Struct
 
+from watchtower.core.history.uptime import Budget
 from watchtower.core.model import (
     Level,
     Opinion,
     Result,
 )
-from watchtower.core.redundancy import is_watched
+from watchtower.core.probing.redundancy import is_watched
 from watchtower.core.settings import Service, Settings
-from watchtower.core.uptime import Budget
 from watchtower.core.view import HeldVerdict
 from watchtower.web.api.services import NO_VERDICT
 from watchtower.web.metrics.exposition import GaugeText, Values, labels

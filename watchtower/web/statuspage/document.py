@@ -13,9 +13,9 @@ from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
-from watchtower.core.page_records import AnnouncementKind
-from watchtower.core.posts import PostStatus
-from watchtower.core.uptime import Status
+from watchtower.core.history.uptime import Status
+from watchtower.core.records.statuspage import PostStatus
+from watchtower.core.records.statuspage_rows import AnnouncementKind
 
 DAYS: Final = 90
 # An export reads the document from the network, and these become file names, links and CSS.

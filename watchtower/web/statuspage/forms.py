@@ -9,7 +9,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 from aiohttp import web
 
-from watchtower.core.posts import EDITS_SINCE, TEXT_MAX, TITLE_MAX, Impact, PostStatus
+from watchtower.core.records.statuspage import EDITS_SINCE, TEXT_MAX, TITLE_MAX, Impact, PostStatus
 from watchtower.core.status import Snapshot
 from watchtower.web.api.posts import NEW, EditBody, PostBody, PostDoc, PostsApi
 from watchtower.web.auth import Scope, author

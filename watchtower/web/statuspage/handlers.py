@@ -16,12 +16,12 @@ from aiohttp import web
 from msgspec import Struct
 
 from watchtower.core.formatting import clean, duration_text
+from watchtower.core.history.uptime import WINDOW_MAX_S
 from watchtower.core.keys import InvalidValue
 from watchtower.core.ledger.peers import version_of_all
-from watchtower.core.page_records import PAGE_RECORDS_SINCE
+from watchtower.core.records.statuspage_rows import PAGE_RECORDS_SINCE
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot
-from watchtower.core.uptime import WINDOW_MAX_S
 from watchtower.core.values import duration
 from watchtower.web.auth import Scope
 from watchtower.web.routes import JSON, BadQuery, NotFound, Param, route

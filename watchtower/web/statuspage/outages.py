@@ -8,9 +8,9 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterator, Sequence
 
+from watchtower.core.history.uptime import BRIDGED_S, MergedOutage
 from watchtower.core.model import Incident
-from watchtower.core.publishing.rows import Row
-from watchtower.core.uptime import BRIDGED_S, MergedOutage
+from watchtower.core.statuspage.rows import Row
 from watchtower.web.statuspage.document import STATUSES, PublicOutage, PublicStatus, public_time, worst
 
 

@@ -10,19 +10,19 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import matching, schedules
 from watchtower.core.alerting import muting
-from watchtower.core.archive import Selection
+from watchtower.core.history.archive import Selection
+from watchtower.core.history.spans import DAY_S, Span, union
+from watchtower.core.history.uptime import MergedOutage, Period, Uptime
 from watchtower.core.model import Incident, Level, Matcher
-from watchtower.core.page_records import AnnouncementKind, PageRecord
-from watchtower.core.posts import PostStatus, by_incident
-from watchtower.core.publishing import maintenance
-from watchtower.core.publishing.recording import record_of
-from watchtower.core.publishing.rows import Row, affected_rows, by_key, rows_of
-from watchtower.core.spans import DAY_S, Span, union
+from watchtower.core.records.statuspage import PostStatus, by_incident
+from watchtower.core.records.statuspage_rows import AnnouncementKind, PageRecord
+from watchtower.core.rules import matching, schedules
+from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.status import Snapshot
-from watchtower.core.status_pages import StatusPage
-from watchtower.core.uptime import MergedOutage, Period, Uptime
+from watchtower.core.statuspage import maintenance
+from watchtower.core.statuspage.recording import record_of
+from watchtower.core.statuspage.rows import Row, affected_rows, by_key, rows_of
 from watchtower.core.verdicts.quorum import is_current
 from watchtower.web.api.posts import latest_posts
 from watchtower.web.statuspage.document import (

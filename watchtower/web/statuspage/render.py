@@ -22,10 +22,10 @@ from markupsafe import Markup
 from msgspec import Struct
 
 from watchtower.core.formatting import coarse_duration, listed, plural, rfc3339, utc
-from watchtower.core.page_records import AnnouncementKind, feed_id
-from watchtower.core.post_text import split_links
-from watchtower.core.publishing.maintenance import planned_name
-from watchtower.core.status_pages import colour_on
+from watchtower.core.records.statuspage_rows import AnnouncementKind, feed_id
+from watchtower.core.schema.statuspage import colour_on
+from watchtower.core.statuspage.maintenance import planned_name
+from watchtower.core.statuspage.post_text import split_links
 from watchtower.web import charts
 from watchtower.web.statuspage import badges
 from watchtower.web.statuspage.document import (

@@ -7,10 +7,10 @@ from typing import Final
 
 from watchtower.core.formatting import joined, listed
 from watchtower.core.model import Incident, Level
-from watchtower.core.post_text import clean_line
-from watchtower.core.posts import AFFECTED_MAX, TITLE_MAX, Impact, PostStatus
-from watchtower.core.publishing.rows import Row, affected_rows, by_key
+from watchtower.core.records.statuspage import AFFECTED_MAX, TITLE_MAX, Impact, PostStatus
 from watchtower.core.status import Snapshot
+from watchtower.core.statuspage.post_text import clean_line
+from watchtower.core.statuspage.rows import Row, affected_rows, by_key
 from watchtower.web.api.posts import NEW, PostBody, latest_posts, page_rows
 
 _IMPACTS: Final = {Level.DOWN: Impact.OUTAGE, Level.PARTIAL: Impact.PARTIAL}

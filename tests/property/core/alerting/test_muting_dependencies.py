@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from support.core.builders import PEERS, Book, instant, peer_services, service, settings, view
 
-from watchtower.core.alerting.dependencies import needed_by
 from watchtower.core.decide import decide
+from watchtower.core.dependencies.causes import needed_by
 from watchtower.core.model import Incident, MuteReason, NoticeKind, Opinion, Outcome, Vote
-from watchtower.core.parts import Need
+from watchtower.core.schema.parts import Need
 from watchtower.core.settings import Alerting
 from watchtower.core.verdicts import evaluate
 

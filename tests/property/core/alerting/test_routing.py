@@ -10,9 +10,9 @@ from support.core.builders import WALL, Book, peer_services, service, settings
 from watchtower.core import commands as c
 from watchtower.core import commands as r
 from watchtower.core.alerting import routing
-from watchtower.core.hours import Hours
 from watchtower.core.model import Acknowledgement, Matcher, NoticeKind, Outcome
-from watchtower.core.routes import Route
+from watchtower.core.schema.hours import Hours
+from watchtower.core.schema.routes import Route
 from watchtower.core.settings import Alerting, EscalationStep, Settings
 
 CHANNELS = ("chat", "pager", "mail")

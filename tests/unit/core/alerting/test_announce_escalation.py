@@ -16,12 +16,12 @@ from watchtower.core import commands as r
 from watchtower.core.alerting import announce, assignment
 from watchtower.core.alerting.announce import reminder_at, reminders_due
 from watchtower.core.alerting.context import Context
-from watchtower.core.hours import Hours
 from watchtower.core.ledger.incidents import LATER_ACKS_SINCE
 from watchtower.core.ledger.outbox import MARKED_SINCE
 from watchtower.core.model import Acknowledgement, Level, Notice, NoticeKind, Notification, Outcome, Stage
-from watchtower.core.rotations import Rotation
-from watchtower.core.routes import Route
+from watchtower.core.records.oncall import Rotation
+from watchtower.core.schema.hours import Hours
+from watchtower.core.schema.routes import Route
 from watchtower.core.settings import Alerting, EscalationStep, Settings
 
 MINUTE_S, HOUR_S = 60.0, 3_600.0

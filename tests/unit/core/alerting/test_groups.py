@@ -16,7 +16,7 @@ from watchtower.core.alerting.context import Context
 from watchtower.core.commands import AddSwap, StartDrill
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Instant
-from watchtower.core.rotations import Swap
+from watchtower.core.records.oncall import Swap
 from watchtower.notify.text_formats import plain
 
 FILE = """

@@ -9,8 +9,8 @@ from support.notify.builders import BEGAN_WALL, notification, state
 
 from watchtower.config.mentions import read_mention
 from watchtower.core.alerting import mentions
-from watchtower.core.alerts import Alert
 from watchtower.core.model import NoticeKind, Severity, Stage
+from watchtower.core.records.prometheus import Alert
 from watchtower.errors import ConfigError
 
 FILE = """

@@ -12,7 +12,6 @@ from watchtower.core import commands as r
 from watchtower.core.alerting import announce, muting
 from watchtower.core.alerting.context import Context
 from watchtower.core.decide import decide
-from watchtower.core.matching import read_text
 from watchtower.core.model import (
     SILENCE_KEPT_S,
     Acknowledgement,
@@ -26,6 +25,7 @@ from watchtower.core.model import (
     SilenceKind,
     State,
 )
+from watchtower.core.rules.matching import read_text
 from watchtower.core.settings import Alerting, Settings, Window
 
 NOON = 1_796_212_800.0

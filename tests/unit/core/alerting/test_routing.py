@@ -9,13 +9,13 @@ import pytest
 from msgspec.structs import replace
 from support.core.builders import peer_services, service, settings, view
 
-from watchtower.core import matching
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.routing import Audience, Recipient, audience, is_off_duty
-from watchtower.core.hours import Hours
 from watchtower.core.model import Instant, Level, Severity, State
-from watchtower.core.routes import Route
+from watchtower.core.rules import matching
+from watchtower.core.schema.hours import Hours
+from watchtower.core.schema.routes import Route
 from watchtower.core.settings import Alerting, EscalationStep, Settings
 
 CHANNELS = {"chat": "", "mail": "", "pager": "", "boss": ""}

@@ -13,7 +13,7 @@ from watchtower.core.chaos.judgement import Judge
 from watchtower.core.chaos.safety import abort_reason
 from watchtower.core.chaos.snapshot import ClusterSnapshot
 from watchtower.core.model import Attempt, Level, Notice, NoticeKind, Notification, Outcome, Stage
-from watchtower.core.rotations import Rotation, Swap
+from watchtower.core.records.oncall import Rotation, Swap
 
 _ALERT = Notification(
     id="n",

@@ -14,8 +14,8 @@ from support.web.world import world
 from watchtower.chaos.runner import new_run
 from watchtower.core.chaos import proposals
 from watchtower.core.chaos.restores import compare, hashes_of, matching_experiment, revision_refusal
-from watchtower.core.chaos.runs import HASHES_SINCE, Restored, Run, RunOutcome, RunUpdate
 from watchtower.core.model import State
+from watchtower.core.records.chaos import HASHES_SINCE, Restored, Run, RunOutcome, RunUpdate
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Settings
 

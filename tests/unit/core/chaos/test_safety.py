@@ -11,10 +11,10 @@ from support.core.experiments import HELD, seen, shop_settings
 from support.web.fleet import fail
 from support.web.shop import lose_replica, shop
 
-from watchtower.core.chaos.runs import Restored, RunOutcome
 from watchtower.core.chaos.safety import abort_reason, plan_lines, refusals
 from watchtower.core.chaos.snapshot import ClusterSnapshot, snapshot_of
 from watchtower.core.model import Level
+from watchtower.core.records.chaos import Restored, RunOutcome
 
 
 @pytest.mark.parametrize(

@@ -11,8 +11,8 @@ from watchtower.core.commands import TryChannels
 from watchtower.core.ledger import outbox, pruning
 from watchtower.core.ledger.outbox import MARKED_SINCE
 from watchtower.core.model import HOUR_S, Level, NoticeKind, Notification, Outcome, Stage
-from watchtower.core.selfcheck import channel_verdicts
 from watchtower.core.settings import Rate
+from watchtower.core.verdicts.selfcheck import channel_verdicts
 
 BASE_S = HOUR_S - WALL % HOUR_S
 """When an hour begins."""

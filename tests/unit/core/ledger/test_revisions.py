@@ -10,7 +10,7 @@ from support.core.builders import PEERS, WALL, Book
 from watchtower.core import commands as c
 from watchtower.core.ledger.revisions import APPLIED_KEPT, REFUSED_KEPT, running_on
 from watchtower.core.model import Outcome
-from watchtower.core.revisions import (
+from watchtower.core.records.revisions import (
     DIFFERENCES_SINCE,
     REVISIONS_SINCE,
     Handovers,

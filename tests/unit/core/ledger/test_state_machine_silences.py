@@ -13,7 +13,6 @@ from watchtower.core import commands as r
 from watchtower.core.commands import Command
 from watchtower.core.ledger.peers import POLICY_CHANGED
 from watchtower.core.ledger.state_machine import ONLY_BY_LINK
-from watchtower.core.matching import read_text
 from watchtower.core.model import (
     AUTHOR_MAX,
     SILENCES_MAX,
@@ -25,6 +24,7 @@ from watchtower.core.model import (
     SilenceKind,
     Stage,
 )
+from watchtower.core.rules.matching import read_text
 
 
 def silence(key: str = "s1", **fields: Any) -> Silence:

@@ -7,7 +7,7 @@ import re
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from watchtower.core import matching
+from watchtower.core.rules import matching
 from watchtower.web.api.alertmanager_matchers import LabelMatcher, as_globs, from_matcher, to_matcher
 from watchtower.web.routes import BadBody
 

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from support.history.incidents import ended
 from support.web.world import NOW, http_service, world
 
-from watchtower.core.archive import Archive, Selection
+from watchtower.core.history.archive import Archive, Selection
+from watchtower.core.history.spans import DAY_S
 from watchtower.core.model import Incident, Level, Muted, MuteReason, Severity, State
-from watchtower.core.spans import DAY_S
 from watchtower.core.status import Snapshot
 from watchtower.web.api.incidents import incident_detail, incident_list, incident_page
 from watchtower.web.api.notifications import notification_page

@@ -7,7 +7,7 @@ import asyncio
 from support.web.world import World, http_service, serving, world
 
 from watchtower.core.model import Level
-from watchtower.core.parts import Need
+from watchtower.core.schema.parts import Need
 from watchtower.web.api.services import map_doc
 
 

@@ -14,8 +14,8 @@ from urllib.parse import parse_qsl, unquote
 from msgspec import Struct
 
 from watchtower.core.addresses import parse_dns_name, parse_server
-from watchtower.core.conditions import Clause, is_negative
 from watchtower.core.keys import InvalidValue, Key, ListOf, Value
+from watchtower.core.probing.conditions import Clause, is_negative
 from watchtower.core.settings import DnsSettings
 from watchtower.core.targets import Conflict, Keys, StatusCheck, Target
 from watchtower.core.values import DNS_SERVER, FLAG, duration

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from watchtower.core.conditions import parse_time
 from watchtower.core.formatting import clean, to_datetime
+from watchtower.core.probing.conditions import parse_time
 from watchtower.probes.failures import ProtocolError
 from watchtower.probes.probe import json_facts
 

@@ -10,9 +10,9 @@ from typing import Final
 from urllib.parse import unquote
 
 from watchtower.core.addresses import checked_host, split_url
-from watchtower.core.conditions import Clause, Condition, judge
 from watchtower.core.formatting import suggestion
 from watchtower.core.keys import InvalidValue
+from watchtower.core.probing.conditions import Clause, Condition, judge
 from watchtower.core.targets import ServerName, StatusCheck, Trusting
 from watchtower.probes.kind import CERTIFICATE, IP, TLS_TIMES, Field, ProbeKind
 

@@ -16,9 +16,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 from yarl import URL
 
-from watchtower.core.conditions import Clause, Repeated
 from watchtower.core.formatting import clean, milliseconds, plural, without_secrets
 from watchtower.core.model import Opinion, ResultKind
+from watchtower.core.probing.conditions import Clause, Repeated
 from watchtower.probes.failures import (
     FAILURES,
     REFUSALS,

@@ -15,9 +15,9 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from watchtower.core.conditions import shortened
 from watchtower.core.formatting import listed
 from watchtower.core.model import Opinion
+from watchtower.core.probing.conditions import shortened
 from watchtower.core.status import Clock
 from watchtower.probes.failures import FAILURES, RefusalError, failure
 from watchtower.probes.kinds.login import Endpoint

@@ -13,11 +13,11 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core import failover
-from watchtower.core.conditions import Condition
-from watchtower.core.failover import PRIMARY, SECONDARY, Finding, Judgement, Memory, Seen, SideResult
 from watchtower.core.formatting import clean, listed
 from watchtower.core.model import Layout, Opinion, Result, ResultKind, Side
+from watchtower.core.probing import route53
+from watchtower.core.probing.conditions import Condition
+from watchtower.core.probing.route53 import PRIMARY, SECONDARY, Finding, Judgement, Memory, Seen, SideResult
 from watchtower.probes.failures import LocalError
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.route53 import Route53Target
@@ -319,10 +319,10 @@ class _Probe:
             other=other,
             is_pair=layout.is_pair,
             provider="DNS" if self._target.primary else "Route53",
-            within_s=within_s if has_dns else within_s + failover.METRICS_LAG_S,
+            within_s=within_s if has_dns else within_s + route53.METRICS_LAG_S,
             now_boot=self._run.begun.boot,
         )
-        found, self._past.memory = failover.judge(seen, self._past.memory)
+        found, self._past.memory = route53.judge(seen, self._past.memory)
         is_known = any(side.is_served for side in sides)
         if found.opinion is Opinion.UP and layout.is_pair and not is_known:
             found = replace(found, text="both sides work; cannot tell which one DNS answers with")
@@ -345,7 +345,7 @@ class _Probe:
     def _observation(self, found: Judgement, sides: Sequence[SideResult]) -> Observation:
         kept: dict[str, float | str] = {
             "finding": str(found.finding),
-            "advice": failover.advice(found.finding),
+            "advice": route53.advice(found.finding),
             "serving": ", ".join(side.name for side in sides if side.is_served),
             "dns.answers": clean(", ".join(self._answers.values)),
             "dns.note": clean(self._answers.note, 300),

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from watchtower.core.conditions import Condition
 from watchtower.core.model import Opinion, Result
+from watchtower.core.probing.conditions import Condition
 from watchtower.core.settings import Service
 from watchtower.probes.kinds import tcp
 from watchtower.probes.kinds.http import HttpTarget

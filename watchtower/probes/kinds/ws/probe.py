@@ -19,9 +19,9 @@ from aiohttp import hdrs
 from aiohttp.abc import AbstractResolver, ResolveResult
 from yarl import URL
 
-from watchtower.core.conditions import Clause, is_negative
 from watchtower.core.formatting import clean, milliseconds
 from watchtower.core.model import Opinion, ResultKind
+from watchtower.core.probing.conditions import Clause, is_negative
 from watchtower.probes.failures import FAILURES, ProtocolError, RefusalError, TruncatedError
 from watchtower.probes.kinds.http import SERVER_ERRORS
 from watchtower.probes.kinds.ws import WsTarget

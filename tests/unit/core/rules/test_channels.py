@@ -1,0 +1,65 @@
+"""Which channels people read, and which of them is notified of a broken one."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from watchtower.cli import lint
+from watchtower.config.loader import load
+from watchtower.core.rules.channels import read_by_people
+from watchtower.core.settings import Settings
+from watchtower.core.verdicts.selfcheck import listeners
+
+NOTIFY = (
+    "notify: {chat: json://192.0.2.9/, ping: 'jsons://u:p@ping.example/abc?x=1', team: json://192.0.2.7/}\n"
+)
+WATCHDOG = "routes: [{match: {alertname: Watchdog}, notify: ping}]\n"
+
+
+def read(folder: Path, text: str) -> Settings:
+    """The settings of a single peer that takes alerts from Prometheus."""
+    path = folder / "watchtower.yaml"
+    path.write_text(text + "prometheus: {labels: [team]}\n")
+    return load(path, peer=None, environ={})
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (NOTIFY, "chat ping team"),
+        (NOTIFY + WATCHDOG, "chat team"),
+        (NOTIFY + WATCHDOG.replace("Watchdog", "DeadMansSwitch"), "chat team"),
+        (NOTIFY + WATCHDOG.replace("Watchdog", "[Watchdog, InfoInhibitor]"), "chat team"),
+        (NOTIFY + "watchdog: {ping: 'https://ping.example/abc/'}\n", "chat team"),
+        (NOTIFY.replace("ping.example", "hc-ping.com"), "chat team"),
+        (NOTIFY + WATCHDOG.replace("Watchdog", "PipelineAlive"), "chat team ping"),
+        (NOTIFY + "routes: [{match: {team: none}, notify: ping}]\n", "chat team ping"),
+        (NOTIFY + "routes: [{match: {team: x}, notify: ping, repeat: 1m}]\n", "chat team ping"),
+        (NOTIFY + WATCHDOG.replace("Watchdog", "'!Watchdog'"), "chat ping team"),
+        (NOTIFY + WATCHDOG.replace("}]", "}, {match: {team: db}, notify: ping}]"), "chat ping team"),
+        (NOTIFY + WATCHDOG + "defaults: {alert: ping}\n", "chat ping team"),
+        (NOTIFY + WATCHDOG + "services: {web: {url: 'tcp://192.0.2.1:80', alert: ping}}\n", "chat ping team"),
+        (NOTIFY + WATCHDOG.replace("ping", "chat"), "chat ping team"),
+    ],
+)
+def test_dead_mans_switches_are_left_out(tmp_path: Path, text: str, expected: str) -> None:
+    """What may be one comes last, and a channel that gets other alerts too is none."""
+    assert read_by_people(read(tmp_path, text)) == tuple(expected.split())
+
+
+@pytest.mark.parametrize(("broken", "expected"), [("", "c"), ("c", "d"), ("c d", "b"), ("b c d", "c")])
+def test_a_broken_channel_is_notified_on_one_that_works(tmp_path: Path, broken: str, expected: str) -> None:
+    """Its fallbacks first, then the others. If all are broken, it waits on the first."""
+    url = "json://192.0.2.9/"
+    text = f"notify: {{a: {{url: {url}, fallback: c}}, b: {url}, c: {{url: {url}, fallback: d}}, d: {url}}}\n"
+    assert listeners("a", read(tmp_path, text), broken.split()) == (expected,)
+
+
+def test_check_does_not_take_a_switch_for_a_second_channel(tmp_path: Path) -> None:
+    """Nobody can be notified that the chat is broken, and `check` says so."""
+    settings = read(tmp_path, NOTIFY.replace(", team: json://192.0.2.7/", "") + WATCHDOG)
+    assert listeners("chat", settings) == ()
+    expected = "notify.chat is the only channel besides a dead man's switch (ping): "
+    assert any(text.startswith(expected) for text in lint.warnings(settings))

@@ -1,0 +1,1 @@
+"""What follows from `needs:`: the causes of an outage, and what a further failure would affect."""

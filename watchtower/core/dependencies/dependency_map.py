@@ -1,0 +1,321 @@
+"""The dependency map: what goes down, and what degrades, when parts are lost.
+
+A part is down when a need without `degraded:` has too few members left. A degraded part still serves others.
+Many scenarios are computed in one pass: each part has a mask, an integer with one bit for each scenario in
+which it is down. dependencies/causes.py answers the opposite question: what explains an actual failure.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import compress
+from typing import Final, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from watchtower.core.probing.conditions import Clause
+from watchtower.core.schema.parts import Need, Part
+from watchtower.core.settings import Service, Settings
+
+PAIRS_MAX: Final = 10_000
+PAIR_STEPS_MAX: Final = 20_000_000
+"""Most parts and needs that the search for pairs visits. Unlike a time limit, it is the same on every run."""
+
+_ALWAYS: Final = -1
+"""The mask of what is down in every scenario. No other mask is negative."""
+_BIT_OF_BYTE: Final = tuple(bytes(byte >> bit & 1 for byte in range(256)) for bit in range(8))
+_DIGITS: Final = bytes.maketrans(b"01", b"\0\1")
+T = TypeVar("T")
+
+
+class Loss(Struct, frozen=True):
+    """What a failure takes along, in the order of the map. `degraded` says how each part runs on."""
+
+    down: tuple[str, ...] = ()
+    degraded: dict[str, str] = {}
+
+
+class Pair(Struct, frozen=True):
+    """Two parts, and what goes `down` with both but with neither alone."""
+
+    first: str
+    second: str
+    down: tuple[str, ...]
+
+
+class Pairs(Struct, frozen=True):
+    """Unless `is_complete`, the search stopped at `limit` pairs or, with fewer found, at PAIR_STEPS_MAX."""
+
+    found: tuple[Pair, ...] = ()
+    is_complete: bool = True
+    limit: int = PAIRS_MAX
+    error: str = ""
+    """Why the process of the search gave no result at all."""
+
+
+class DependencyMap:
+    """Parts that need one another; cycles are allowed.
+
+    `causes` are the zones, providers, accounts and people, with the parts that name each. A cause can fail
+    like a part. `dependents` are the direct ones. `failed` is always what is down already.
+    """
+
+    def __init__(self, parts: Iterable[Part]) -> None:
+        self.parts = {part.name: part for part in parts}
+        self.services = tuple(name for name, part in self.parts.items() if part.is_service)
+        self.dependents = _inverted({name: part.needs for name, part in self.parts.items()})
+        shared = {
+            name: [Need(names=group) for group in part.cause_groups] for name, part in self.parts.items()
+        }
+        self.causes = _inverted(shared)
+        self._hard = {
+            name: [need for need in part.needs if not need.degraded] + shared[name]
+            for name, part in self.parts.items()
+        }
+        self._soft = [
+            (name, need) for name, part in self.parts.items() for need in part.needs if need.degraded
+        ]
+        self._order = _dependencies_first(self.parts, self.dependents)
+        self._needed = (*(name for name in self.parts if name in self.dependents), *self.causes)
+
+    @property
+    def groups(self) -> list[Need]:
+        """The needs that survive one failure and take their part down after more."""
+        needs = (need for part in self.parts.values() for need in part.needs)
+        return [need for need in needs if not need.degraded and need.at_least < len(need.names)]
+
+    def without(self, names: Iterable[str], failed: Iterable[str] = ()) -> Loss:
+        """What else is lost with all of `names`. Raises KeyError for one that is not on the map."""
+        lost = dict.fromkeys(names, 1)
+        masks = self._masks(lost, failed)
+        return Loss(
+            tuple(name for name in self.parts if masks[name] > 0 and name not in lost),
+            _behaviours(row for row, _ in self._degraded(masks)),
+        )
+
+    def single_failures(self, failed: Iterable[str] = ()) -> Mapping[str, Loss]:
+        """The loss for each part and cause whose failure affects another part."""
+        own = _one_bit_each(self._needed)
+        masks = self._masks(own, failed)
+        down, degraded = list(self._taken(masks, own).items()), self._degraded(masks)
+        down_in, degraded_in = _by_scenario(down, len(own)), _by_scenario(degraded, len(own))
+        harmful = _union(mask for _, mask in down) | _union(mask for _, mask in degraded)
+        return _Lazy(
+            {name: bit for bit, name in _selected(enumerate(own), harmful)},
+            lambda bit: Loss(tuple(down_in(bit)), _behaviours(degraded_in(bit))),
+        )
+
+    def at_risk(self, failed: Iterable[str] = ()) -> Mapping[str, tuple[str, ...]]:
+        """For each part that one more failure takes down, the parts and causes that would."""
+        own = _one_bit_each(self._needed)
+        taken = self._taken(self._masks(own, failed), own)
+        return _Lazy(taken, lambda mask: tuple(_selected(self._needed, mask)))
+
+    def pairs(self, limit: int = PAIRS_MAX, steps: int = PAIR_STEPS_MAX) -> Pairs:
+        """The pairs of parts that do more harm together. Can take seconds: see audit/pairs.py."""
+        needed = [name for name in self._needed if name in self.parts]
+        single = self._masks(_one_bit_each(needed), ())
+        # Two failures add up only in a group, so each of the two must take down a member of one.
+        candidates = _union(single[name] for need in self.groups for name in need.names)
+        found: list[Pair] = []
+        for bit, first in _selected(enumerate(needed), candidates):
+            if steps < 0:
+                return Pairs(tuple(found), is_complete=False, limit=limit)
+            masks = single | {first: _ALWAYS}
+            steps -= len(masks) + self._spread(masks, self.dependents[first])
+            later = _ALWAYS << bit
+            rows = [
+                (name, new)
+                for name, mask in masks.items()
+                if mask > single[name] and (new := mask & ~single[name] & later)
+            ]
+            down_in = _by_scenario(rows, len(needed))
+            for other in _selected(range(len(needed)), _union(mask for _, mask in rows)):
+                if len(found) == limit:
+                    return Pairs(tuple(found), is_complete=False, limit=limit)
+                found.append(Pair(first, needed[other], tuple(down_in(other))))
+                steps -= len(found[-1].down)
+        return Pairs(tuple(found), limit=limit)
+
+    def circular_failovers(self) -> tuple[tuple[str, str, str], ...]:
+        """(part, needed, cause): its failover needs something that is lost just when it has to fail over.
+
+        The cause is the part itself, or one of its several zones, providers or accounts.
+        """
+        own = _one_bit_each(self._needed)
+        masks = self._masks(own, ())
+        found: list[tuple[str, str, str]] = []
+        for name, part in self.parts.items():
+            if not part.failover_needs:
+                continue
+            # A failover within one zone does not claim to survive that zone.
+            groups = replace(part, people=()).cause_groups
+            causes = [name, *(cause for group in groups if len(group) > 1 for cause in group)]
+            found += (
+                (name, needed, cause)
+                for needed in part.failover_needs
+                for cause in causes
+                if needed == cause or masks[needed] & own.get(cause, 0)
+            )
+        return tuple(found)
+
+    def _masks(self, lost: Mapping[str, int], failed: Iterable[str]) -> dict[str, int]:
+        masks = dict.fromkeys((*self.parts, *self.causes), 0)
+        for name, mask in lost.items():
+            masks[name] |= mask
+        masks.update((name, _ALWAYS) for name in failed if name in masks)
+        self._spread(masks, self._order)
+        return masks
+
+    def _spread(self, masks: dict[str, int], start: Sequence[str]) -> int:
+        """Updates `masks`, beginning at `start`, until nothing more goes down. Returns the steps taken."""
+        queue, queued, steps = deque(start), set(start), 0
+        while queue:
+            name = queue.popleft()
+            queued.remove(name)
+            mask = masks[name]
+            for need in self._hard[name]:
+                mask |= _unmet(need, masks)
+                steps += len(need.names)
+            if mask != masks[name]:
+                masks[name] = mask
+                more = [one for one in self.dependents.get(name, ()) if one not in queued]
+                queue += more
+                queued.update(more)
+        return steps
+
+    def _taken(self, masks: Mapping[str, int], own: Mapping[str, int]) -> dict[str, int]:
+        """The scenarios in which the failure of something else takes each part down."""
+        return {name: mask for name in self.parts if (mask := masks[name] & ~own.get(name, 0)) > 0}
+
+    def _degraded(self, masks: Mapping[str, int]) -> list[tuple[tuple[str, str], int]]:
+        """(part, behaviour), with the scenarios in which that need becomes unmet while the part stays up."""
+        return [
+            ((name, need.degraded), mask)
+            for name, need in self._soft
+            if (mask := _unmet(need, masks) & ~masks[name]) > 0
+        ]
+
+
+def _unmet(need: Need, masks: Mapping[str, int]) -> int:
+    """The scenarios in which too few members are left."""
+    if len(need.names) == 1:
+        return masks[need.names[0]]
+    # up[n]: the scenarios in which at least n of the members so far are up.
+    up = [_ALWAYS] + [0] * need.at_least
+    for name in need.names:
+        for number in range(need.at_least, 0, -1):
+            up[number] |= up[number - 1] & ~masks[name]
+    return ~up[-1]
+
+
+def _behaviours(rows: Iterable[tuple[str, str]]) -> dict[str, str]:
+    texts: dict[str, str] = {}
+    for name, text in dict.fromkeys(rows):
+        texts[name] = f"{texts[name]}; {text}" if name in texts else text
+    return texts
+
+
+def _inverted(needs: Mapping[str, Sequence[Need]]) -> dict[str, tuple[str, ...]]:
+    dependents: dict[str, dict[str, None]] = {}
+    for name, groups in needs.items():
+        for need in groups:
+            for needed in need.names:
+                dependents.setdefault(needed, {})[name] = None
+    return {name: tuple(some) for name, some in dependents.items()}
+
+
+def _dependencies_first(names: Iterable[str], dependents: Mapping[str, Sequence[str]]) -> list[str]:
+    """Reverse postorder: outside cycles, one visit of each part is then enough."""
+    order: list[str] = []
+    seen: set[str] = set()
+    stack = [(name, False) for name in names]
+    while stack:
+        name, is_done = stack.pop()
+        if is_done:
+            order.append(name)
+        elif name not in seen:
+            seen.add(name)
+            stack.append((name, True))
+            stack += [(one, False) for one in dependents.get(name, ()) if one not in seen]
+    return order[::-1]
+
+
+# Masks
+
+
+def _one_bit_each(names: Iterable[str]) -> dict[str, int]:
+    return {name: 1 << bit for bit, name in enumerate(names)}
+
+
+def _union(masks: Iterable[int]) -> int:
+    union = 0
+    for mask in masks:
+        union |= mask
+    return union
+
+
+def _selected(items: Iterable[T], mask: int) -> Iterator[T]:
+    """The items at the positions whose bit is set."""
+    return compress(items, f"{mask:b}".encode()[::-1].translate(_DIGITS))
+
+
+def _by_scenario(rows: Sequence[tuple[T, int]], scenarios: int) -> Callable[[int], Iterator[T]]:
+    """A function that gives the items whose mask has a bit. Slicing bytes avoids a Python loop over all."""
+    width = scenarios // 8 + 1
+    items = [item for item, _ in rows]
+    table = b"".join(mask.to_bytes(width, "little") for _, mask in rows)
+    return lambda bit: compress(items, table[bit // 8 :: width].translate(_BIT_OF_BYTE[bit % 8]))
+
+
+class _Lazy(Mapping[str, T]):
+    """Builds each value on access: all of them together grow with the square of the map."""
+
+    def __init__(self, numbers: Mapping[str, int], build: Callable[[int], T]) -> None:
+        self._numbers, self._build = numbers, build
+
+    def __getitem__(self, name: str) -> T:
+        return self._build(self._numbers[name])
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._numbers)
+
+    def __len__(self) -> int:
+        return len(self._numbers)
+
+
+# The map of a configuration
+
+_latest: list[tuple[Settings, DependencyMap]] = []
+
+
+def map_of(settings: Settings) -> DependencyMap:
+    """The services, then the components. Cached by identity, because Settings are not hashable."""
+    for known, made in _latest:
+        if known is settings:
+            return made
+    services = (_part_of(service, settings.parts.get(service.name)) for service in settings.watched)
+    components = (part for name, part in settings.parts.items() if name not in settings.services)
+    made = DependencyMap((*services, *components))
+    _latest[:] = [(settings, made)]
+    return made
+
+
+def _part_of(service: Service, declared: Part | None) -> Part:
+    claims = (min(map(_least_replicas, one.clauses)) for one in (*service.expect, *service.warn))
+    return replace(
+        declared or Part(name=service.name, needs=service.needs),
+        kind=service.kind,
+        is_probed=True,
+        is_service=True,
+        replicas=max(claims, default=0),
+    )
+
+
+def _least_replicas(clause: Clause) -> int:
+    if clause.field != "replicas" or clause.negated or not isinstance(clause.value, (int, float)):
+        return 0
+    number = int(clause.value)
+    return {">=": number, "==": number, ">": number + 1, "!=": int(number == 0)}.get(clause.op, 0)

@@ -1,0 +1,1 @@
+"""The history that the peers share: uptime and resolved incidents."""

@@ -1,0 +1,378 @@
+"""Uptime by the verdicts of the cluster: bars, percentages, outages and error budgets, read from spans.
+
+Degraded and partial count as available. Maintenance, unknown and time without data count neither way.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime, time, timedelta
+from enum import StrEnum
+from itertools import pairwise
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import astuple
+
+from watchtower.core.history.spans import CLUSTER, DAY_S, Layer, Span, Spans, split, union
+from watchtower.core.rules.schedules import zone
+from watchtower.core.settings import Service, Slo
+
+DAYS_MAX: Final = 90
+WINDOW_MAX_S: Final = DAYS_MAX * DAY_S
+BRIDGED_S: Final = 300
+"""An outage that continues after its service was paused for so long is still the same one."""
+_VOTE_S: Final = 5
+"""Time for a vote to reach the history."""
+_HOUR_S: Final = 3_600
+_CACHED_MAX: Final = 50_000
+_AXES_MAX: Final = 32
+
+Names = str | tuple[str, ...]
+"""One service, or several that count as one: at each second the worst of them."""
+
+
+class Status(StrEnum):
+    """What the history says about a second."""
+
+    UP = "up"
+    PARTIAL = "partial"
+    DEGRADED = "degraded"
+    DOWN = "down"
+    MAINTENANCE = "maintenance"
+    UNKNOWN = "unknown"
+    NO_DATA = "no_data"
+
+
+LAYERS: Final = {
+    Status.NO_DATA: Layer.REMOVED,
+    Status.MAINTENANCE: Layer.MAINTENANCE,
+    Status.DOWN: Layer.DOWN,
+    Status.DEGRADED: Layer.DEGRADED,
+    Status.PARTIAL: Layer.PARTIAL,
+    Status.UNKNOWN: Layer.UNKNOWN,
+}
+"""Where peers recorded different things for a second, the first of these counts."""
+_FAILING: Final = (Status.DOWN, Status.DEGRADED, Status.PARTIAL)
+_WORST_FIRST: Final = (*_FAILING, Status.MAINTENANCE, Status.UP, Status.UNKNOWN)
+_COLUMNS: Final = {status: column for column, status in enumerate(Status, 2)}
+"""The place of each status among the fields of Period."""
+
+
+class Period(Struct, frozen=True, gc=False, cache_hash=True):
+    """A bar or a window: its seconds by status, in the order of Status. They add up to its length."""
+
+    from_wall: int
+    to_wall: int
+    up_s: int = 0
+    partial_s: int = 0
+    degraded_s: int = 0
+    down_s: int = 0
+    maintenance_s: int = 0
+    unknown_s: int = 0
+    no_data_s: int = 0
+
+    @property
+    def status(self) -> Status:
+        """The worst that happened in it. Unknown only if there is nothing else to show."""
+        seconds = self.down_s, self.degraded_s, self.partial_s, self.maintenance_s, self.up_s, self.unknown_s
+        for status, lasted_s in zip(_WORST_FIRST, seconds, strict=True):
+            if lasted_s:
+                return status
+        return Status.NO_DATA
+
+    @property
+    def counted_s(self) -> int:
+        """The time that the ratio is about."""
+        return self.up_s + self.partial_s + self.degraded_s + self.down_s
+
+    @property
+    def ratio(self) -> float | None:
+        """The share that was not down; None while too little is counted to stand for the whole period."""
+        length_s, counted_s = self.to_wall - self.from_wall, self.counted_s
+        needed_s = min(length_s / 2, _HOUR_S if length_s < 2 * DAY_S else DAY_S)
+        return (counted_s - self.down_s) / counted_s if counted_s and counted_s >= needed_s else None
+
+    @property
+    def percent(self) -> str:
+        """`99.98 %`, or `-`. Rounded down, so `100 %` means that it was never down."""
+        if self.ratio is None:
+            return "-"
+        hundredths = (self.counted_s - self.down_s) * 10_000 // self.counted_s
+        return f"{hundredths / 100:.2f} %" if self.down_s else "100 %"
+
+
+class Outage(Struct, frozen=True):
+    """An unbroken time of being down, degraded or partial."""
+
+    from_wall: int
+    to_wall: int
+    status: Status
+    is_ongoing: bool
+
+
+class MergedOutage(Outage, frozen=True):
+    """Failures without a recovery between them, with the worst of their statuses.
+
+    `unrecovered`: the services that have not been up since. Without any, all had been by `recovered_wall`.
+    """
+
+    recovered_wall: int
+    unrecovered: tuple[str, ...]
+
+
+class Budget(Struct, frozen=True):
+    """The downtime that an objective allows in its window, and what is left; negative when overspent."""
+
+    slo: Slo
+    period: Period
+    allowed_s: float
+    left_s: float
+    left_ratio: float
+
+
+class _Axis(Struct):
+    """The edges of a row of bars, and the bars that were computed for it."""
+
+    edges: Sequence[int]
+    watched: list[Span]
+    by_names: dict[Names, tuple[Period, ...]] = {}
+    untroubled: dict[tuple[Span, ...], tuple[list[Span], tuple[Period, ...]]] = {}
+    """By when a service was configured: when it was watched too, and its bars if it was always up."""
+
+
+class Uptime:
+    """The history up to `as_of_wall`. It caches its answers: make a new one when the spans have changed."""
+
+    def __init__(
+        self,
+        spans: Spans | None = None,
+        as_of_wall: float = 0,
+        timezone: str = "UTC",
+        former_names: Mapping[str, tuple[str, ...]] | None = None,
+    ) -> None:
+        self._spans = spans or Spans()
+        self.as_of_wall = int(as_of_wall)
+        self.timezone = timezone
+        self.former_names = {} if former_names is None else former_names
+        """What was recorded under these counts for the service that has them."""
+        self._axes: dict[tuple[str, int, int], _Axis] = {}
+        self._cached = 0
+
+    @property
+    def sample_until_wall(self) -> int:
+        """The end of the history that was made up for a demo; 0 if there is none."""
+        return max((end for _, end in self._spans.within(Layer.SAMPLE, CLUSTER)), default=0)
+
+    def until(self, at_wall: float) -> Uptime:
+        """The same history up to an earlier time."""
+        return (
+            Uptime(self._spans, at_wall, self.timezone, self.former_names)
+            if at_wall < self.as_of_wall
+            else self
+        )
+
+    def window(self, names: Names, window_s: float) -> Period:
+        """The last `window_s` seconds."""
+        return self._bars(names, self._window_axis(window_s))[0]
+
+    def recent(self, names: Names, count: int = 48, step_s: int = 1_800) -> tuple[Period, ...]:
+        """Bars of equal length, oldest first. The last one is still growing."""
+        key, last = ("recent", count, step_s), (self.as_of_wall - 1) // step_s * step_s
+        axis = self._axes.get(key) or self._axis(key, range(last - (count - 1) * step_s, last + 1, step_s))
+        return self._bars(names, axis)
+
+    def days(self, names: Names, count: int = DAYS_MAX) -> tuple[Period, ...]:
+        """A bar for each calendar day in `timezone`, oldest first. A day may have 23 or 25 hours."""
+        key = ("days", count, 0)
+        return self._bars(names, self._axes.get(key) or self._axis(key, self._midnights(count)))
+
+    def outages(self, names: Names, window_s: float = WINDOW_MAX_S, limit: int = 50) -> tuple[Outage, ...]:
+        """The latest outages outside of maintenance, newest first. Each has one status."""
+        by_status = self._worst(names, self._window_axis(window_s))
+        found = sorted(((span, one) for one in _FAILING for span in by_status[one][-limit:]), reverse=True)
+        return tuple(Outage(*span, status, span[1] == self.as_of_wall) for span, status in found[:limit])
+
+    def merged_outages(
+        self, services: Iterable[Service], window_s: float, limit: int
+    ) -> tuple[MergedOutage, ...]:
+        """As `outages`, but those that adjoin are one, as are those between which a service was never up."""
+        axis = self._window_axis(window_s)
+        parts = (one for service in services for one in self._failures(service, axis))
+        runs, until = list[list[MergedOutage]](), -1
+        for part in sorted(parts, key=lambda one: one.from_wall):
+            if part.from_wall > until:
+                runs.append([])
+            runs[-1].append(part)
+            until = max(until, part.to_wall)
+        return tuple(map(_merged, reversed(runs[-limit:])))
+
+    def _failures(self, service: Service, axis: _Axis) -> Iterator[MergedOutage]:
+        """The failing spans of one service. Each reaches to the next, if that continues it."""
+        name = service.name
+        recorded = ((LAYERS[status], one) for status in _FAILING for one in self._recorded_as(name))
+        if not any(self._spans.within(layer, one, axis.edges[0]) for layer, one in recorded):
+            return
+        by_status = self._worst(name, axis)
+        failing = sorted((span, status) for status in _FAILING for span in by_status[status])
+        _, paused = split(axis.watched, union(span for spans in by_status.values() for span in spans))
+        ups = sorted(self._recoveries(service, axis))
+        for place, ((start, end), status) in enumerate(failing, 1):
+            after = bisect_left(ups, end)
+            up_wall = ups[after] if after < len(ups) else 0
+            until = failing[place][0][0] if place < len(failing) else end
+            if 0 < up_wall < until or sum(b - a for a, b in split([(end, until)], paused)[0]) > BRIDGED_S:
+                until = end
+            yield MergedOutage(
+                start, until, status, end == self.as_of_wall, up_wall, () if up_wall else (name,)
+            )
+
+    def _recoveries(self, service: Service, axis: _Axis) -> Iterator[int]:
+        """When the service began to be up.
+
+        After a start, a pause or a new name it counts as up until probes confirm a failure. So it has to stay
+        up for as long as that can take.
+        """
+        confirm = service.confirm
+        unproven_s = service.interval_s + confirm.failures * (service.timeout_s + confirm.recheck_s) + _VOTE_S
+        for name in self._recorded_as(service.name):
+            known = self._untroubled(name, axis)[0]
+            troubles, up = self._troubles(name, known, axis)
+            starts = [start for start, _ in split(known, troubles.get(Status.NO_DATA, ()))[1]]
+            failed_until = {end for status in _FAILING for _, end in troubles.get(status, ())}
+            for start, end in up:
+                if start in failed_until or end - starts[bisect_right(starts, start) - 1] > unproven_s:
+                    yield start
+
+    def _recorded_as(self, names: Names) -> list[str]:
+        current = (names,) if isinstance(names, str) else names
+        return [one for name in current for one in (name, *self.former_names.get(name, ()))]
+
+    def budget(self, service: Service) -> Budget | None:
+        """The error budget; None without an objective, or without any data in its window."""
+        if service.slo is None:
+            return None
+        period = self.window(service.name, service.slo.window_s)
+        if not period.counted_s:
+            return None
+        allowed_s = round((1 - service.slo.target) * service.slo.window_s, 4)
+        left_s = round(allowed_s - period.down_s, 4)
+        return Budget(service.slo, period, allowed_s, left_s, left_s / allowed_s)
+
+    def _midnights(self, count: int) -> Iterator[int]:
+        local = zone(self.timezone)
+        today = datetime.fromtimestamp(self.as_of_wall - 1, local).date()
+        for ago in reversed(range(count)):
+            yield int(datetime.combine(today - timedelta(days=ago), time(), local).timestamp())
+
+    def _window_axis(self, window_s: float) -> _Axis:
+        key = ("window", 1, int(window_s))
+        return self._axes.get(key) or self._axis(key, [self.as_of_wall - int(window_s)])
+
+    def _axis(self, key: tuple[str, int, int], starts: Iterable[int]) -> _Axis:
+        if len(self._axes) >= _AXES_MAX or self._cached >= _CACHED_MAX:  # requests choose the windows
+            self._axes, self._cached = {}, 0
+        edges = (*starts, self.as_of_wall)
+        axis = self._axes[key] = _Axis(edges, self._spans.within(Layer.WATCHED, CLUSTER, edges[0], edges[-1]))
+        return axis
+
+    def _bars(self, names: Names, axis: _Axis) -> tuple[Period, ...]:
+        bars = axis.by_names.get(names)
+        if bars is None:
+            if isinstance(names, str) and names not in self.former_names:
+                known, all_up = self._untroubled(names, axis)
+                troubles, _ = self._troubles(names, known, axis)
+                bars = _recounted(all_up, axis.edges, troubles, Status.UP)
+            else:
+                bars = _counted(axis.edges, self._worst(names, axis))
+            axis.by_names[names] = bars
+            self._cached += 1
+        return bars
+
+    def _untroubled(self, name: str, axis: _Axis) -> tuple[list[Span], tuple[Period, ...]]:
+        configured = tuple(self._spans.within(Layer.CONFIGURED, name, axis.edges[0], self.as_of_wall))
+        if configured not in axis.untroubled:
+            known, _ = split(axis.watched, configured)
+            axis.untroubled[configured] = known, _counted(axis.edges, {Status.UP: known})
+        return axis.untroubled[configured]
+
+    def _troubles(
+        self, name: str, up: list[Span], axis: _Axis
+    ) -> tuple[dict[Status, list[Span]], list[Span]]:
+        """The parts of `up` in which the service had another status, and the rest."""
+        troubles: dict[Status, list[Span]] = {}
+        for status, layer in LAYERS.items():
+            if spans := self._spans.within(layer, name, axis.edges[0], self.as_of_wall):
+                troubles[status], up = split(up, spans)
+        return troubles, up
+
+    def _worst(self, names: Names, axis: _Axis) -> dict[Status, list[Span]]:
+        """When each status was the worst among the services."""
+        pooled: dict[Status, set[Span]] = {status: set() for status in Status}
+        for name in self._recorded_as(names):
+            troubles, up = self._troubles(name, self._untroubled(name, axis)[0], axis)
+            for status, spans in (*troubles.items(), (Status.UP, up)):
+                pooled[status].update(spans)
+        worst, left = dict[Status, list[Span]](), axis.watched
+        for status in _WORST_FIRST:
+            worst[status], left = split(left, union(pooled[status]))
+        return worst
+
+
+def _merged(parts: Sequence[MergedOutage]) -> MergedOutage:
+    return MergedOutage(
+        from_wall=parts[0].from_wall,
+        to_wall=max(one.to_wall for one in parts),
+        status=min((one.status for one in parts), key=_FAILING.index),
+        is_ongoing=any(one.is_ongoing for one in parts),
+        recovered_wall=max(one.recovered_wall for one in parts),
+        unrecovered=tuple(dict.fromkeys(name for one in parts for name in one.unrecovered)),
+    )
+
+
+def _counted(edges: Sequence[int], by_status: Mapping[Status, list[Span]]) -> tuple[Period, ...]:
+    empty = tuple(Period(start, end, no_data_s=end - start) for start, end in pairwise(edges))
+    return _recounted(empty, edges, by_status, Status.NO_DATA)
+
+
+def _recounted(
+    bars: tuple[Period, ...], edges: Sequence[int], by_status: Mapping[Status, list[Span]], before: Status
+) -> tuple[Period, ...]:
+    """`bars` with the given seconds moved from the status `before` to theirs. Other bars are shared."""
+    if not any(by_status.values()):
+        return bars
+    touched: dict[int, list[int]] = {}
+    source = _COLUMNS[before]
+    for status, spans in by_status.items():
+        column = _COLUMNS[status]
+        for start, end in spans:
+            at, place = start, bisect_right(edges, start) - 1
+            while at < end:
+                until = min(end, edges[place + 1])
+                fields = touched.get(place) or touched.setdefault(place, list(astuple(bars[place])))
+                fields[source] -= until - at
+                fields[column] += until - at
+                at, place = until, place + 1
+    changed = list(bars)
+    for place, fields in touched.items():
+        changed[place] = Period(*fields)
+    return tuple(changed)
+
+
+def sample_spans(
+    troubles: Mapping[str, Iterable[tuple[Status, float, float]]],
+    from_wall: float,
+    to_wall: float,
+    *,
+    is_sample: bool = True,
+) -> Spans:
+    """A made-up history in which each service was up, except from and to the given times."""
+    spans, whole = Spans(), [(int(from_wall), int(to_wall))]
+    spans.add(Layer.WATCHED, CLUSTER, whole)
+    spans.add(Layer.SAMPLE, CLUSTER, whole if is_sample else [])
+    for name, listed in troubles.items():
+        spans.add(Layer.CONFIGURED, name, whole)
+        for status, start, end in sorted(listed):
+            spans.add(LAYERS[status], name, [(int(start), int(min(end, to_wall)))])
+    return spans

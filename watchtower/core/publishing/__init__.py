@@ -1,1 +1,0 @@
-"""What status pages publish that must outlast a change of the configuration."""

@@ -1,0 +1,1 @@
+"""Alerting while there is no majority. Start at sender.py."""

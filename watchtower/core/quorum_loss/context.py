@@ -1,0 +1,226 @@
+"""What one step of quorum_loss.py knows, and what follows from that for a service or a posted alert."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+
+from msgspec import UNSET, Struct
+from msgspec.structs import replace
+
+from watchtower.core.alerting import groups, routing
+from watchtower.core.alerting.context import Context, severity_now
+from watchtower.core.ledger import outbox
+from watchtower.core.model import (
+    Incident,
+    Level,
+    Notice,
+    Notification,
+    Opinion,
+    Severity,
+    Step,
+    Verdict,
+    Vote,
+)
+from watchtower.core.quorum_loss.incidents import Announced, LocalIncidents
+from watchtower.core.quorum_loss.turns import Standing
+from watchtower.core.records.prometheus import is_posted
+from watchtower.core.schema.prometheus import alert_level
+from watchtower.core.settings import CLUSTER_SUBJECT, Settings
+from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes
+from watchtower.core.verdicts.prometheus import EXPIRED
+
+
+def with_posted(own: OwnVotes, verdicts: Mapping[str, Verdict]) -> OwnVotes:
+    """The votes, with every posted alert that fires as down and the others as up."""
+    firing = {
+        name: Vote(opinion=Opinion.DOWN, text=one.reason, since_wall=one.since_wall)
+        for name, one in verdicts.items()
+        if one.level is not Level.UP
+    }
+    return replace(own, down={**own.down, **firing}, up=own.up | (verdicts.keys() - firing.keys()))
+
+
+class Situation(Struct, frozen=True, kw_only=True):
+    """`first` is the primary channel, `elsewhere` as in Outgoing. All parts include the kept alerts."""
+
+    context: Context
+    status: ClusterStatus
+    own: OwnVotes
+    ledger: Announced
+    incidents: LocalIncidents
+    standing: Standing
+    first: str
+    elsewhere: tuple[str, ...]
+    keys: dict[tuple[str, str], str] = {}
+    """The results of `group`."""
+
+    @property
+    def settings(self) -> Settings:
+        """Those of the context."""
+        return self.context.settings
+
+    @property
+    def boot(self) -> float:
+        """The time of the step."""
+        return self.context.now.boot
+
+    @property
+    def is_back(self) -> bool:
+        """True once the quorum is stable."""
+        return self.standing.is_back(self.boot)
+
+    def is_sender(self, *, of_posted: bool = False) -> bool:
+        """True if new messages are this peer's to send."""
+        after_s = self.settings.cluster.without_quorum.after_s
+        return self.standing.is_sender(self.boot, after_s, of_posted=of_posted)
+
+    @property
+    def is_left_alone(self) -> bool:
+        """True if alerts are wanted without a quorum, and no peer within reach has one."""
+        return self.settings.cluster.without_quorum.policy == "alert" and not self.elsewhere
+
+    @property
+    def reported(self) -> list[bool]:
+        """What this peer reports, as values of `is_posted`: services, posted alerts, both or none."""
+        return [kind for kind in (False, True) if self.is_left_alone and self.is_sender(of_posted=kind)]
+
+    def lasts(self, subject: str) -> bool:
+        """True while an alert about it may still be sent from here."""
+        return not self.is_back and (subject == CLUSTER_SUBJECT or subject in self.own.down)
+
+    def is_agreed_up(self, subject: str) -> bool:
+        """By the verdict of the majority, unless that lacks a resend."""
+        if subject == CLUSTER_SUBJECT or (is_posted(subject) and subject in self.own.down):
+            return False
+        held = self.context.view.held_verdicts.get(subject)
+        if held is None:
+            return is_posted(subject) and subject in self.own.up
+        return held.level is held.verdict.level is Level.UP
+
+    def is_resolved(self, subject: str) -> bool:
+        """By the verdict once the quorum is stable; without a quorum by what this peer sees."""
+        if subject == CLUSTER_SUBJECT:
+            return self.is_back
+        if self.status.has_quorum:
+            is_kept = is_posted(subject) and subject in self.own.down
+            is_removed = subject not in self.context.view.held_verdicts and not is_kept
+            return self.is_back and (is_removed or self.is_agreed_up(subject))
+        is_removed = subject not in self.settings.services and not is_posted(subject)
+        is_up = subject in self.own.up and not self.incidents.is_open(subject)
+        return (is_up or is_removed) and not self.elsewhere
+
+    def wants_end(self, subject: str, channel: str) -> bool:
+        """False if the channel is not told when the subject ends."""
+        incident = self.incident(subject)
+        at_wall = incident.since_wall
+        notice = Notice(
+            level=incident.level, reason="", since_wall=at_wall, at_wall=at_wall, severity=incident.severity
+        )
+        return self.settings.alerting.resolved and routing.wants_end(self.context, incident, channel, notice)
+
+    def incident(self, subject: str, *, has_ended: bool = False) -> Incident:
+        """Its outage in the form that routes, groups and messages take."""
+        alert, vote = (self.context.state.alerts or {}).get(subject), self.own.down.get(subject)
+        level, now_wall = alert_level(alert) if alert else Level.DOWN, self.context.now.wall
+        is_expired = is_posted(subject) and not (alert and alert.is_resolved)
+        known = self.context.state.open_incident(subject)
+        return Incident(
+            number=known.number if known else 0,
+            service=subject,
+            level=level,
+            reason=vote.text if vote else "",
+            since_wall=alert.starts_wall if alert else vote.since_wall if vote else now_wall,
+            opened_wall=now_wall,
+            closed_wall=now_wall if has_ended else 0.0,
+            timeline=(Step(at_wall=now_wall, level=Level.UP, reason=EXPIRED * is_expired),) * has_ended,
+            severity=severity_now(self.context, subject, level),
+            alert=alert or UNSET,
+        )
+
+    def unmuted(self) -> list[str]:
+        """The subjects that fail and are not muted."""
+        opened = self.context.state.open_incident if self.status.has_quorum else self.incidents.opened
+        return [one.service for one in filter(None, map(opened, self.own.down)) if one.muted is None]
+
+    def group(self, subject: str, channel: str) -> str:
+        """The key of its group on the channel, or ""."""
+        if self.settings.grouping_routes and (subject, channel) not in self.keys:
+            self.keys[subject, channel] = groups.of(self.context, self.incident(subject), channel)
+        return self.keys.get((subject, channel), "")
+
+    def is_alertmanager(self, channel: str) -> bool:
+        """True if the channel takes Alertmanager's JSON, where a message is about one group."""
+        return channel in self.settings.channels and self.settings.channels[channel].is_alertmanager
+
+    def described(self, message: Outgoing) -> Outgoing:
+        """The message with its incidents, the rest of their group, and why there is no quorum."""
+        channel, skipped = message.alerts[0].channel, {CLUSTER_SUBJECT, *message.goes_on}
+        subjects = dict.fromkeys(one for one in message.subjects if one not in skipped)
+        keys = {self.group(one, channel) for one in subjects}
+        key = keys.pop() if len(keys) == 1 else ""
+        rest = [one for one in self.unmuted() if self.group(one, channel) == key] if key else []
+        is_end = message.content in (Content.RESOLVED, Content.MISSED)
+        return replace(
+            message,
+            incidents=tuple(
+                self.incident(
+                    one,
+                    has_ended=is_end and (message.content is Content.RESOLVED or one not in self.own.down),
+                )
+                for one in subjects
+            ),
+            group=key,
+            rest=tuple(self.incident(one) for one in rest if one not in subjects),
+            obstacles=self.standing.obstacles(self.status, self.own, self.boot),
+        )
+
+    def has_critical(self, subjects: Iterable[str]) -> bool:
+        """True if the outage of one of them is critical."""
+        return any(severity_now(self.context, one, Level.DOWN) is Severity.CRITICAL for one in subjects)
+
+    def seen(self, subjects: Iterable[str]) -> dict[str, Vote]:
+        """The evidence for those that fail."""
+        votes = {one: self.own.down[one] for one in subjects if one in self.own.down}
+        return {
+            one: replace(vote, text=f"flapping; {vote.text}") if self.incidents.is_flapping(one) else vote
+            for one, vote in votes.items()
+        }
+
+    def ended_in_ledger(self, me: str, new_id: Callable[[], str]) -> Iterator[Alert]:
+        """Records that take over the end of the ledger's alerts whose subjects `me` has seen recover."""
+        state, settings, reported = self.context.state, self.settings, self.reported
+        if state.gate < outbox.RETRACTS_SINCE or not reported:
+            return
+        pages: dict[tuple[str, str, bool], list[Notification]] = {}
+        for channel, page, items in self.ledger.unended():
+            if settings.is_pager(channel):
+                if page:
+                    pages.setdefault((channel, page, False), []).extend(items)
+            elif channel in settings.alert_channels and self._has_ended(items, me):
+                pages.setdefault((channel, "", is_posted(items[0].service)), []).extend(items)
+        for (channel, page, _), items in pages.items():
+            has_posted = any(is_posted(item.service) for item in items)
+            if has_posted not in reported or not self._has_ended(items, me):
+                continue
+            is_single = len({item.incident for item in items}) == 1
+            yield Alert(
+                id=new_id(),
+                by=me,
+                channel=channel,
+                taken_by=channel,
+                subjects=tuple(dict.fromkeys(item.service for item in items)),
+                at_wall=self.context.now.wall,
+                replaces=tuple(item.id for item in items),
+                may_cross=any(outbox.is_unfinished(state, item) for item in items),
+                key=page or (outbox.incident_key(state, items[0].incident) if is_single else ""),
+                has_posted=has_posted,
+            )
+
+    def _has_ended(self, items: list[Notification], me: str) -> bool:
+        state = self.context.state
+        opened = (state.incidents[item.incident] for item in items if outbox.is_open(state, item))
+        return (
+            all(item.service in self.own.up and self.is_resolved(item.service) for item in items)
+            and any(self.wants_end(item.service, item.channel) for item in items)
+            and all(self.incidents.has_seen_failing(one, state, me) for one in opened)
+        )

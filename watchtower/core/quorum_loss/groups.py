@@ -1,0 +1,123 @@
+"""When groups and dead man's switches get their messages while there is no quorum.
+
+The keys and times are those of alerting/groups.py. They go on from the last known ledger, and from what any
+peer has sent since.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from watchtower.core.alerting import groups, routing
+from watchtower.core.ledger.groups import flushed_wall
+from watchtower.core.model import unless_ahead
+from watchtower.core.quorum_loss.context import Situation
+from watchtower.core.records.prometheus import is_posted
+from watchtower.core.status import Alert
+
+APART_MAX: Final = 10
+APART_WITHIN_S: Final = 60.0
+"""People get no more messages about single groups in this time. Further groups share a message."""
+
+_Row = tuple[str, str]
+"""A channel and the key of a group."""
+
+
+class LocalGroups:
+    """Call `begin` in every step."""
+
+    def __init__(self) -> None:
+        self._flushed_wall: dict[_Row, float] = {}
+        self._asked: set[_Row] = set()
+        self._known_wall: dict[_Row, float] = {}
+        """The groups of which a channel knows a member, with their latest alert without a quorum."""
+        self._sent_boot: dict[str, tuple[float, ...]] = {}
+        self._fed_boot: dict[tuple[str, str], float] = {}
+
+    def begin(self, now: Situation, alerts: Iterable[Alert]) -> None:
+        """Find the groups that go on, and forget the others."""
+        known: dict[_Row, float] = {}
+        if now.settings.grouping_routes and now.reported:
+            members = [(channel, items[0].service, 0.0) for channel, _, items in now.ledger.unended()]
+            for alert in (one for one in alerts if one.taken_by):
+                at_wall = 0.0 if alert.replaces else unless_ahead(alert.at_wall, now.context.now.wall)
+                members += ((alert.channel, one, at_wall) for one in alert.subjects)
+            for channel, subject, at_wall in members:
+                if subject in now.own.down or now.wants_end(subject, channel):
+                    row = channel, now.group(subject, channel)
+                    known[row] = max(at_wall, known.get(row, 0.0))
+        flushed = self._flushed_wall.items()
+        self._flushed_wall = {row: wall for row, wall in flushed if row in known or row in self._asked}
+        self._known_wall, self._asked = known, set()
+
+    def messages(
+        self, now: Situation, channel: str, subjects: Iterable[str], *, may_wait: bool
+    ) -> dict[str, list[str]]:
+        """The changed subjects that are due, message by message. Under "" are those of no single group."""
+        found: dict[str, list[str]] = {}
+        for subject in subjects:
+            key = now.group(subject, channel) or (subject if now.is_alertmanager(channel) else "")
+            found.setdefault(key, []).append(subject)
+        if may_wait and not now.status.has_quorum:
+            found = {key: due for key, some in found.items() if (due := self._due(now, (channel, key), some))}
+        recent = sum(now.boot - boot < APART_WITHIN_S for boot in self._sent_boot.get(channel, ()))
+        if found and recent + len(found) > APART_MAX and not now.is_alertmanager(channel):
+            return {"": [one for some in found.values() for one in some]}
+        return found
+
+    def note_sent(self, channel: str, boot: float) -> None:
+        """Count a message about a single group."""
+        self._sent_boot[channel] = (*self._sent_boot.get(channel, ()), boot)[-APART_MAX:]
+
+    def _due(self, now: Situation, row: _Row, subjects: list[str]) -> list[str]:
+        (channel, key), now_wall = row, now.context.now.wall
+        route = groups.route_of(key, now.settings)
+        if route is None:
+            return subjects
+        self._asked.add(row)
+        own_wall = unless_ahead(self._flushed_wall.get(row, self._known_wall.get(row, 0.0)), now_wall)
+        sent_wall = max(own_wall, flushed_wall(now.context.state, key, channel, now_wall))
+        changed = {one: unless_ahead(now.incidents.changed_wall(one), now_wall) for one in subjects}
+        if held := [one for one in subjects if changed[one] > sent_wall]:
+            first_wall = min(changed[one] for one in held)
+            if row in self._known_wall or row in self._flushed_wall:
+                due_wall = groups.next_tick_wall(sent_wall, first_wall, route.group_interval_s)
+            else:
+                due_wall = first_wall + route.group_wait_s
+            if due_wall <= now_wall:
+                sent_wall = self._flushed_wall[row] = now_wall
+        return [one for one in subjects if changed[one] <= sent_wall]
+
+    def unfed(self, now: Situation) -> Iterator[tuple[str, str]]:
+        """Each dead man's switch whose `repeat` has passed, with what feeds it.
+
+        Every peer feeds it: a second request does no harm, and a chosen sender might not reach it.
+        """
+        context, settings = now.context, now.settings
+        self._fed_boot = {pair: boot for pair, boot in self._fed_boot.items() if pair[1] in now.own.down}
+        is_mine = now.is_left_alone and now.standing.has_asked_since_loss
+        if not (is_mine and any(map(settings.is_switch, settings.channels))):
+            return
+        for subject in now.unmuted():
+            incident = now.incident(subject)
+            if is_posted(subject) and not (incident.alert and context.now.wall < incident.alert.expires_wall):
+                continue  # a resend that is only awaited is no sign of life
+            for call in routing.of(context, incident).calls:
+                if settings.is_switch(call.channel) and not call.after_s:
+                    sent_wall = unless_ahead(now.ledger.sent_wall(subject, call.channel), context.now.wall)
+                    route = None if sent_wall else groups.route_of(now.group(subject, call.channel), settings)
+                    if route and 0 <= context.now.wall - incident.since_wall < route.group_wait_s:
+                        continue  # a majority that returns now would wait, and leave a gap
+                    unfed_s = min(
+                        context.now.wall - sent_wall if sent_wall else math.inf,
+                        now.boot - self._fed_boot.get((call.channel, subject), -math.inf),
+                    )
+                    # Steps are a second apart, and an early message is harmless.
+                    if unfed_s + 0.5 >= (call.repeat_s or math.inf):
+                        yield call.channel, subject
+
+    def note_fed(self, channel: str, subjects: Iterable[str], boot: float) -> None:
+        """Record that a switch has accepted a message."""
+        self._fed_boot |= {(channel, subject): boot for subject in subjects}

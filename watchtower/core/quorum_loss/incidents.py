@@ -1,0 +1,269 @@
+"""Incidents without a quorum: those of the last known ledger, continued on what this peer alone sees.
+
+They go through the alerter's own rules for transitions, muting, dependencies, routing and escalation, on a
+private copy of the state. A cause that this peer does not see failing is unknown, and so explains nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Set as AbstractSet
+from functools import cached_property
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from watchtower.core.alerting import announce, muting, routing
+from watchtower.core.alerting.context import Context
+from watchtower.core.alerting.incidents import STANDS_S, transitions
+from watchtower.core.commands import Close, Command, Open, Shift
+from watchtower.core.ledger import decisions, incidents, outbox
+from watchtower.core.ledger.pagers import Pages
+from watchtower.core.ledger.transaction import Transaction
+from watchtower.core.model import (
+    Evidence,
+    Incident,
+    Level,
+    NoticeKind,
+    Notification,
+    Opinion,
+    State,
+    Verdict,
+    Vote,
+)
+from watchtower.core.records.prometheus import is_posted
+from watchtower.core.schema.prometheus import alert_level
+from watchtower.core.settings import CLUSTER_SUBJECT
+from watchtower.core.status import Alert, OwnVotes
+from watchtower.core.view import HeldVerdict
+
+
+def is_outage(subject: str, level: Level) -> bool:
+    """True for what is sent without a quorum: a service that is down, and an alert of any severity."""
+    return level is Level.DOWN or (level is Level.DEGRADED and is_posted(subject))
+
+
+class Due(Struct, frozen=True):
+    """The latest step of escalation that is due for `incident` on `channel`; 0 is the first alert."""
+
+    incident: Incident
+    channel: str
+    step: int
+
+
+class LocalIncidents:
+    """Call `advance` about once a second while there is no quorum."""
+
+    def __init__(self) -> None:
+        self._origin: Mapping[int, Incident] | None = None
+        self._state = State()
+        self._held: dict[str, HeldVerdict] = {}
+        self._due_boot: dict[int, float] = {}
+        self._context: Context | None = None
+        self._seen_down: set[str] = set()
+        self._changed_wall: dict[str, float] = {}
+
+    def opened(self, subject: str) -> Incident | None:
+        """Its open incident."""
+        return self._state.open_incident(subject)
+
+    def changed_wall(self, subject: str) -> float:
+        """When its incident last opened, closed, or was muted or unmuted."""
+        origin = (self._origin or {}).get(self._state.service(subject).incident)
+        return self._changed_wall.get(subject, origin.closed_wall or origin.opened_wall if origin else 0.0)
+
+    def is_open(self, service: str) -> bool:
+        """True until the service is seen up, and while it flaps."""
+        return self._state.service(service).open
+
+    def is_flapping(self, service: str) -> bool:
+        """True if its incident stays open at any level."""
+        incident = self._state.open_incident(service)
+        return incident is not None and incident.is_flapping
+
+    def has_seen_failing(self, incident: Incident, state: State, me: str) -> bool:
+        """False if only other peers have seen the incident: that it looks up from here is no news."""
+        votes: list[Vote | Evidence] = [state.row(me).vote(incident.service)]
+        votes += (one for one in incident.evidence if one.peer == me)
+        is_voted = any(one.suspect or one.opinion in (Opinion.DOWN, Opinion.DEGRADED) for one in votes)
+        return is_voted or is_posted(incident.service) or incident.service in self._seen_down
+
+    def advance(self, context: Context, own: OwnVotes) -> None:
+        """Open, change, close and mute incidents. A ledger that has moved on replaces them."""
+        if context.state.incidents is not self._origin:
+            self._origin, self._state, self._due_boot = context.state.incidents, context.state, {}
+        self._seen_down.update(one for one in own.down if not is_posted(one))
+        before = self._unmuted()
+        self._held = self._verdicts(context, own)
+        local = self._own(context)
+        self._state = _applied(local.state, transitions(local))
+        local = self._own(context)
+        muted = {
+            number: incidents.with_muting(one, announce.mute_reason(local, one), context.now.wall)
+            for number, one in self._state.incidents.items()
+            if one.is_open and one.service in own.down
+        }
+        self._state = replace(self._state, incidents={**self._state.incidents, **muted})
+        self._context = self._own(context)
+        self._changed_wall |= dict.fromkeys(sorted(before ^ self._unmuted()), context.now.wall)
+        self._forget_alerts(context.state)
+
+    def _unmuted(self) -> set[str]:
+        return {one.service for one in self._state.incidents.values() if one.is_open and one.muted is None}
+
+    def _forget_alerts(self, state: State) -> None:
+        """Unlike services, posted alerts come and go without end."""
+        rows, known = self._state.services, state.alerts or {}
+        kept = {name: row for name, row in rows.items() if row.open or name in known or not is_posted(name)}
+        if len(kept) < len(rows):
+            self._state = replace(self._state, services=kept)
+            self._changed_wall = {name: wall for name, wall in self._changed_wall.items() if name in kept}
+
+    def due(self, own: OwnVotes, alerted_wall: Mapping[str, float]) -> Iterator[Due]:
+        """What is down, not muted and due, the most severe first: a long message names only the first.
+
+        `alerted_wall`: by service, its first alert without a quorum.
+        """
+        context = self._context
+        if context is None:
+            return
+        items: dict[int, list[Notification]] = {}
+        for item in context.state.notifications.values():
+            items.setdefault(item.incident, []).append(item)
+        opened = filter(None, map(self._state.open_incident, own.down))
+        unmuted = [one for one in opened if one.muted is None and is_outage(one.service, one.level)]
+        self._due_boot = {one.number: self._due_boot.get(one.number, context.now.boot) for one in unmuted}
+        for incident in sorted(unmuted, key=lambda one: one.severity.rank):
+            first = announce.first_alert(context, incident, items.get(incident.number, []))
+            elapsed_s = max(
+                context.now.boot - self._due_boot[incident.number],
+                context.now.wall - alerted_wall.get(incident.service, context.now.wall),
+                announce.elapsed_since_s(context, first) if first else 0.0,
+            )
+            for call, step in announce.due_steps(incident, routing.of(context, incident), elapsed_s):
+                yield Due(incident, call.channel, step)
+
+    def _own(self, context: Context) -> Context:
+        """The context with this peer's incidents and verdicts, the latter as complete as they will get."""
+        mine = self._state
+        state = replace(
+            context.state, incidents=mine.incidents, services=mine.services, last_incident=mine.last_incident
+        )
+        started_boot = min(context.view.started_boot, context.now.boot - muting.AWAITED_S)
+        view = replace(context.view, held_verdicts=self._held, started_boot=started_boot)
+        return Context(state, context.settings, view, context.now)
+
+    def _verdicts(self, context: Context, own: OwnVotes) -> dict[str, HeldVerdict]:
+        """The own votes as verdicts. They are confirmed by repeated probes, so they stand at once."""
+        opened = {one.service for one in self._state.incidents.values() if one.is_open}
+        needed = context.settings.graph.dependents
+        levels = {name: alert_level(one) for name, one in (context.state.alerts or {}).items()}
+        verdicts = {
+            **dict.fromkeys(opened, Verdict(level=None, reason="")),
+            **{
+                name: Verdict(level=Level.UP, reason="")
+                for name in own.up
+                if name in opened or name in needed
+            },
+            **{
+                name: Verdict(
+                    level=levels.get(name, Level.DOWN), reason=vote.text, since_wall=vote.since_wall
+                )
+                for name, vote in own.down.items()
+            },
+        }
+        held, boot = {}, context.now.boot
+        for name, verdict in verdicts.items():
+            level, before = verdict.level or Level.UNKNOWN, self._held.get(name)
+            since_boot = before.since_boot if before and before.level is level else boot - 2 * STANDS_S
+            held[name] = HeldVerdict(verdict=verdict, level=level, since_boot=since_boot, held_boot=boot)
+        return held
+
+
+def _applied(state: State, commands: Iterable[Command]) -> State:
+    """The state after these transitions, without notifications or closed incidents."""
+    transaction = Transaction(state)
+    for command in commands:
+        if isinstance(command, Close):
+            decisions.transition(transaction, replace(command, notice=None))
+        elif isinstance(command, Open | Shift):
+            decisions.transition(transaction, replace(command, drafts=()))
+    known = transaction.state.incidents
+    return replace(transaction.state, incidents={number: one for number, one in known.items() if one.is_open})
+
+
+class Announced:
+    """What the ledger has told each channel, except alerts whose end a peer has taken over (`replaced`)."""
+
+    def __init__(self, state: State, replaced: AbstractSet[str]) -> None:
+        self._state = state
+        self._left: dict[tuple[int, str], list[Notification]] = {}
+        self._open: set[tuple[str, str]] = set()
+        self._unsettled: set[tuple[int, str]] = set()
+        self._steps: dict[tuple[int, str], int] = {}
+        self._ends: dict[tuple[str, str], list[Notification]] = {}
+        for item in state.notifications.values():
+            if item.kind is NoticeKind.RESOLVED and not outbox.is_withdrawn(state, item):
+                self._ends.setdefault((item.service, item.channel), []).append(item)
+            # An earlier incident of the cluster is not about this loss of quorum.
+            elif item.kind.is_alert and item.service != CLUSTER_SUBJECT and item.id not in replaced:
+                self._note_alert(item)
+        self.incidents = {number for number, _ in self._steps}
+        """Those that were announced as down anywhere."""
+
+    def _note_alert(self, item: Notification) -> None:
+        state = self._state
+        if not outbox.has_left(state, item):
+            return
+        self._left.setdefault((item.incident, item.channel), []).append(item)
+        if not outbox.is_open(state, item):
+            return
+        if not outbox.has_arrived(state, item):
+            self._unsettled.add((item.incident, item.channel))
+            return
+        self._open.add((item.service, item.channel))
+        if is_outage(item.service, item.notice.level) and item.kind is not NoticeKind.FLAPPING:
+            step = item.notice.step if item.kind is NoticeKind.ESCALATION else 0
+            for key in ((item.incident, name) for name in (item.channel, item.notice.instead_of) if name):
+                self._steps[key] = max(step, self._steps.get(key, 0))
+
+    def covers(self, due: Due) -> bool:
+        """True if the channel, or its fallback, has got this step."""
+        return self._steps.get((due.incident.number, due.channel), -1) >= due.step
+
+    def sent_wall(self, subject: str, channel: str) -> float:
+        """When the latest alert of its latest incident was made that the channel has got, or 0.0."""
+        items = self._left.get((self._state.service(subject).incident, channel), ())
+        return max((one.created_wall for one in items if outbox.has_arrived(self._state, one)), default=0.0)
+
+    def may_cover(self, due: Due) -> bool:
+        """True if a peer has claimed an alert of this incident for the channel, with an unknown result."""
+        return (due.incident.number, due.channel) in self._unsettled
+
+    def has_taken_over(self, service: str, alert: Alert) -> bool:
+        """True if the ledger has delivered an alert or a recovery of `service` where `alert` went."""
+        ends = self._ends.get((service, alert.taken_by), ())
+        return (service, alert.taken_by) in self._open or any(
+            outbox.has_arrived(self._state, end) and end.notice.at_wall > alert.at_wall for end in ends
+        )
+
+    def has_page(self, service: str, alert: Alert) -> bool:
+        """True if the open incident of `service` has the page of `alert`."""
+        return self._pages.opened(self._state.service(service).incident, alert.taken_by) == alert.thread
+
+    @cached_property
+    def _pages(self) -> Pages:
+        return Pages(self._state)
+
+    def contradicts(self, service: str, alert: Alert) -> bool:
+        """True if the recovery of an earlier outage reaches the channel after `alert`."""
+        ends = (outbox.message_of(self._state, end) for end in self._ends.get((service, alert.taken_by), ()))
+        return any(not end.stage.finished or end.settled_wall > alert.at_wall for end in ends)
+
+    def unended(self) -> Iterator[tuple[str, str, list[Notification]]]:
+        """The alerts that no recovery has followed yet, with their channel and page, incident by incident."""
+        state = self._state
+        for (number, channel), items in self._left.items():
+            ends = (end for end in self._ends.get((items[0].service, channel), ()) if end.incident == number)
+            if outbox.is_open(state, items[0]) or any(outbox.is_unfinished(state, end) for end in ends):
+                yield channel, self._pages.opened(number, channel), items

@@ -1,0 +1,174 @@
+"""Posted alerts that could not be written to the log.
+
+A peer keeps them beside the ledger's, shares them with the peers that it reaches, and writes them when the
+quorum is back. Meanwhile they stand in for its probes: see quorum_loss.py.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from watchtower.core.ledger.prometheus import ALERTS_MAX, ALL_ALERTS_BYTES_MAX
+from watchtower.core.model import Instant, Level, State, Verdict
+from watchtower.core.quorum_loss.progress import PAUSED_S
+from watchtower.core.records.prometheus import AHEAD_S, LATE_S, Alert, merged
+from watchtower.core.verdicts.prometheus import judged, lifetime_s
+
+ENDED_KEPT_S: Final = 900.0
+"""An end is kept for this long, so that the older copy of a peer that was away does not fire again."""
+KEPT_MAX: Final = 2 * ALERTS_MAX
+"""With those that have ended."""
+_MOMENT_S: Final = 0.001
+
+
+class KeptAlerts:
+    """`kept` is by subject, and is replaced when it changes. It has the limits of the ledger.
+
+    `is_settled`: there is a quorum, and nothing is left to write.
+    """
+
+    def __init__(self) -> None:
+        self.kept: dict[str, Alert] = {}
+        self.is_settled = True
+        self._sizes_bytes: dict[str, int] = {}
+        self._offered: dict[str, Alert] = {}
+        self._needed: frozenset[str] = frozenset()
+        self._listening_boot = self._stepped_boot = -math.inf
+
+    def receive(self, sent: Mapping[str, Alert], state: State, now_wall: float) -> bool:
+        """Keep the news of one request. False if some found no room."""
+        known, news = overlaid(self.kept, state, now_wall), {}
+        for name, alert in sent.items():
+            if name not in known and alert.ends_wall <= alert.received_wall:
+                # Its beginning may have been posted to another peer.
+                news[name] = replace(alert, resolved_wall=alert.ends_wall)
+            elif update := merged(known.get(name), alert):
+                news[name] = update
+        return self._keep(news, state, now_wall)
+
+    def learn(self, alerts: Mapping[str, Alert], state: State, now_wall: float) -> None:
+        """Keep the news among those of another peer, or of the process before a restart."""
+        news = {name: one for name, one in alerts.items() if _is_newer(one, self.kept.get(name), now_wall)}
+        self._keep(news, state, now_wall)
+
+    def _keep(self, news: Mapping[str, Alert], state: State, now_wall: float) -> bool:
+        """Known alerts always find room, at the limit with their old text. Ended ones make room."""
+        if not news:
+            return True
+        kept, sizes, stored, is_whole = dict(self.kept), self._sizes_bytes, state.alerts or {}, True
+        free_bytes = ALL_ALERTS_BYTES_MAX - sum(sizes.values())
+        firing = {name for name, one in kept.items() if one.expires_wall > now_wall}
+        ended = (name for name in self.kept if name not in firing)
+        spare = (name for name in ended if not (name in news or name in stored or name in self._needed))
+        for name, alert in news.items():
+            old, size_bytes = kept.get(name) or stored.get(name), alert.size_bytes
+            fires = alert.expires_wall > now_wall
+            if fires and not old and len(firing) >= ALERTS_MAX:
+                is_whole = False
+                continue
+            free_bytes += sizes.pop(name, 0)
+            while (len(sizes) >= KEPT_MAX or size_bytes > free_bytes) and (gone := next(spare, "")):
+                free_bytes += sizes.pop(gone)
+                del kept[gone]
+            if size_bytes <= free_bytes and (old or len(sizes) < KEPT_MAX):
+                kept[name] = alert
+            elif old:
+                kept[name] = replace(alert, annotations=old.annotations, url=old.url)
+            else:
+                is_whole &= not fires
+                continue
+            (firing.add if fires else firing.discard)(name)
+            sizes[name] = kept[name].size_bytes
+            free_bytes -= sizes[name]
+        self.kept, self.is_settled = kept, False
+        return is_whole
+
+    def listen(self, boot: float) -> None:
+        """Call in every step: a peer that did not run has missed the resends."""
+        if boot - self._stepped_boot > PAUSED_S:
+            self._listening_boot = boot
+        self._stepped_boot = boot
+
+    def verdicts(self, state: State, now: Instant) -> dict[str, Verdict]:
+        """The verdicts on all alerts. Like the cluster, this peer waits for a resend after an absence."""
+        since_wall = max(now.wall - (now.boot - self._listening_boot), min(state.watch.since_wall, now.wall))
+        found = {}
+        for name, alert in overlaid(self.kept, state, now.wall).items():
+            is_open = name in self.kept or state.service(name).open
+            is_awaited = is_open and now.wall < since_wall + lifetime_s(alert)
+            found[name] = judged(alert, now.wall, is_awaited=is_awaited)
+        return found
+
+    def note_expired(self, verdicts: Mapping[str, Verdict], state: State, now_wall: float) -> None:
+        """Leave what has expired no lifetime, which a restart or the majority would grant it again."""
+        news = {}
+        for name, alert in overlaid(self.kept, state, now_wall).items():
+            is_open = name in self.kept or state.service(name).open
+            if is_open and verdicts[name].level is Level.UP and not alert.is_resolved and lifetime_s(alert):
+                at_wall = alert.expires_wall
+                news[name] = replace(alert, received_wall=at_wall, ends_wall=at_wall + _MOMENT_S, slack_s=0.0)
+        self._keep(news, state, now_wall)
+
+    def unwritten(self, state: State, now_wall: float) -> dict[str, Alert]:
+        """What the ledger lacks, and has not refused."""
+        stored = state.alerts or {}
+        news = {
+            name: one
+            for name, one in self.kept.items()
+            if self._offered.get(name) is not one and _is_newer(one, stored.get(name), now_wall)
+            if (name in stored or now_wall < one.ends_wall) and merged(stored.get(name), one)
+        }
+        for incident in state.incidents.values() if news else ():
+            name = incident.service  # it may have ended so long ago that only its incident is left
+            if name in news and name not in stored and news[name].received_wall < incident.closed_wall:
+                del news[name]
+        return news
+
+    def note_offered(self, alerts: Mapping[str, Alert]) -> None:
+        """Record that the ledger has answered the write of these."""
+        self._offered |= alerts
+
+    def tidy(self, needed: Iterable[str], state: State, now_wall: float, *, is_back: bool) -> None:
+        """Drop what is outdated. The `needed` ones still get a message, even if the ledger drops them."""
+        self._needed, stored = frozenset(needed), state.alerts or {}
+        self.learn({name: stored[name] for name in sorted(self._needed) if name in stored}, state, now_wall)
+        unwritten = self.unwritten(state, now_wall) if is_back else stored
+        kept = {
+            name: one
+            for name, one in self.kept.items()
+            if name in self._needed
+            or name in unwritten
+            or (
+                (not is_back or (one.is_resolved and name not in stored))
+                and now_wall < one.expires_wall + ENDED_KEPT_S
+            )
+        }
+        self.is_settled = not kept or (is_back and not unwritten)
+        if len(kept) < len(self.kept):
+            self.kept, self._sizes_bytes = kept, {name: self._sizes_bytes[name] for name in kept}
+            self._offered = {name: one for name, one in self._offered.items() if name in kept}
+
+
+def overlaid(kept: Mapping[str, Alert], state: State, now_wall: float) -> dict[str, Alert]:
+    """All alerts, each as the ledger has it or as it is kept, whichever is newer."""
+    stored = state.alerts or {}
+    return stored | {
+        name: one
+        for name, one in kept.items()
+        if name not in stored or _is_newer(one, stored[name], now_wall)
+    }
+
+
+def _is_newer(alert: Alert, known: Alert | None, now_wall: float) -> bool:
+    """Of two copies that fire the longer counts. One from a clock that was ahead counts least."""
+    if alert.received_wall > now_wall + (LATE_S if known is None else AHEAD_S):
+        return False
+    if known is None or known.received_wall > now_wall + AHEAD_S:
+        return True
+    if alert.is_resolved is known.is_resolved:
+        return (alert.ends_wall, alert.received_wall) > (known.ends_wall, known.received_wall)
+    return alert.received_wall > known.received_wall

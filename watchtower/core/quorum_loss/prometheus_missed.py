@@ -1,0 +1,70 @@
+"""Posted alerts that begin and end after a loss of the quorum, before any peer may send.
+
+Every peer notes them, as it may become the sender. That one hands them to its summary (unsent_outages.py).
+If the quorum returns first, the first by name of those that had none does so.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from watchtower.core.alerting import routing
+from watchtower.core.quorum_loss.context import Situation
+from watchtower.core.quorum_loss.incidents import Due
+from watchtower.core.quorum_loss.missed import Period, UnsentOutages
+from watchtower.core.quorum_loss.pending import would_be_missed
+from watchtower.core.quorum_loss.progress import PAUSED_S
+from watchtower.core.records.prometheus import is_posted
+from watchtower.core.status import Alert, Unsent
+
+
+class BriefAlerts:
+    """Call `follow` in every step."""
+
+    def __init__(self) -> None:
+        self._periods: dict[tuple[str, str], Period] = {}
+        self._is_first = False
+        self.saved: tuple[Unsent, ...] = ()
+        """Those that have ended. After a restart this peer summarizes them, as a possible repeat."""
+
+    @property
+    def subjects(self) -> list[str]:
+        """Those that may still need a summary."""
+        return [subject for subject, _ in self._periods]
+
+    def follow(self, now: Situation, alerts: Iterable[Alert], unsent: UnsentOutages) -> None:
+        """Note what is due and in none of these `alerts`, or hand what has ended to `unsent`."""
+        cluster = now.settings.cluster
+        if now.status.has_quorum and not now.is_back:
+            return  # the ledger may still lag
+        ended = {pair: period for pair, period in self._periods.items() if pair[0] not in now.own.down}
+        self._periods, self.saved = {}, ()
+        if not now.is_left_alone:
+            return
+        if now.is_sender(of_posted=True) or (now.is_back and self._is_first):
+            known = now.context.state.incidents.values() if now.is_back else ()
+            seen_wall = {one.service: one.closed_wall or now.context.now.wall for one in known}
+            for (subject, channel), period in ended.items():
+                if seen_wall.get(subject, 0.0) < period[0]:
+                    unsent.wait(subject, channel, period)
+        elif now.standing.awaits_sender(cluster):
+            self._is_first = now.standing.is_first(now.boot, cluster)
+            sent = {subject for alert in alerts if alert.taken_by for subject in alert.subjects}
+            noted = ended | dict(_unannounced(now))
+            self._periods = {pair: period for pair, period in noted.items() if pair[0] not in sent}
+            unsummarized = (pair for pair in ended if pair in self._periods)
+            self.saved = tuple(Unsent(*pair, *ended[pair], has_ended=False) for pair in unsummarized)
+
+
+def _unannounced(now: Situation) -> Iterator[tuple[tuple[str, str], Period]]:
+    context, standing = now.context, now.standing
+    # What a peer knows from before an absence, others may have sent and ended since.
+    since_wall = context.now.wall - standing.without_s - PAUSED_S if standing.is_behind else 0.0
+    for incident in filter(None, map(now.incidents.opened, filter(is_posted, now.unmuted()))):
+        alert = (context.state.alerts or {})[incident.service]
+        if incident.number in now.ledger.incidents or alert.received_wall < since_wall:
+            continue
+        for call in routing.of(context, incident).calls:
+            due = Due(incident, call.channel, 0)
+            if not (call.after_s or now.ledger.may_cover(due)) and would_be_missed(now, due):
+                yield (incident.service, call.channel), (incident.since_wall, context.now.wall)

@@ -1,0 +1,73 @@
+"""Where a recovery that one peer has sent may be a channel's last word about a service.
+
+It may have overtaken an alert of the ledger that this peer did not know of, which must then be sent again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from collections.abc import Set as AbstractSet
+from typing import Final
+
+from watchtower.core.ledger import outbox
+from watchtower.core.model import Instant, State
+from watchtower.core.quorum_loss import retraction
+from watchtower.core.settings import CLUSTER_SUBJECT
+from watchtower.core.status import Content, Outgoing, Recovery
+
+JUMP_S: Final = 1.0
+"""A greater change of the wall clock against the boot clock, between two steps, is no drift."""
+
+
+class LastWords:
+    """`recovered_wall` has the time of each such recovery, by service and channel."""
+
+    def __init__(self, saved: Iterable[Recovery]) -> None:
+        self.recovered_wall = {(one.service, one.channel): one.at_wall for one in saved}
+        self._recovering: dict[str, dict[tuple[str, str], float]] = {}
+        """Recoveries in flight, by their message's first channel."""
+        self._stepped: Instant | None = None
+
+    @property
+    def saved(self) -> tuple[Recovery, ...]:
+        """What a restart needs."""
+        known = (self.recovered_wall, *self._recovering.values())
+        return tuple(Recovery(*pair, at_wall) for some in known for pair, at_wall in some.items())
+
+    def follow_clock(self, now: Instant) -> None:
+        """Date the recoveries anew when the wall clock jumps, as when the majority corrects it."""
+        before, self._stepped = self._stepped or now, now
+        jump_s = (now.wall - before.wall) - (now.boot - before.boot)
+        if abs(jump_s) > JUMP_S:
+            self.recovered_wall = {pair: at + jump_s for pair, at in self.recovered_wall.items()}
+
+    def tries(self, message: Outgoing, channels: list[str]) -> None:
+        """Record that these channels may get the message."""
+        if message.content is Content.RESOLVED and self._stepped:
+            ends = dict.fromkeys(_pairs(message, channels), self._stepped.wall)
+            self._recovering.setdefault(message.channels[0], {}).update(ends)
+
+    def sent(self, message: Outgoing, taken_by: list[str], perhaps: list[str], now: Instant) -> None:
+        """Record which channels have got the message, and which may have."""
+        self._recovering.pop(message.channels[0], None)
+        if message.content is Content.RESOLVED:
+            self.recovered_wall |= dict.fromkeys(_pairs(message, taken_by + perhaps), now.wall)
+        elif message.content is Content.DOWN:
+            for pair in _pairs(message, taken_by):
+                self.recovered_wall.pop(pair, None)
+
+    def crossed(
+        self, state: State, known: AbstractSet[str], *, is_final: bool
+    ) -> dict[tuple[str, float], list[str]]:
+        """As `retraction.crossed`. After the final comparison the recoveries are forgotten."""
+        found = retraction.crossed(state, self.recovered_wall, known)
+        # The ledger's next alert follows the recovery, even if a clock that was ahead says otherwise.
+        for pair in retraction.done(state, known):
+            self.recovered_wall.pop(pair, None)
+        if is_final or state.gate < outbox.RETRACTS_SINCE:
+            self.recovered_wall.clear()
+        return found
+
+
+def _pairs(message: Outgoing, channels: list[str]) -> list[tuple[str, str]]:
+    return [(one, name) for one in message.subjects if one != CLUSTER_SUBJECT for name in channels]

@@ -1,0 +1,643 @@
+"""Alerting without a quorum: which peer sends, and what it has sent.
+
+Nothing can be written to the log then, so one peer reports its own probe results, marked as unconfirmed. Who
+must be notified of what follows from the usual rules (local_incidents.py). `step` compares that with the
+alerts sent so far and returns the missing messages: loss of quorum, outages, recoveries, missed outages.
+One peer sends (standing.py); all that reach it over HTTP know its alerts, so that another can continue.
+
+When the quorum returns, the ledger takes over what is still down (`notified` prevents duplicates), learns
+which of its own alerts were ended from here (retraction.py), and the other recoveries are sent from here.
+
+Posted alerts (kept_alerts.py) go the same way as services, in messages of their own.
+
+Peers that cannot reach each other each report the same outage. An isolated peer reports what it cannot reach,
+though others may see it up.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from watchtower.core.alerting.context import Context
+from watchtower.core.alerting.missed import summary_channel
+from watchtower.core.commands import Retract
+from watchtower.core.ledger import outbox
+from watchtower.core.model import COMMAND_VERSION, Instant, NoticeKind, Severity, State
+from watchtower.core.quorum_loss import pending, retraction, unconfirmed
+from watchtower.core.quorum_loss.context import Situation, with_posted
+from watchtower.core.quorum_loss.groups import LocalGroups
+from watchtower.core.quorum_loss.incidents import Announced, LocalIncidents
+from watchtower.core.quorum_loss.missed import UnsentOutages
+from watchtower.core.quorum_loss.pending import Wanted
+from watchtower.core.quorum_loss.prometheus_buffer import KeptAlerts, overlaid
+from watchtower.core.quorum_loss.prometheus_missed import BriefAlerts
+from watchtower.core.quorum_loss.recoveries import LastWords
+from watchtower.core.quorum_loss.turns import Standing
+from watchtower.core.records.prometheus import Alert as PostedAlert
+from watchtower.core.records.prometheus import is_posted
+from watchtower.core.settings import CLUSTER_SUBJECT
+from watchtower.core.status import (
+    Alert,
+    ClusterStatus,
+    Content,
+    Notified,
+    Outgoing,
+    OwnVotes,
+    PeerAnswer,
+    Recovery,
+    Unsent,
+)
+
+PROBED_S: Final = 10.0
+"""Time to probe again after an isolated peer's notice was delivered: its network may just have returned."""
+REJUDGED_S: Final = 2.0
+"""After a long loss, the ledger has this long to close what has ended, before older alerts are sent."""
+NEWS_EVERY_S: Final = 60.0
+NEWS_BURST: Final = 3
+"""After this many messages on a channel, new outages are grouped into one a minute.
+
+Messages with a critical outage are counted apart, so that a storm of warnings does not hold them back.
+"""
+RETRY_S: Final = (5.0, 10.0, 20.0, 40.0, 60.0)
+ENDED_KEPT: Final = 200
+"""Resolved alerts are kept so that a peer that returns late does not send them again."""
+
+
+class QuorumLoss:
+    """The alerts sent without a quorum, and what peer `me` knows of the other peers.
+
+    `new_id` returns a random identifier. `alerts`, `recoveries` and `unsent` were saved `away_s` ago.
+    """
+
+    def __init__(
+        self,
+        me: str,
+        new_id: Callable[[], str],
+        alerts: Iterable[Alert] = (),
+        away_s: float = math.inf,
+        recoveries: Iterable[Recovery] = (),
+        *,
+        unsent: Iterable[Unsent] = (),
+    ) -> None:
+        self._me = me
+        self._new_id = new_id
+        self._alerts = {alert.id: alert for alert in alerts}
+        self._pagers: frozenset[str] = frozenset()
+        self._groups = LocalGroups()
+        self.posted = KeptAlerts()
+        self._incidents = LocalIncidents()
+        self._ledger = Announced(State(), frozenset())
+        self._state = State()
+        self._standing = Standing(me, away_s)
+        self._has_outdated_alerts = False
+        self._noticed_boot = -math.inf
+        # by a message's first channel: alerts in flight, both rate limits, failed attempts
+        self._sending: dict[str, tuple[str, ...]] = {}
+        self._limit_boot: dict[tuple[str, bool], float] = {}
+        self._retries: dict[str, tuple[int, float]] = {}
+        self._forwarded: set[tuple[str, str]] = set()
+        """Recoveries, by alert and subject, that another channel has got while their own one failed."""
+        self._last_words = LastWords(recoveries)
+        self._unsent = UnsentOutages(unsent)
+        self._brief = BriefAlerts()
+
+    @property
+    def alerts(self) -> tuple[Alert, ...]:
+        """The alerts that may have been delivered; they are saved and shared with the other peers."""
+        return tuple(alert for alert in self._alerts.values() if alert.taken_by or alert.maybe_delivered)
+
+    @property
+    def recoveries(self) -> tuple[Recovery, ...]:
+        """Last words from here that may be recoveries, until the ledger is compared with them. Saved too."""
+        return self._last_words.saved
+
+    @property
+    def unsent(self) -> tuple[Unsent, ...]:
+        """The outages that wait for their alert or for a summary. Saved too."""
+        return self._unsent.saved + self._brief.saved
+
+    @property
+    def is_current(self) -> bool:
+        """True while there are open alerts without a quorum, and no absence has put them in doubt."""
+        return not (self._has_quorum or self._standing.is_behind) and any(
+            alert.subjects for alert in self.alerts
+        )
+
+    @property
+    def is_idle(self) -> bool:
+        """True while there is a quorum and nothing is left to do from its loss."""
+        is_left = any(alert.subjects or alert.replaces for alert in self.alerts) or self._brief.subjects
+        return self._has_quorum and not (
+            self._standing.is_asking or is_left or self._unsent or not self.posted.is_settled
+        )
+
+    @property
+    def notified(self) -> Notified | None:
+        """The alerts that the ledger need not send again.
+
+        None until the other peers have been asked, and the ledger knows which of its alerts have ended.
+        """
+        is_early = self._has_outdated_alerts or not self._standing.is_informed
+        if is_early or retraction.pending(self._state, self._alerts.values()):
+            return None
+        return {
+            (service, alert.taken_by): alert.at_wall
+            for alert in sorted(self._alerts.values(), key=lambda one: one.at_wall)
+            if alert.taken_by and alert.taken_by not in self._pagers and not alert.copy_of
+            for service in unconfirmed.unended(alert)
+            if service != CLUSTER_SUBJECT and not self._ledger.contradicts(service, alert)
+        }
+
+    def retraction(self, now: Instant) -> Retract | None:
+        """The command that tells the ledger which of its alerts were ended from here, while it must."""
+        # The ends of posted alerts go first, or the ledger would send those alerts again.
+        if not self._has_quorum or self.posted.unwritten(self._state, now.wall):
+            return None
+        return retraction.command(self._state, self._alerts.values(), now)
+
+    def unwritten(self, state: State, now: Instant) -> dict[str, PostedAlert]:
+        """The kept alerts to write now. Another peer may have their ends, so the others are asked first."""
+        is_ready = self._has_quorum and not self._standing.must_ask
+        return self.posted.unwritten(state, now.wall) if is_ready else {}
+
+    @property
+    def _has_quorum(self) -> bool:
+        return self._standing.has_quorum
+
+    @property
+    def is_notice_undelivered(self) -> bool:
+        """As in Standing."""
+        return self._standing.is_notice_undelivered
+
+    @property
+    def _in_flight(self) -> frozenset[str]:
+        return frozenset(id_ for ids in self._sending.values() for id_ in ids)
+
+    # The other peers
+
+    def answer(self) -> PeerAnswer:
+        """This peer's answer to the others."""
+        return replace(self._standing.answer(), alerts=self.alerts, kept=self.posted.kept)
+
+    def asks(self, now: Instant) -> bool:
+        """True if the other peers are to be asked now; `on_answers` must follow before the next call."""
+        return not self.is_idle and self._standing.asks(now)
+
+    def on_answers(self, answers: Mapping[str, PeerAnswer], now: Instant) -> None:
+        """Complete the round that `asks` began, with the peers that answered."""
+        self._standing.complete_round(answers, now.boot)
+        for answer in answers.values():
+            self._learn(answer, now)
+        for id_ in self._standing.others.dropped(self._alerts.values(), answers) - self._in_flight:
+            del self._alerts[id_]
+
+    def on_slow_answer(self, peer: str, answer: PeerAnswer | None, took_s: float, now: Instant) -> None:
+        """Record the end of a longer wait for a peer that has not answered in its round."""
+        if self._standing.others.note_slow(peer, answer, took_s, now.boot) and answer:
+            self._learn(answer, now)
+
+    def _learn(self, answer: PeerAnswer, now: Instant) -> None:
+        self.posted.learn(answer.kept or {}, self._state, now.wall)
+        for alert in answer.alerts:
+            known = self._alerts.get(alert.id)
+            if known is None:
+                self._alerts[alert.id] = alert
+            elif alert.id not in self._in_flight:
+                self._merge(known, alert)
+
+    def _merge(self, known: Alert, other: Alert) -> None:
+        """Two peers may have delivered one alert to different channels. Each of these needs a recovery."""
+        if known.taken_by and other.taken_by not in ("", known.taken_by):
+            self._alerts[known.id], second = sorted((known, other), key=lambda one: one.taken_by)
+            other = unconfirmed.copy_for(second, second.taken_by)
+            known = self._alerts.get(other.id, other)
+        elif other.taken_by and not known.taken_by and unconfirmed.has_unknown_attempt(known, other):
+            self._note_copies(replace(known, taken_by=other.taken_by), known.maybe_delivered)
+        self._alerts[known.id] = unconfirmed.merged(known, other)
+
+    # One step
+
+    def step(self, context: Context, status: ClusterStatus, own: OwnVotes) -> tuple[Outgoing, ...]:
+        """The messages that are missing now. For each of them `sent` must follow."""
+        self._pagers = frozenset(name for name, one in context.settings.channels.items() if one.is_pager)
+        self._last_words.follow_clock(context.now)
+        self._standing.observe(context, status, own, self._alerts)
+        if self._standing.is_back(context.now.boot):
+            self._incidents = LocalIncidents()
+        self._state = context.state
+        self._note_crossed(context.now.boot)
+        self._note_outdated(context)
+        self._tidy_posted(context.state, context.now)
+        if self.is_idle:
+            return ()
+        for alert in [one for one in self._alerts.values() if one.replaces and self._has_quorum]:
+            self._alerts[alert.id] = retraction.remaining(context.state, alert)
+            channel = context.settings.channels.get(alert.taken_by)
+            is_listed = (
+                channel and channel.is_alertmanager and retraction.is_listed_again(context.state, alert)
+            )
+            if again := retraction.ended_again(
+                context.state, replace(alert, may_cross=True) if is_listed else alert
+            ):
+                self._alerts.setdefault(again.id, again)
+        self._ledger = Announced(context.state, retraction.replaced(self._alerts.values()))
+        context, own = self._with_posted(context, own)
+        first = unconfirmed.primary_channel(context)
+        if not (first and status.had_quorum):
+            return ()  # no channel, or a new cluster that never had a quorum
+        if not self._has_quorum:
+            self._incidents.advance(context, own)
+        now = Situation(
+            context=context,
+            status=status,
+            own=own,
+            ledger=self._ledger,
+            incidents=self._incidents,
+            standing=self._standing,
+            first=first,
+            elsewhere=() if self._has_quorum else self._standing.elsewhere(context),
+        )
+        self._tidy(now)
+        self._brief.follow(now, self._alerts.values(), self._unsent)
+        self._note_missed(now)
+        self._alerts |= {one.id: one for one in now.ended_in_ledger(self._me, self._new_id)}
+        # After _note_missed, for which an alert that has just been accepted must still count.
+        delivered = (one for one in self._alerts.values() if one.taken_by)
+        self._alerts |= {one.id: self._in_doubt(now, one) for one in delivered}
+        self._groups.begin(now, self._alerts.values())
+        # A pager takes one request for each page that is closed: new alerts do not wait for those.
+        wanted = tuple(pending.wanted(now, self._alerts.values(), self._unsent, self._groups))
+        return (
+            *self._news(now, (one for one in wanted if one.channel in self._pagers)),
+            *(pending.with_news(now, end, wanted) for end in self._ends(now)),
+            *self._news(now, (one for one in wanted if one.channel not in self._pagers)),
+            *self._summaries(now),
+            *self._feeds(now),
+        )
+
+    def _tidy_posted(self, state: State, now: Instant) -> None:
+        self.posted.listen(now.boot)
+        needed = [one for alert in self._alerts.values() for one in alert.subjects]
+        needed += [one.service for one in self.unsent] + self._brief.subjects
+        self.posted.tidy(needed, state, now.wall, is_back=self._standing.is_back(now.boot))
+
+    def _with_posted(self, context: Context, own: OwnVotes) -> tuple[Context, OwnVotes]:
+        state, now = context.state, context.now
+        verdicts = self.posted.verdicts(state, now)
+        # A peer that has lost its ledger still groups and inhibits: none of that is written.
+        gate = state.gate if state.entries else COMMAND_VERSION
+        known = replace(state, alerts=overlaid(self.posted.kept, state, now.wall), gate=gate)
+        if not self._has_quorum:
+            self.posted.note_expired(verdicts, state, now.wall)
+        return Context(known, context.settings, context.view, now), with_posted(own, verdicts)
+
+    def tries(self, message: Outgoing, channel: str) -> None:
+        """Record that `channel` may get the message, in case this process ends before `sent`."""
+        self._last_words.tries(message, self._read(channel))
+        for original in message.recorded:
+            alert = self._alerts.get(original.id, original)
+            perhaps = dict.fromkeys((*alert.maybe_delivered, channel))
+            self._alerts[alert.id] = replace(alert, maybe_delivered=tuple(perhaps))
+
+    def sent(
+        self, message: Outgoing, taken_by: str, now: Instant, maybe_delivered: tuple[str, ...] = ()
+    ) -> None:
+        """Record which channel accepted the message ("" if none), and which may have got it too."""
+        first = message.channels[0]
+        self._sending.pop(first, None)
+        self._last_words.sent(message, self._read(taken_by), self._read(*maybe_delivered), now)
+        if message.content is Content.RESOLVED and taken_by not in ("", first):
+            # The channel that has the alert still needs its end.
+            self._forwarded |= {(alert.id, one) for alert in message.alerts for one in message.subjects}
+            taken_by = ""
+        if taken_by:
+            self._note_accepted(message, now)
+        else:
+            failures, _ = self._retries.get(first, (0, 0.0))
+            self._retries[first] = failures + 1, now.boot + RETRY_S[min(failures, len(RETRY_S) - 1)]
+            if message.content is Content.NO_MAJORITY:
+                self._standing.note_refusal(now.boot)
+        for original in message.recorded:
+            alert = self._alerts.get(original.id, original)
+            perhaps = tuple(dict.fromkeys((*original.maybe_delivered, *maybe_delivered)))
+            if not taken_by:
+                alert = replace(alert, maybe_delivered=perhaps)
+            elif message.content is Content.RESOLVED:
+                alert = replace(unconfirmed.without(alert, message.subjects), maybe_delivered=())
+                alert = alert if alert.subjects else replace(alert, at_wall=now.wall)
+            else:
+                # It may have arrived after the ledger's recovery, so it is dated now.
+                alert = replace(alert, taken_by=taken_by, maybe_delivered=(), at_wall=now.wall)
+                self._note_copies(alert, perhaps)
+            self._alerts[alert.id] = alert
+
+    def _read(self, *channels: str) -> list[str]:
+        """Those that have a last word. On a pager, a message concerns only its own page."""
+        return [name for name in channels if name and name not in self._pagers]
+
+    def _note_accepted(self, message: Outgoing, now: Instant) -> None:
+        first = message.channels[0]
+        self._standing.is_refused &= message.content is Content.FEED
+        self._retries.pop(first, None)
+        if message.content is Content.NO_MAJORITY:
+            self._noticed_boot = now.boot
+        elif message.content is Content.FEED:
+            self._groups.note_fed(first, (one.service for one in message.incidents + message.rest), now.boot)
+        elif message.content is Content.MISSED:
+            self._unsent.summarized(first, message.periods, -math.inf if message.is_apart else now.boot)
+        elif message.is_apart:
+            self._groups.note_sent(first, now.boot)
+            self._note_told(message, now)
+        elif message.content is Content.DOWN:
+            limit = first, any(one.severity is Severity.CRITICAL for one in message.incidents)
+            self._limit_boot[limit] = max(self._limit_boot.get(limit, 0.0), now.boot) + NEWS_EVERY_S
+
+    def _note_told(self, end: Outgoing, now: Instant) -> None:
+        if end.news:
+            id_, channel = self._new_id(), end.channels[0]
+            alert = Alert(id=id_, by=self._me, channel=channel, subjects=end.news, at_wall=now.wall)
+            self._alerts[id_] = replace(alert, taken_by=channel, may_cross=False, has_posted=True)
+
+    def _note_copies(self, alert: Alert, channels: tuple[str, ...]) -> None:
+        """Record a copy for each channel that may have got the alert, so that it gets the recovery."""
+        for channel in channels:
+            copy = unconfirmed.copy_for(alert, channel)
+            if channel != alert.taken_by:
+                self._alerts.setdefault(copy.id, copy)
+
+    def _note_crossed(self, boot: float) -> None:
+        """Retract the ledger's alerts of open incidents that a recovery from here has followed.
+
+        This peer did not know of them then. It looks until the quorum is stable, as its ledger may lag.
+        """
+        if not (self._has_quorum and self._last_words.recovered_wall):
+            return
+        known = retraction.replaced(self._alerts.values())
+        crossed = self._last_words.crossed(self._state, known, is_final=self._standing.is_back(boot))
+        for (channel, at_wall), ids in crossed.items():
+            id_ = self._new_id()
+            self._alerts[id_] = Alert(
+                id=id_,
+                by=self._me,
+                channel=channel,
+                taken_by=channel,
+                subjects=(),
+                at_wall=at_wall,
+                replaces=tuple(ids),
+                may_cross=True,
+            )
+
+    def _note_outdated(self, context: Context) -> None:
+        """An alert that was queued just before a long loss may be about an outage that has ended since."""
+        long_s, now = context.settings.cluster.without_quorum.after_s / 2, context.now
+        is_just_back = (
+            0 <= now.boot - self._standing.back_boot < REJUDGED_S and self._standing.without_s >= long_s
+        )
+        self._has_outdated_alerts = is_just_back and any(
+            item.kind is NoticeKind.FIRING
+            and not item.is_held
+            and now.wall - item.created_wall >= long_s
+            and outbox.is_unfinished(context.state, item)
+            for item in context.state.notifications.values()
+        )
+
+    def _tidy(self, now: Situation) -> None:
+        """Drop undelivered alerts that are resolved, and subjects that need no recovery from here."""
+        in_flight, present = self._in_flight, self._standing.others.present(now.boot)
+        for alert in tuple(self._alerts.values()):
+            is_left_to_sender = alert.by in present or any(map(now.lasts, alert.subjects))
+            if not (alert.id in in_flight or alert.taken_by or is_left_to_sender):
+                self._note_copies(alert, alert.maybe_delivered)
+                del self._alerts[alert.id]
+        for alert in tuple(self._alerts.values()):  # also the new copies, whose channels may decline ends
+            if alert.taken_by and alert.id not in in_flight:
+                self._alerts[alert.id] = unconfirmed.without(alert, self._settled(now, alert))
+        ended = [alert.id for alert in self._alerts.values() if not (alert.subjects or alert.replaces)]
+        for old in ended[: max(0, len(ended) - ENDED_KEPT)]:
+            del self._alerts[old]
+        unended = {alert.id for alert in self._alerts.values() if alert.subjects}
+        self._forwarded = {pair for pair in self._forwarded if pair[0] in unended}
+
+    def _in_doubt(self, now: Situation, alert: Alert) -> Alert:
+        """Another peer may report the recovery of what is up, and this one learn of it too late, or never.
+
+        Just after the quorum is back, the verdict on an outage that lasts may be from before the loss.
+        """
+        if self._has_quorum:
+            up = [one for one in alert.subjects if now.is_agreed_up(one) and not now.lasts(one)]
+            ended = self._last_words.recovered_wall  # from here, perhaps unknown to the alert's sender
+            up += [one for one in alert.subjects if ended.get((one, alert.taken_by), 0.0) > alert.at_wall]
+        else:
+            mine = alert.subjects if self._standing.is_my_turn(now.boot, alert) else ()
+            up = [one for one in mine if now.is_resolved(one)]
+        return unconfirmed.with_ending(alert, up)
+
+    def _settled(self, now: Situation, alert: Alert) -> list[str]:
+        """Its services that the ledger has taken over, or that are resolved while recoveries are off."""
+        services = [one for one in alert.subjects if one != CLUSTER_SUBJECT]
+        left_to_ledger = {one for one in services if self._is_taken_over(now, one, alert)}
+        if alert.taken_by in self._pagers:
+            # A page is closed from here, unless the ledger has gone on under its key.
+            is_kept = any(now.ledger.has_page(one, alert) for one in left_to_ledger)
+            left_to_ledger = set(services if is_kept else ())
+        # Only by the peer that would send the end: the others may see up what their sender sees down.
+        mine = services if self._standing.is_my_turn(now.boot, alert) else ()
+        quiet = {one for one in mine if now.is_resolved(one) and not now.wants_end(one, alert.channel)}
+        return [one for one in services if one in left_to_ledger or one in quiet]
+
+    def _is_taken_over(self, now: Situation, subject: str, alert: Alert) -> bool:
+        """Not before the other peers have been asked: one of them may have ended the ledger's alert."""
+        return self._has_quorum and not self._standing.must_ask and now.ledger.has_taken_over(subject, alert)
+
+    def _is_free(self, now: Situation, channel: str) -> bool:
+        return channel not in self._sending and now.boot >= self._retries.get(channel, (0, 0.0))[1]
+
+    def _begun(self, now: Situation, message: Outgoing) -> Outgoing:
+        """Mark the message as in flight: until `sent`, it may have been delivered."""
+        self._sending[message.channels[0]] = tuple(alert.id for alert in message.alerts)
+        ends = message.subjects if message.content is Content.RESOLVED else ()
+        for alert in message.recorded:
+            attempt = {} if ends else {self._me: alert.attempts.get(self._me, 0) + 1}
+            begun = replace(alert, attempts=alert.attempts | attempt)
+            self._alerts[alert.id] = unconfirmed.with_ending(begun, ends)
+        self.tries(message, message.channels[0])
+        return pending.without_unsent(now, now.described(message), self._alerts.values())
+
+    # Recoveries
+
+    def _ends(self, now: Situation) -> Iterator[Outgoing]:
+        by_channel: dict[str, list[Alert]] = {}
+        may_cross = self._has_quorum and any(alert.may_cross for alert in self._alerts.values())
+        sending = retraction.being_sent(self._state) if may_cross else set()
+        for alert in self._alerts.values():
+            # The ledger retracts a crossed alert when it has arrived, and then sends no recovery of its own.
+            is_early = alert.may_cross and any((one, alert.taken_by) in sending for one in alert.subjects)
+            if (
+                alert.taken_by
+                and alert.subjects
+                and not is_early
+                and self._standing.is_my_turn(now.boot, alert)
+            ):
+                by_channel.setdefault(unconfirmed.fallback_chain(now.context, alert.taken_by)[0], []).append(
+                    alert
+                )
+        for channel, alerts in by_channel.items():
+            if not self._is_free(now, channel):
+                continue
+            if channel not in self._pagers:
+                message = self._end(now, channel, alerts)
+            else:
+                message = next(filter(None, (self._closing(now, alert) for alert in alerts)), None)
+            if message is not None:
+                yield self._begun(now, message)
+
+    def _end(self, now: Situation, channel: str, alerts: list[Alert]) -> Outgoing | None:
+        """One message with the recoveries that are due on one channel.
+
+        If that has failed before, other channels get those that none has got yet. A pager would show nothing.
+        """
+        pairs = [
+            (alert, one)
+            for alert in alerts
+            for one in alert.subjects
+            if now.is_resolved(one) and not self._would_cross_again(alert, one)
+        ]
+        unsent = [(alert, one) for alert, one in pairs if (alert.id, one) not in self._forwarded]
+        falls_back = bool(unsent) and channel in self._retries
+        pairs = unsent if falls_back else pairs
+        due = self._groups.messages(now, channel, dict.fromkeys(one for _, one in pairs), may_wait=True)
+        if not due:
+            return None
+        group = next(iter(due))
+        chosen = {one for one in due[group] if is_posted(one) is is_posted(due[group][0])}
+        pairs = [(alert, one) for alert, one in pairs if one in chosen]
+        about = tuple({alert.id: alert for alert, _ in pairs}.values())
+        message = unconfirmed.message_about(
+            now.context, Content.RESOLVED, about, tuple(dict.fromkeys(one for _, one in pairs))
+        )
+        others = (name for name in message.channels[1:] if falls_back and name not in self._pagers)
+        return replace(
+            message, is_confirmed=self._has_quorum, channels=(channel, *others), is_apart=bool(group)
+        )
+
+    def _would_cross_again(self, alert: Alert, subject: str) -> bool:
+        """True if it has a new incident: the alerts and ends of a flapping service would keep crossing."""
+        return self._has_quorum and alert.may_cross and bool(self._state.service(subject).open)
+
+    def _closing(self, now: Situation, alert: Alert) -> Outgoing | None:
+        """Close a page once all its subjects are resolved or taken over."""
+        goes_on = tuple(one for one in alert.subjects if self._is_taken_over(now, one, alert))
+        if not all(now.is_resolved(one) for one in unconfirmed.without(alert, goes_on).subjects):
+            return None
+        message = unconfirmed.message_about(now.context, Content.RESOLVED, (alert,), alert.subjects)
+        return replace(message, is_confirmed=self._has_quorum, goes_on=goes_on, channels=message.channels[:1])
+
+    # New alerts
+
+    def _news(self, now: Situation, wanted: Iterable[Wanted]) -> Iterator[Outgoing]:
+        for one in wanted:
+            limit = one.channel, now.has_critical(one.subjects)
+            ahead_s = self._limit_boot.get(limit, -math.inf) - now.boot
+            is_cut_off = now.own.is_cut_off and not one.has_posted
+            is_unproven = is_cut_off and now.boot - self._noticed_boot < PROBED_S
+            is_early = is_unproven or (ahead_s > (NEWS_BURST - 1) * NEWS_EVERY_S and not one.is_apart)
+            if (one.content is Content.DOWN and is_early) or not self._is_free(now, one.channel):
+                continue
+            alert = self._draft(now, one)
+            message = replace(
+                unconfirmed.message_about(now.context, one.content, (alert,), alert.subjects),
+                seen=now.seen(alert.subjects),
+                is_cut_off=is_cut_off,
+                elsewhere=now.elsewhere,
+                is_again=one.is_again,
+                is_apart=one.is_apart,
+            )
+            yield self._begun(
+                now,
+                replace(message, channels=unconfirmed.own_chain(now.context, one.channel))
+                if one.is_forwarded
+                else message,
+            )
+
+    def _draft(self, now: Situation, wanted: Wanted) -> Alert:
+        """The undelivered alert, or a new one. One that may have been delivered is repeated unchanged."""
+        is_loss = wanted.content is Content.NO_MAJORITY
+        for alert in tuple(self._alerts.values()):
+            is_same = alert.channel == wanted.channel and (CLUSTER_SUBJECT in alert.subjects) is is_loss
+            if is_same and alert.has_posted is wanted.has_posted and not alert.taken_by:
+                if alert.maybe_delivered or (alert.subjects, alert.step) == (wanted.subjects, wanted.step):
+                    return alert
+                del self._alerts[alert.id]  # another peer may know the old text by this id, and send it
+        return Alert(
+            id=self._new_id(),
+            by=self._me,
+            channel=wanted.channel,
+            subjects=wanted.subjects,
+            at_wall=now.context.now.wall,
+            step=wanted.step,
+            may_cross=False,
+            has_posted=wanted.has_posted,
+        )
+
+    def _feeds(self, now: Situation) -> Iterator[Outgoing]:
+        for channel, subject in self._groups.unfed(now):
+            if self._is_free(now, channel):
+                message = self._unrecorded(now, Content.FEED, channel, (subject,))
+                yield self._begun(now, replace(message, channels=(channel,)))
+
+    def _unrecorded(
+        self, now: Situation, content: Content, channel: str, subjects: Iterable[str]
+    ) -> Outgoing:
+        alert = Alert(
+            id=self._new_id(), by=self._me, channel=channel, subjects=(), at_wall=now.context.now.wall
+        )
+        message = unconfirmed.message_about(now.context, content, (alert,), tuple(subjects))
+        return replace(message, seen=now.seen(message.subjects))
+
+    # Outages that ended before their message
+
+    def _summaries(self, now: Situation) -> Iterator[Outgoing]:
+        """One message a minute for each channel, or in Alertmanager's JSON for each group."""
+        unsent = self._unsent
+        for channel in unsent.channels:
+            if channel not in now.settings.alert_channels or channel in self._pagers:
+                unsent.redirect(channel, summary_channel(now.settings, channel, is_mentioned=False))
+        for channel, periods, is_doubted in unsent.summaries(now.boot, NEWS_EVERY_S):
+            if self._is_free(now, channel):
+                apart = self._groups.messages(now, channel, periods, may_wait=False).values()
+                subjects = next(iter(apart)) if now.is_alertmanager(channel) else list(periods)
+                message = self._unrecorded(now, Content.MISSED, channel, subjects)
+                yield self._begun(
+                    now,
+                    replace(
+                        message,
+                        channels=tuple(name for name in message.channels if name not in self._pagers),
+                        periods={one: periods[one] for one in subjects},
+                        is_again=channel in self._retries or is_doubted,
+                        is_apart=len(subjects) < len(periods),
+                    ),
+                )
+
+    def _note_missed(self, now: Situation) -> None:
+        """An outage waits no longer once it is in an alert, is an incident in the ledger, or has ended."""
+        alerts = [alert for alert in self._alerts.values() if alert.taken_by]
+        alerted = {(one, alert.taken_by) for alert in alerts for one in unconfirmed.unended(alert)}
+        routed = {(one, alert.channel) for alert in alerts for one in unconfirmed.unended(alert)}
+        anywhere = {service for service, _ in alerted}
+        sending = {
+            one for id_ in self._in_flight if id_ in self._alerts for one in self._alerts[id_].subjects
+        }
+        for service, channel, since_wall in self._unsent.waiting:
+            target = summary_channel(now.settings, channel, is_mentioned=service in anywhere)
+            is_in_ledger = now.is_back and now.context.state.service(service).open
+            if not target or (service, target) in alerted or (service, channel) in routed or is_in_ledger:
+                self._unsent.forget(service, channel)
+            elif service not in sending and now.is_resolved(service):
+                is_reported = max(now.context.state.service(service).turns, default=0.0) >= since_wall
+                self._unsent.end(service, channel, target, is_doubted=is_reported)
+            elif service in now.own.down:
+                self._unsent.prolong(service, channel, now.context.now.wall)

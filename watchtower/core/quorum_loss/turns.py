@@ -1,0 +1,224 @@
+"""Where one peer stands: since when it has a quorum or none, who has one, and whose turn it is to send.
+
+Among the peers that reach each other over HTTP, the first by name that can send does so.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from watchtower.core.alerting.context import Context
+from watchtower.core.model import Instant
+from watchtower.core.quorum_loss.peer_answers import PeerAnswers
+from watchtower.core.quorum_loss.progress import BACK_S, PAUSED_S
+from watchtower.core.settings import ClusterSettings
+from watchtower.core.status import SLOW_SYNC_S, Alert, ClusterStatus, Obstacles, OwnVotes, PeerAnswer
+from watchtower.core.view import STILL_S
+
+ASK_EVERY_S: Final = 5.0
+ASK_FOR_S: Final = 60.0
+"""After the first round, a peer that has not answered is asked for so long. Nothing waits for it."""
+HANDOVER_S: Final = 15.0
+"""A peer advertises for this long that it can send before it does, so that the others have stopped."""
+LOST_S: Final = 3.0
+"""For this long after a loss of quorum, other peers may still claim to have one."""
+AWAY_S: Final = 8.0
+"""A peer that did not run for longer cannot know what the others have reported meanwhile."""
+
+
+class Standing:
+    """Call `observe` in every step. Peer `me` last knew its alerts to be current `away_s` ago."""
+
+    def __init__(self, me: str, away_s: float) -> None:
+        self._me = me
+        # after an absence: what this peer knows of the ledger, and these alerts, may be outdated
+        self._away_s = away_s
+        self.is_behind = False
+        self.doubted: frozenset[str] = frozenset()
+        self.others = PeerAnswers()
+        self.must_ask = True
+        self.alerter = ""
+        """Without a quorum here: another peer that the log shows alerting."""
+        self._unheard: frozenset[str] = frozenset()
+        # this peer: since when it has a quorum, has none, and can notify; the total time without one
+        self._stepped_boot = self._lost_boot = -math.inf
+        self.back_boot = self._able_boot = math.inf
+        self.without_s = 0.0
+        self._following_boot, self._applied_boot = math.inf, -math.inf
+        """Since when entries of the log keep arriving, and when the latest did."""
+        self.is_refused = self._is_reserve = False
+        self._refused_boot = -math.inf
+        self._entries = 0
+
+    @property
+    def has_quorum(self) -> bool:
+        """As of the latest step."""
+        return self.back_boot < math.inf
+
+    @property
+    def is_notice_undelivered(self) -> bool:
+        """True while no channel accepts the notice of the loss, and no other peer is known to notify."""
+        if not self.is_refused or self._refused_boot < self._lost_boot:
+            return False
+        answers = (reply.answer for reply in self.others.present(self._stepped_boot).values())
+        return not any(answer.can_notify or answer.has_quorum for answer in answers)
+
+    @property
+    def is_asking(self) -> bool:
+        """True while another peer may know of alerts that this one does not."""
+        return self.must_ask or bool(self._unheard)
+
+    @property
+    def is_informed(self) -> bool:
+        """True once the other peers have been asked.
+
+        While the log goes on without a quorum here, the latest answers do: this peer may be chosen to send.
+        """
+        is_following = not self.has_quorum and self.others.answered_boot >= self._following_boot
+        return is_following or not self.must_ask
+
+    @property
+    def has_asked_since_loss(self) -> bool:
+        """True without a quorum, once the other peers have been asked whether they have one."""
+        answered_boot = self.others.answered_boot
+        return not self.has_quorum and answered_boot > -math.inf and answered_boot >= self._lost_boot + LOST_S
+
+    def note_refusal(self, boot: float) -> None:
+        """Record that no channel has accepted the notice of the loss."""
+        self.is_refused, self._refused_boot = True, boot
+
+    def answer(self) -> PeerAnswer:
+        """This peer's answer to the others, without its alerts."""
+        can_notify = self._able_boot < math.inf
+        return PeerAnswer(
+            has_quorum=self.has_quorum,
+            can_notify=can_notify,
+            is_reserve=self._is_reserve,
+        )
+
+    def asks(self, now: Instant) -> bool:
+        """True if a round of questions begins now."""
+        # When the quorum returns, new alerts wait for the first answers, so that round starts at once.
+        is_awaited = self.must_ask and self.others.asked_boot < self.back_boot <= now.boot
+        if not (is_awaited or now.boot - self.others.asked_boot >= ASK_EVERY_S):
+            return False
+        self.others.asked_boot = now.boot
+        return True
+
+    def complete_round(self, answers: Mapping[str, PeerAnswer], boot: float) -> None:
+        """Record the answers of the peers that gave one."""
+        self.others.complete_round(answers, boot)
+        if self.others.answered_boot >= self.back_boot:
+            self.must_ask, self._unheard = False, self._unheard - answers.keys()
+
+    def elsewhere(self, context: Context) -> tuple[str, ...]:
+        """The peers that say that they have a quorum. If they do not answer, the log may show one.
+
+        Where a majority sees no progress in a log that goes on, the others are wrong: they may be of an older
+        release, or never make the writes that fail.
+        """
+        boot = context.now.boot
+        without = 1 + sum(not one.answer.has_quorum for one in self.others.present(boot).values())
+        if self.others.answered_boot >= self._following_boot and without >= context.settings.majority:
+            return ()
+        answered = self.others.with_quorum(boot, self._lost_boot + LOST_S)
+        is_unheard = self.alerter and self.alerter not in self.others.present(boot)
+        return answered or ((self.alerter,) if is_unheard else ())
+
+    def obstacles(self, status: ClusterStatus, own: OwnVotes, boot: float) -> Obstacles:
+        """What this peer and the others know of why there is no quorum."""
+        answers = {peer: one.answer for peer, one in self.others.present(boot).items()}
+        sync_s = {self._me: status.sync_s} | {peer: answers[peer].sync_s for peer in sorted(answers)}
+        errors = {self._me: status.trouble} | {peer: answers[peer].disk_error for peer in sorted(answers)}
+        missing = tuple(sorted(peer for peer, is_up in status.links.items() if not is_up))
+        return Obstacles(
+            missing=missing,
+            small_packets=tuple(sorted(peer for peer, one in answers.items() if one.loses_large_packets)),
+            disk_errors={peer: error for peer, error in errors.items() if error},
+            slow_disks={peer: seconds for peer, seconds in sync_s.items() if seconds >= SLOW_SYNC_S},
+            foreign_data={peer: one.foreign_data for peer, one in answers.items() if one.foreign_data},
+            slow_answers=dict(sorted(self.others.slow_s.items())),
+            unhealthy_reason=own.unhealthy_reason,
+            stall=status.stall.reason if status.stall and (status.can_write or not missing) else "",
+        )
+
+    def is_my_turn(self, boot: float, alert: Alert | None = None, *, of_posted: bool = False) -> bool:
+        """True on the first peer by name that can notify and knows `alert` (None: for new alerts)."""
+        present = self.others.present(boot)
+        sender = present.get(alert.by) if alert else None
+        if self.others.answered_boot == -math.inf or (
+            sender and self.has_quorum and not sender.answer.has_quorum
+        ):
+            return False  # its sender still has no quorum
+        rivals = {
+            peer: reply.answer
+            for peer, reply in present.items()
+            if reply.answer.has_quorum is self.has_quorum and (alert is None or alert.id in reply.knows)
+            if not of_posted or reply.answer.kept is not None
+        }
+        if able := [peer for peer, answer in rivals.items() if answer.can_notify]:
+            return boot - self._able_boot >= HANDOVER_S and self._me < min(able)
+        reserve = [peer for peer, answer in rivals.items() if answer.is_reserve]
+        return not reserve or self._able_boot < math.inf or (self._is_reserve and self._me < min(reserve))
+
+    def is_sender(self, boot: float, after_s: float, *, of_posted: bool) -> bool:
+        """True if there has been no quorum for `after_s`, and new alerts are this peer's to send."""
+        is_due = self.has_asked_since_loss and self.without_s >= after_s
+        return is_due and self.is_my_turn(boot, of_posted=of_posted)
+
+    def awaits_sender(self, cluster: ClusterSettings) -> bool:
+        """True from the loss of the quorum until the peers have had the time to agree on a sender."""
+        return not self.has_quorum and self.without_s < cluster.without_quorum.after_s + HANDOVER_S
+
+    def is_first(self, boot: float, cluster: ClusterSettings) -> bool:
+        """True on the first by name of the peers within reach that keep posted alerts. Witnesses are last."""
+        rivals = (peer for peer, one in self.others.present(boot).items() if one.answer.kept is not None)
+        return self._me == min((self._me, *rivals), key=lambda peer: (peer in cluster.witness_names, peer))
+
+    def _follow_log(self, context: Context) -> None:
+        boot = context.now.boot
+        if boot - self._applied_boot > min(STILL_S, context.settings.cluster.without_quorum.after_s / 2):
+            self._following_boot = math.inf
+        if context.state.entries != self._entries:
+            self._entries = context.state.entries
+            self._following_boot, self._applied_boot = min(self._following_boot, boot), boot
+
+    def observe(self, context: Context, status: ClusterStatus, own: OwnVotes, ids: Iterable[str]) -> None:
+        """Update the time without a quorum, and whether this peer can notify. `ids`: of its alerts."""
+        boot, cluster = context.now.boot, context.settings.cluster
+        self._follow_log(context)
+        passed_s, self._stepped_boot = boot - self._stepped_boot, boot
+        is_paused = passed_s > PAUSED_S
+        if (self._away_s if passed_s == math.inf else passed_s) > AWAY_S:
+            self.is_behind, self.must_ask, self.doubted = True, True, frozenset(ids)
+        if status.has_quorum:
+            self.others.slow_s.clear()
+            self.back_boot = boot if is_paused else min(self.back_boot, boot)
+            self.without_s = 0.0 if self.is_back(boot) else self.without_s
+            if boot - self.back_boot >= LOST_S:
+                self.is_behind, self.doubted = False, frozenset()
+        else:
+            self._lost_boot = boot if self.has_quorum else self._lost_boot
+            self.back_boot = math.inf
+            self.without_s += 0.0 if is_paused else passed_s
+            if status.stall and status.can_write:  # that is noticed later than a lost link
+                self.without_s = max(self.without_s, status.stall.for_s)
+            # Another peer may have lost the quorum earlier and sent alerts already.
+            self.must_ask |= self.without_s >= cluster.without_quorum.after_s / 2
+        self.alerter = "" if status.has_quorum else status.alerter
+        self.must_ask &= len(cluster.peers) > 1
+        if self.must_ask:
+            self._unheard = frozenset(cluster.peer_names) - {self._me}
+        elif boot - self.back_boot > ASK_FOR_S:
+            self._unheard = frozenset()
+        is_due = self.has_quorum or self.without_s >= cluster.without_quorum.after_s - HANDOVER_S
+        has_ledger = status.had_quorum and not status.quarantine
+        is_fit = is_due and has_ledger and not self.is_refused and self._me not in cluster.witness_names
+        self._able_boot = min(self._able_boot, boot) if is_fit and not own.unhealthy_reason else math.inf
+        self._is_reserve = is_fit and bool(own.unhealthy_reason and (own.down or own.up))
+
+    def is_back(self, boot: float) -> bool:
+        """True once the quorum is stable."""
+        return boot - self.back_boot >= BACK_S

@@ -1,0 +1,153 @@
+"""Alerts sent without a quorum: where they go, and what they have told each channel."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections.abc import Iterable
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from watchtower.core.alerting.context import Context
+from watchtower.core.rules import oncall
+from watchtower.core.rules.channels import read_by_people
+from watchtower.core.status import Alert, Content, Outgoing
+
+OTHERS_MAX: Final = 5
+"""Other channels to try when the primary one and its fallbacks fail."""
+
+
+class Sent:
+    """What the alerts without a quorum have told each channel, by subject and channel.
+
+    `steps`: the latest step that it, or its fallback, has got. `perhaps`: what it may have got, or may have
+    seen ended. `forwarded`: what only a last resort has got. `first_wall`: by subject, the first alert.
+    """
+
+    def __init__(self, context: Context, alerts: Iterable[Alert], doubted: frozenset[str]) -> None:
+        self.steps: dict[tuple[str, str], int] = {}
+        self.perhaps: set[tuple[str, str]] = set()
+        self.forwarded: set[tuple[str, str]] = set()
+        self.first_wall: dict[str, float] = {}
+        for alert in (one for one in alerts if one.taken_by and one.subjects):
+            self.perhaps |= {
+                (one, name) for one in alert.subjects for name in (alert.channel, alert.taken_by)
+            }
+            if alert.copy_of or alert.id in doubted:
+                continue
+            is_own = alert.taken_by in own_chain(context, alert.channel)
+            for one in unended(alert):
+                self.first_wall[one] = min(alert.at_wall, self.first_wall.get(one, math.inf))
+                self.steps.setdefault((one, alert.taken_by), 0)
+                if is_own:
+                    self.steps[one, alert.channel] = max(alert.step, self.steps.get((one, alert.channel), 0))
+                else:
+                    self.forwarded.add((one, alert.channel))
+
+
+def unended(alert: Alert) -> list[str]:
+    """Its subjects whose recovery has certainly not been delivered."""
+    ending = set(alert.ending)
+    return [one for one in alert.subjects if one not in ending]
+
+
+def with_ending(alert: Alert, subjects: Iterable[str]) -> Alert:
+    """The alert with these subjects among those whose recovery may have been delivered."""
+    ending = {*alert.ending, *subjects}
+    return replace(alert, ending=tuple(one for one in alert.subjects if one in ending))
+
+
+def without(alert: Alert, subjects: Iterable[str]) -> Alert:
+    """The alert without these subjects, which need nothing more from it."""
+    gone = set(subjects)
+    left, ending = (tuple(one for one in some if one not in gone) for some in (alert.subjects, alert.ending))
+    return replace(alert, subjects=left, ending=ending) if gone else alert
+
+
+def copy_for(alert: Alert, channel: str) -> Alert:
+    """The record that a further channel may have got the alert."""
+    return replace(alert, id=f"{alert.id}-{channel}", copy_of=alert.id, taken_by=channel, maybe_delivered=())
+
+
+def message_about(
+    context: Context, content: Content, alerts: tuple[Alert, ...], subjects: tuple[str, ...]
+) -> Outgoing:
+    """A message about `alerts`, for the channel that accepted them or else the one they are routed to."""
+    id_ = alerts[0].id
+    if content is Content.RESOLVED:
+        text = "\x1f".join((*(alert.id for alert in alerts), *subjects))
+        id_ = hashlib.sha256(text.encode()).hexdigest()[:16]
+    return Outgoing(
+        id=id_,
+        content=content,
+        channels=fallback_chain(context, alerts[0].taken_by or alerts[0].channel),
+        alerts=alerts,
+        subjects=subjects,
+        may_repeat=any(alert.maybe_delivered for alert in alerts),
+    )
+
+
+def own_chain(context: Context, channel: str) -> tuple[str, ...]:
+    """The channel and its fallbacks. The primary channel replaces a removed one."""
+    channels, chain = context.settings.alert_channels, dict[str, None]()
+    here = channel if channel in channels else primary_channel(context)
+    while here in channels and here not in chain:
+        chain[here] = None
+        here = oncall.fallback_of(here, context.settings, context.state.swaps, context.now.wall)
+    return tuple(chain)
+
+
+def fallback_chain(context: Context, channel: str) -> tuple[str, ...]:
+    """Its own chain. The last resort of the primary channel is any other that people read."""
+    chain = own_chain(context, channel)
+    others = (
+        (name for name in read_by_people(context.settings) if name not in chain)
+        if chain[0] == primary_channel(context)
+        else ()
+    )
+    return (*chain, *islice(others, OTHERS_MAX))
+
+
+def primary_channel(context: Context) -> str:
+    """The primary channel, which gets every message; "" if there is no channel."""
+    settings, swaps = context.settings, context.state.swaps
+    named = oncall.channel_of(settings.cluster.without_quorum.notify, settings, swaps, context.now.wall)
+    is_usable = named in settings.alert_channels and not settings.is_switch(named)
+    return named if is_usable else next(iter(read_by_people(settings)), "")
+
+
+def merged(mine: Alert, other: Alert) -> Alert:
+    """Merge two peers' records of one alert: a subject is resolved, or may be, if it is in either.
+
+    But an attempt that the ending peer did not know of may have come after that end, and needs another.
+    """
+    if not (mine.taken_by or other.taken_by):
+        if not has_unknown_attempt(other, mine) or has_unknown_attempt(mine, other):
+            return mine
+        return replace(
+            other, maybe_delivered=tuple(dict.fromkeys((*mine.maybe_delivered, *other.maybe_delivered)))
+        )
+    base, rest = (mine, other) if mine.taken_by else (other, mine)
+    kept = {*base.subjects} & {*rest.subjects}
+    repeated = (one for one, by in ((base, rest), (rest, base)) if has_unknown_attempt(one, by))
+    revived = [subject for one in repeated for subject in one.subjects if subject not in kept]
+    both = replace(
+        base,
+        subjects=(*(one for one in base.subjects if one in kept), *revived),
+        at_wall=max(base.at_wall, rest.at_wall),
+        maybe_delivered=(base.taken_by,) if revived else base.maybe_delivered,
+        attempts={
+            peer: max(base.attempts.get(peer, 0), rest.attempts.get(peer, 0))
+            for peer in (*base.attempts, *rest.attempts)
+        },
+    )
+    return with_ending(both, (*rest.ending, *revived))
+
+
+def has_unknown_attempt(alert: Alert, other: Alert) -> bool:
+    """True if `other` lacks an attempt of `alert`. Older releases record none, and count as knowing all."""
+    return bool(other.attempts) and any(
+        count > other.attempts.get(peer, 0) for peer, count in alert.attempts.items()
+    )

@@ -1,0 +1,201 @@
+"""Runs of experiments as the ledger keeps them. core/ledger/chaos.py changes them.
+
+`action`, `restore` and `on` are descriptions without secrets. Nothing in a run is ever executed: a peer that
+undoes a fault looks the experiment up in its own configuration, and compares the hashes (restores.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable
+from enum import StrEnum
+from typing import Final, TypeVar
+
+from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
+
+CHAOS_SINCE: Final = 4
+"""The first command version with experiments."""
+HASHES_SINCE: Final = 10
+"""The first in which a run has hashes, can be `inconclusive` or `unchecked`, and waits for a revision."""
+RENEW_EVERY_S: Final = 3.0
+SILENT_MAX_S: Final = 15.0
+"""A run whose runner has written nothing for this long is interrupted."""
+RESTORE_TRIES: Final = 3
+EXPERIMENT_PREFIX: Final = "experiment/"
+"""Subjects of incidents about an experiment that failed or is overdue."""
+RESTORE_PREFIX: Final = "restore/"
+"""Subjects of incidents about a fault that may still be in place."""
+
+
+class RunOutcome(StrEnum):
+    """How a run ended. Only `held` and `failed` say something about the hypothesis.
+
+    `inconclusive`: every expectation was met, but would have been without the fault too.
+    """
+
+    RUNNING = "running"
+    HELD = "held"
+    FAILED = "failed"
+    INCONCLUSIVE = "inconclusive"
+    ABORTED = "aborted"
+    INTERRUPTED = "interrupted"
+
+    @property
+    def word(self) -> str:
+        """For people. JSON and metrics keep the released `held`."""
+        return "passed" if self is RunOutcome.HELD else self.value
+
+
+class Restored(StrEnum):
+    """Whether the fault is gone. `pending` from before it is injected.
+
+    `unchecked`: nothing says that the restore has failed, and nothing has seen the fault go.
+    """
+
+    PENDING = "pending"
+    YES = "yes"
+    UNCHECKED = "unchecked"
+    FAILED = "failed"
+
+    @property
+    def is_done(self) -> bool:
+        """True if nothing is left to try."""
+        return self in (Restored.YES, Restored.UNCHECKED)
+
+
+class StepHashes(Struct, frozen=True, kw_only=True):
+    """The hashes of an action, and of its restore and check. `key` identifies their key, if they have one."""
+
+    action: str
+    restore: str
+    key: str = ""
+
+
+class RunEvent(Struct, frozen=True, kw_only=True):
+    """A line of the timeline, `at_s` after the fault. `note` is its last column, such as `once`."""
+
+    at_s: float
+    kind: str
+    text: str
+    note: str = ""
+
+
+class RunCheck(Struct, frozen=True, kw_only=True):
+    """An expectation, whether it held, and what was observed."""
+
+    expected: str
+    held: bool
+    observed: str = ""
+
+
+class Run(Struct, frozen=True, kw_only=True):
+    """One run of an experiment. Times ending in `_wall` are Unix seconds.
+
+    `deadline_s`: the guardian ends the fault at most this long after `started_wall`.
+    `target`: the peer or channel of a built-in experiment.
+    `services`: what must be up again afterwards, peers as `peer/b`.
+    `broken`: the services that the action breaks; `fell`: those that went down against the hypothesis.
+    `proves`: the services whose mitigation is proven if the run holds.
+    `forced`: the reason given with `--force`. `abort`: who asked the runner to stop.
+    `rev`: the number of the runner's latest update.
+    `hashes`: the runner sends one without a key, the ledger keeps keyed ones, and no answer has any.
+    """
+
+    id: str
+    experiment: str
+    deadline_s: float
+    by: str = ""
+    on: str = ""
+    target: str = ""
+    action: str = ""
+    restore: str = ""
+    environment: str = ""
+    forced: str = ""
+    services: tuple[str, ...] = ()
+    broken: tuple[str, ...] = ()
+    proves: tuple[str, ...] = ()
+    started_wall: float = 0.0
+    ended_wall: float = 0.0
+    rev: int = 0
+    abort: str = ""
+    outcome: RunOutcome = RunOutcome.RUNNING
+    summary: str = ""
+    fell: tuple[str, ...] = ()
+    restored: Restored = Restored.PENDING
+    restore_detail: str = ""
+    events: tuple[RunEvent, ...] = ()
+    checks: tuple[RunCheck, ...] = ()
+    hashes: tuple[StepHashes, ...] | UnsetType = UNSET
+
+    @property
+    def is_active(self) -> bool:
+        """True until it has ended and its fault is gone. No other run can start meanwhile."""
+        return self.outcome is RunOutcome.RUNNING or not self.restored.is_done
+
+    @property
+    def is_conclusive(self) -> bool:
+        """True if it held or failed."""
+        return self.outcome in (RunOutcome.HELD, RunOutcome.FAILED)
+
+
+class RunUpdate(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
+    """The runner's progress. Each field that is set replaces the run's; `rev` grows with each update."""
+
+    rev: int
+    outcome: RunOutcome | None = None
+    summary: str | None = None
+    broken: tuple[str, ...] | None = None
+    proves: tuple[str, ...] | None = None
+    fell: tuple[str, ...] | None = None
+    restored: Restored | None = None
+    restore_detail: str | None = None
+    events: tuple[RunEvent, ...] | None = None
+    checks: tuple[RunCheck, ...] | None = None
+
+
+_Record = TypeVar("_Record", Run, RunUpdate)
+
+
+def in_version(record: _Record, version: int) -> _Record:
+    """The record with the nearest results that a release of this command version can read."""
+    if version >= HASHES_SINCE:
+        return record
+    if record.outcome is RunOutcome.INCONCLUSIVE:
+        record = replace(record, outcome=RunOutcome.ABORTED)
+    return replace(record, restored=Restored.YES) if record.restored is Restored.UNCHECKED else record
+
+
+def active_run(runs: Iterable[Run]) -> Run | None:
+    """The run that is in progress or not restored."""
+    return next((run for run in runs if run.is_active), None)
+
+
+def conclusive_runs(runs: Iterable[Run]) -> dict[str, Run]:
+    """By experiment, the latest run that held or failed. `runs` are oldest first.
+
+    An unchecked run replaces no failure: nothing has seen its fault, so its action may have done nothing.
+    """
+    latest: dict[str, Run] = {}
+    for run in runs:
+        has_failed = latest.get(run.experiment, run).outcome is RunOutcome.FAILED
+        is_unseen = run.outcome is RunOutcome.HELD and run.restored is Restored.UNCHECKED
+        if run.is_conclusive and not (has_failed and is_unseen):
+            latest[run.experiment] = run
+    return latest
+
+
+def deciding_runs(runs: Iterable[Run], experiments: Container[str]) -> dict[str, Run]:
+    """By part of the map, the run that proves or disproves its mitigation, of the latest of each experiment.
+
+    A failure outweighs another experiment that held: to survive a crash is not to survive a hang.
+    """
+    latest = conclusive_runs(sorted(runs, key=lambda run: run.started_wall)).values()
+    ranked = sorted(
+        latest, key=lambda run: (bool(run.fell), run.outcome is RunOutcome.FAILED, run.started_wall)
+    )
+    return {
+        part: run
+        for run in ranked
+        if run.experiment in experiments
+        for part in (run.proves if run.outcome is RunOutcome.HELD else run.broken)
+    }

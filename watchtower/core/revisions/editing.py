@@ -1,0 +1,134 @@
+"""What the API and the pages exchange with the editor of the configuration. What they show is masked."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Literal, Protocol
+
+from msgspec import Meta, Struct
+
+from watchtower.core.model import Result
+from watchtower.core.records.revisions import Revision
+
+
+class ChangeBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """One of: a whole file, the number of an earlier revision, or the return to the local files.
+
+    With `base`, the change is refused if another one was applied since.
+    """
+
+    text: str | None = None
+    rollback: Annotated[int, Meta(ge=1)] | None = None
+    release: bool = False
+    base: Annotated[int, Meta(ge=0)] | None = None
+    author: Annotated[str, Meta(max_length=200)] = ""
+
+
+class TextProblem(Struct, frozen=True):
+    """An error in the text. Lines and columns count from 1."""
+
+    line: int
+    column: int
+    width: int
+    path: str
+    what: str
+    fix: str
+
+
+class OnCallChange(Struct, frozen=True):
+    """Who is on call now, without and with a change; "" for nobody. `lines` also tell of later turns."""
+
+    rotation: str
+    before: str
+    after: str
+    dropped_swaps: tuple[str, ...]
+    lines: tuple[str, ...]
+
+
+class Difference(Struct, frozen=True):
+    """All settings that a revision changes, removals first. `title` says what is compared."""
+
+    revision: int
+    title: str
+    changes: tuple[str, ...]
+    warnings: tuple[str, ...]
+
+
+class Plan(Struct, frozen=True, kw_only=True):
+    """What a change would do. It can be applied if `refusal` is empty; `error` reports an invalid text.
+
+    `rerouted`: whose alerts go elsewhere. `notified`: the channels that get a notice.
+    """
+
+    base: int
+    changes: tuple[str, ...] = ()
+    on_call: tuple[OnCallChange, ...] = ()
+    rerouted: tuple[str, ...] = ()
+    notified: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+    error: str = ""
+    problems: tuple[TextProblem, ...] = ()
+    refusal: str = ""
+    summary: str = ""
+    is_needed: bool = True
+
+
+ServiceKeys = dict[str, Any]
+"""Keys of a service, as written: texts, lists and mappings. In an edit, an empty text removes its key."""
+
+
+class FormKey(Struct, frozen=True, kw_only=True):
+    """A key of a service. That of a section is named like `auth.basic.user`."""
+
+    name: str
+    shape: Literal["value", "list", "map"]
+    doc: str
+    default: str
+    choices: tuple[str, ...]
+
+
+class KindForm(Struct, frozen=True, kw_only=True):
+    """A way to write a kind of service. `selector` is the key of its target, of which there are `examples`.
+
+    Of the `allowed` keys, `keys` have a field, and `own` are the kind's. Conditions can test the `facts`.
+    """
+
+    kind: str
+    selector: str
+    schemes: tuple[str, ...]
+    examples: tuple[str, ...]
+    succeeds: str
+    facts: tuple[str, ...]
+    keys: dict[str, FormKey]
+    allowed: tuple[str, ...]
+    own: tuple[str, ...]
+
+
+class Editor(Protocol):
+    """Reads, checks and proposes configurations. Every method raises ConfigError."""
+
+    async def text(self, revision: Revision | None = None) -> str:
+        """The text of a revision; by default the current one."""
+
+    async def difference(self, revision: Revision, since: Revision | None) -> Difference:
+        """What a revision changes against another; by default against what it replaced."""
+
+    async def plan(self, change: ChangeBody) -> Plan:
+        """Ask every peer whether it could run the change."""
+
+    async def propose(self, change: ChangeBody, by: str) -> Revision:
+        """Begin a revision, which the peers then accept or refuse."""
+
+    async def service(self, name: str) -> ServiceKeys | None:
+        """The keys of a service in the current text; None if there is none."""
+
+    async def forms(self) -> tuple[KindForm, ...]:
+        """The keys of every kind of service."""
+
+    async def dependents(self, name: str) -> list[str]:
+        """The services and components, paused or not, whose entries say that they need this one."""
+
+    async def with_service(self, name: str, keys: ServiceKeys | None) -> str:
+        """The current text with these keys set, or for None without the service. It is not masked."""
+
+    async def try_service(self, text: str, name: str) -> dict[str, Result | str]:
+        """One probe from each peer, or why there is none."""

@@ -1,0 +1,175 @@
+"""Maintenance as customers learn of it: what is planned, and what was announced and no longer is.
+
+Only times and rows are compared, so it does not matter whether a command or the file has changed a plan.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from watchtower.core.formatting import listed, utc
+from watchtower.core.history.spans import DAY_S
+from watchtower.core.model import Level, Matcher, SilenceKind, State
+from watchtower.core.records.statuspage_rows import Announcement, AnnouncementKind, PageRecord, feed_id
+from watchtower.core.rules import matching, schedules
+from watchtower.core.settings import Settings
+from watchtower.core.statuspage.rows import Row, by_key
+
+ANNOUNCED_S: Final = 14 * DAY_S
+"""How early maintenance is shown."""
+WITHDRAWN_S: Final = 30 * DAY_S
+"""How long a feed says that it was withdrawn."""
+ENDING_S: Final = 5
+"""So close to its end maintenance counts as over: the clock of the peer that has ended it may be ahead."""
+SHOWN_MAX: Final = 10
+KEPT_MAX: Final = 50
+"""Announcements that stand, and as many withdrawals."""
+
+
+class Work(Struct, frozen=True):
+    """One period of maintenance. Its reason is internal."""
+
+    starts_wall: float
+    ends_wall: float
+    matchers: tuple[Matcher, ...]
+    created_wall: float
+
+    @property
+    def announced_wall(self) -> float:
+        """From when it is shown."""
+        return max(self.created_wall, self.starts_wall - ANNOUNCED_S)
+
+    @property
+    def is_cancelled(self) -> bool:
+        """True if it was ended before its start."""
+        return self.ends_wall <= self.starts_wall
+
+
+Plans = Sequence[tuple[Work, Sequence[Row]]]
+"""Each work with the rows that it covers."""
+
+
+def works_of(state: State, settings: Settings, now_wall: float) -> list[Work]:
+    """What is in progress or announced, or was cancelled while it was announced; the earliest first."""
+    works = [
+        Work(one.starts_wall, one.ends_wall, matching.after_renames(one.matchers, settings), one.created_wall)
+        for _, one in sorted(state.silences.items())
+        if one.kind is SilenceKind.MAINTENANCE
+    ]
+    works += (
+        Work(*schedules.open_or_next(one, now_wall), one.match, state.config.at_wall)
+        for one in settings.maintenance
+    )
+    near = (one for one in works if min(now_wall, one.ends_wall) > one.starts_wall - ANNOUNCED_S)
+    shown = (one for one in near if max(one.starts_wall, one.ends_wall) > now_wall)
+    return sorted(shown, key=lambda work: (work.starts_wall, work.ends_wall))
+
+
+def plans_of(works: Sequence[Work], rows: Sequence[Row], settings: Settings) -> Plans:
+    """The works that cover any row. Pausing or renaming a service does not call its maintenance off."""
+    index = matching.Index(tuple(work.matchers for work in works))
+    covered: list[dict[str, Row]] = [{} for _ in works]
+    for row in rows if works else ():
+        for service in filter(None, map(settings.service_called, row.services)):
+            facts = matching.facts(service.name, Level.DOWN, service.severity, settings)
+            facts = matching.labels_of(service) | facts  # those of a paused service too
+            for place in index.fitting(facts):
+                covered[place][row.id] = row
+    return [(work, list(found.values())) for work, found in zip(works, covered, strict=True) if found]
+
+
+def announcements(
+    record: PageRecord, plans: Plans, rows: Sequence[Row], now_wall: float
+) -> dict[str, Announcement]:
+    """Those of `record`, brought up to date.
+
+    Withdrawals come first, so that none is lost if only the beginning fits into an entry of the log.
+    """
+    known, on_page, soon_wall = dict(sorted(record.announcements.items())), by_key(rows), now_wall + ENDING_S
+    live = [(work, some) for work, some in plans if work.ends_wall > soon_wall and not work.is_cancelled]
+    planned = [(work, {row.key for row in some}) for work, some in live]
+    withdrawn = {id_: one for id_, one in known.items() if one.kind is not AnnouncementKind.PLANNED}
+    standing, dropped = {}, {}
+    for id_, one in known.items():
+        if id_ in withdrawn or one.ends_wall <= soon_wall:
+            continue
+        keys = dict.fromkeys(on_page[key].key for key in one.rows if key in on_page)
+        same = {key for work, some in planned if times(work) == times(one) for key in some}
+        going_on = {key for work, some in planned if _includes(work, one, now_wall) for key in some}
+        if kept := tuple(key for key in keys if key in same):
+            standing[id_] = replace(one, rows=kept)
+        if lost := tuple(key for key in keys if key not in going_on):
+            dropped[feed_id(id_, " ".join(lost))] = replace(one, rows=lost, at_wall=now_wall)
+    new = _new(record, live, standing, now_wall)
+    moved = {key for one in new.values() for key in one.rows}
+    for id_, one in dropped.items():
+        kind = AnnouncementKind.CANCELLED if now_wall < one.starts_wall else AnnouncementKind.ENDED_EARLY
+        is_moved = moved.issuperset(one.rows)
+        withdrawn.setdefault(id_, replace(one, kind=AnnouncementKind.RESCHEDULED if is_moved else kind))
+    withdrawn |= _cancelled_unrecorded(record, plans, [*(withdrawn | standing | new).values()])
+    latest = sorted(withdrawn.items(), key=lambda item: item[1].at_wall)[-KEPT_MAX:]
+    return {id_: one for id_, one in latest if now_wall - one.at_wall < WITHDRAWN_S} | standing | new
+
+
+def times(one: Work | Announcement) -> tuple[int, int]:
+    """Start and end in whole seconds."""
+    return int(one.starts_wall), int(one.ends_wall)
+
+
+def _includes(work: Work, announced: Announcement, now_wall: float) -> bool:
+    """True if what is left of the announced time lies within `work`, as when that was extended."""
+    start, end = times(work)
+    return start <= max(announced.starts_wall, now_wall) and end >= int(announced.ends_wall)
+
+
+def _new(
+    record: PageRecord, plans: Plans, standing: Mapping[str, Announcement], now_wall: float
+) -> dict[str, Announcement]:
+    """Announcements for the rows and times that have none."""
+    new: dict[str, Announcement] = {}
+    for work, rows in plans[:SHOWN_MAX]:
+        others = (*standing.values(), *new.values())
+        told = {key for one in others if times(one) == times(work) for key in one.rows}
+        untold = [row for row in rows if row.key not in told]
+        if not untold or len(others) >= KEPT_MAX:
+            continue
+        name = planned_name([row.title for row in untold], work.starts_wall, work.ends_wall)
+        # The first record keeps the ids and dates that the feed had without one. Later ids are unique,
+        # because a reader would not show again what is planned, cancelled and planned once more.
+        at_wall = now_wall if record.basis else work.announced_wall
+        id_ = feed_id(record.feed_base, f"{name}{times(work)}{at_wall}" if record.basis else name)
+        while id_ in new or id_ in standing:
+            id_ = feed_id(id_, name)
+        new[id_] = _announcement(AnnouncementKind.PLANNED, work, untold, at_wall)
+    return new
+
+
+def _cancelled_unrecorded(
+    record: PageRecord, plans: Plans, told: Sequence[Announcement]
+) -> dict[str, Announcement]:
+    """The page shows maintenance before it is recorded: for a moment, and throughout an upgrade."""
+    found = {}
+    for work, rows in (plan for plan in plans if plan[0].is_cancelled):
+        keys = {key for one in told if int(one.starts_wall) == int(work.starts_wall) for key in one.rows}
+        if untold := [row for row in rows if row.key not in keys]:
+            id_ = feed_id(record.feed_base, f"cancelled/{work.starts_wall}/{work.ends_wall}")
+            unknown_end = replace(work, ends_wall=work.starts_wall)
+            found[id_] = _announcement(AnnouncementKind.CANCELLED, unknown_end, untold, work.ends_wall)
+    return found
+
+
+def _announcement(kind: AnnouncementKind, work: Work, rows: Iterable[Row], at_wall: float) -> Announcement:
+    keys = tuple(row.key for row in rows)
+    return Announcement(
+        kind=kind, rows=keys, starts_wall=work.starts_wall, ends_wall=work.ends_wall, at_wall=at_wall
+    )
+
+
+def planned_name(titles: Sequence[str], starts_wall: float, ends_wall: float) -> str:
+    """What a feed without a record makes the id of an announcement from. Readers have stored such ids."""
+    start, end = (utc(max(0, int(wall)), "%Y-%m-%d %H:%M") for wall in (starts_wall, ends_wall))
+    return f"Planned maintenance: {listed(titles, 6)}From {start} to {end}."
