@@ -18,6 +18,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from watchtower.audit.scheduled import RETRY_S as AUDIT_RETRY_S
+from watchtower.audit.scheduled import audit_on_request, send_audits
 from watchtower.aws.client import AwsClient
 from watchtower.aws.readings import Poller
 from watchtower.breaker import Purpose
@@ -38,17 +40,16 @@ from watchtower.core.records.chaos import active_run
 from watchtower.core.settings import Settings
 from watchtower.core.status import Clock, Snapshot
 from watchtower.doctor.examiner import PeerExaminer
-from watchtower.editor import ConfigEditor
 from watchtower.history.shared import SharedHistory, without_history
 from watchtower.history.store import History, NoHistory
-from watchtower.host_file import HostFile, Start
-from watchtower.lookahead import looking_ahead, restore_addresses
 from watchtower.notify.cautions import is_slack
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.transport import ThreadTransport
 from watchtower.notify.watchdog import PING_REQUEST, Watchdog
 from watchtower.notify.watchdog import RETRY_S as PING_RETRY_S
-from watchtower.peer import Parts, Peer, ProbeScheduler
+from watchtower.peer.lookahead import looking_ahead, restore_addresses
+from watchtower.peer.loops import Parts, Peer, ProbeScheduler
+from watchtower.peer.quorum_loss import OtherPeers, Seal
 from watchtower.probes.health import Reference
 from watchtower.probes.kinds.route53.delegation import find_delegations
 from watchtower.probes.lookups import ResolverCheck, responds
@@ -57,11 +58,10 @@ from watchtower.probes.scheduler import Scheduler
 from watchtower.probes.supervisor import Workers
 from watchtower.probes.votes import Vantage
 from watchtower.process import trim_heap
-from watchtower.quorum_loss import OtherPeers, Seal
-from watchtower.revision_follower import RevisionFollower
-from watchtower.revisions import Revisions
-from watchtower.scheduled_audit import RETRY_S as AUDIT_RETRY_S
-from watchtower.scheduled_audit import audit_on_request, send_audits
+from watchtower.revisions.editor import ConfigEditor
+from watchtower.revisions.exchange import Revisions
+from watchtower.revisions.follower import RevisionFollower
+from watchtower.revisions.host_file import HostFile, Start
 from watchtower.supervision import TaskSupervisor
 from watchtower.web.routes import Control
 from watchtower.web.server import WebServer

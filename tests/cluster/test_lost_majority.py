@@ -15,7 +15,7 @@ from support.cluster.processes import PEERS, Cluster, Target, running, wait_for
 from support.sinks.http import HttpSink
 
 from watchtower.cluster.alert_file import FILE
-from watchtower.quorum_loss import kept
+from watchtower.peer.quorum_loss import kept
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -15,7 +15,7 @@ import pytest
 from support.cli.commands import in_process, refusing_address
 from support.cluster.processes import ADMIN_TOKEN, TESTS, Cluster, running, wait_for
 
-from watchtower.host_file import HostFile
+from watchtower.revisions.host_file import HostFile
 
 pytestmark = pytest.mark.timeout(600)
 

@@ -10,7 +10,7 @@ from support.cluster.processes import Cluster, running, wait_for
 from support.servers.redis import redis
 from support.sinks.http import HttpSink
 
-from watchtower.scheduled_audit import CHECK_EVERY_S
+from watchtower.audit.scheduled import CHECK_EVERY_S
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from planted.planting import Fault, Finder, PlanFile, Scenario, Seed, UnitTest, Walk
 
 from watchtower import clock
-from watchtower import quorum_loss as notices
 from watchtower.cluster import library
 from watchtower.cluster.lease import Lease
 from watchtower.cluster.transport import GuardTransport, Quarantine, term_at
@@ -61,6 +60,7 @@ from watchtower.notify import claims, digests, watchdog
 from watchtower.notify.claims import Claims, Timers
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.recorder import Ending, Found, Trace
+from watchtower.peer import quorum_loss as notices
 from watchtower.probes import proof, votes
 from watchtower.probes.others import Others
 from watchtower.web import health

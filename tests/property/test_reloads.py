@@ -13,7 +13,7 @@ from watchtower.config.document import TreeCache
 from watchtower.config.loader import Loader
 from watchtower.core.settings import sharing_services
 from watchtower.errors import ConfigError
-from watchtower.host_file import HostFile
+from watchtower.revisions.host_file import HostFile
 
 ENTRIES = (
     "tcp://db:1",

@@ -19,22 +19,22 @@ from simulation.plans import IDEAL_FAULTS_S, Plan
 from simulation.process import Process
 from simulation.world import World
 
-from watchtower import peer, quorum_loss
 from watchtower.cluster.engine import Done, OnReason
 from watchtower.core.commands import Answer, decode
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import State
 from watchtower.core.settings import PeerSettings
 from watchtower.core.status import ClusterStatus
+from watchtower.peer import loops, quorum_loss
 from watchtower.probes import schedule, scheduler
 
 PACE: Final = (
-    (peer, "PASS_EVERY_S", 1.5),
-    (peer, "REPORT_CHECK_EVERY_S", 2.0),
-    (peer, "IDLE_TICK_S", 1.5),
-    (peer, "GROUP_COMMIT_S", 0.3),
+    (loops, "PASS_EVERY_S", 1.5),
+    (loops, "REPORT_CHECK_EVERY_S", 2.0),
+    (loops, "IDLE_TICK_S", 1.5),
+    (loops, "GROUP_COMMIT_S", 0.3),
     (quorum_loss, "STEP_EVERY_S", 3.0),
-    (peer, "LAG_CHECK_EVERY_S", 3.0),
+    (loops, "LAG_CHECK_EVERY_S", 3.0),
     (scheduler, "WAKE_AT_LEAST_S", 3.0),
     (schedule, "SLOT_S_MIN", 0.2),
     (schedule, "SLOT_S_MAX", 0.2),

@@ -41,15 +41,15 @@ from watchtower.core.model import Result, State
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Snapshot
 from watchtower.history.store import NoHistory
-from watchtower.host_file import Start
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.message import Message
 from watchtower.notify.watchdog import Watchdog
-from watchtower.peer import Parts, Peer
+from watchtower.peer.loops import Parts, Peer
 from watchtower.probes.lookups import ResolverCheck
 from watchtower.probes.scheduler import Scheduler
 from watchtower.probes.votes import Vantage
-from watchtower.revision_follower import RevisionFollower
+from watchtower.revisions.follower import RevisionFollower
+from watchtower.revisions.host_file import Start
 from watchtower.web.refused_pings import RefusedPings
 
 

@@ -15,7 +15,7 @@ from watchtower.core.records.revisions import Revision
 from watchtower.core.rules.access import AccessRules
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
-from watchtower.revisions import MissingTextError
+from watchtower.revisions.exchange import MissingTextError
 
 
 @dataclass

@@ -25,8 +25,8 @@ from watchtower.core.settings import BreakerSettings
 from watchtower.core.status import Clock
 from watchtower.errors import WatchtowerError
 from watchtower.outbound.failures import network_phrase, proxy_phrase
+from watchtower.outbound.proxies import is_local
 from watchtower.outbound.threads import NoThreadError, Threads
-from watchtower.proxies import is_local
 
 ROUTE53_ACTIONS: Final = (
     "cloudwatch:DescribeAlarms",

@@ -24,6 +24,7 @@ from watchtower.audit.findings import Outcome
 from watchtower.audit.infrastructure.account import judge_account
 from watchtower.audit.infrastructure.plan import judge_plan
 from watchtower.audit.judged import Judged
+from watchtower.audit.map_file import read_map
 from watchtower.audit.monitoring import shared_uplinks
 from watchtower.audit.pairs import find_pairs
 from watchtower.audit.practices import is_about_breaker
@@ -45,7 +46,6 @@ from watchtower.cli.output import print_json, write_private
 from watchtower.cli.route53 import from_plan_file
 from watchtower.cli.stored_revision import note_only_file
 from watchtower.clock import SystemClock
-from watchtower.config.map_file import read_map
 from watchtower.config.sources import at_home
 from watchtower.core.dependencies.dependency_map import DependencyMap, map_of
 from watchtower.core.diagnostics.uplinks import Uplinks

@@ -34,11 +34,11 @@ from watchtower.core.settings import Channel, Service, Settings
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.doctor.trials import Trials
 from watchtower.errors import ConfigError
-from watchtower.host_file import HostFile
 from watchtower.notify import channels
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.recorder import Trace
 from watchtower.notify.transport import ThreadTransport
+from watchtower.revisions.host_file import HostFile
 
 SERVICES_SHOWN_MAX: Final = 200
 KINDS_SHOWN_MAX: Final = 4

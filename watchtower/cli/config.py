@@ -31,7 +31,6 @@ from watchtower.cli.options import FILE, combine, confirm, limit_option, yes_opt
 from watchtower.cli.output import Cell, Row, fail, print_json, print_table, time_text
 from watchtower.config.access import parse_short_sections
 from watchtower.config.document import Scalar, find
-from watchtower.config.flatten import flatten
 from watchtower.config.masking import parsed
 from watchtower.config.placeholders import PLACEHOLDER
 from watchtower.config.schema import json_schema
@@ -40,6 +39,7 @@ from watchtower.core.formatting import clean
 from watchtower.core.rules.access import NO_LEDGER
 from watchtower.core.values import NAME
 from watchtower.errors import ConfigError
+from watchtower.revisions.flatten import flatten
 
 CONFIG: Final = "/api/v1/config"
 REVISIONS: Final = CONFIG + "/revisions"

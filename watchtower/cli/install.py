@@ -21,11 +21,11 @@ from watchtower.cli.stored_revision import stored_number
 from watchtower.core.formatting import clean, endpoint_text, joined, listed, plural
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
-from watchtower.host_file import HostFile
 from watchtower.install import systemd
 from watchtower.install.bundle import gather, pack, unpack
 from watchtower.install.host import Host
 from watchtower.install.plan import Plan, make_plan
+from watchtower.revisions.host_file import HostFile
 
 ANSWER_WITHIN_S: Final = 90.0
 CONNECT_WITHIN_S: Final = 4.0

@@ -32,7 +32,7 @@ from watchtower.core.records.revisions import Revision, base_of, in_force
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 from watchtower.history import backup as history
-from watchtower.host_file import HostFile, Start
+from watchtower.revisions.host_file import HostFile, Start
 
 _BOOTSTRAP: Final = """\
 Peer {me} will vote although its data folder is empty and some peers in the file are missing.

@@ -33,12 +33,12 @@ from watchtower.config.document import (
     path_text,
     section_hashes,
 )
-from watchtower.config.logos import read_logo
 from watchtower.config.masking import InvalidConfig, mask_url
 from watchtower.config.references import check_references
 from watchtower.config.schema import DEFAULT_PEER, FILE, build_settings, file_content
 from watchtower.config.services import ServiceReader, ServiceType, build_service, digest
 from watchtower.config.sources import Expansion, Faults, Source, Sources
+from watchtower.config.statuspage import read_logo
 from watchtower.config.values import read_service_name
 from watchtower.core.chaos.safety import refusals_by_file
 from watchtower.core.formatting import invisible, shown_key, suggestion

@@ -16,8 +16,8 @@ from watchtower.config.chaos import CHAOS, PERIOD
 from watchtower.config.document import Scalar, Sequence, Table, Tree
 from watchtower.config.matchers import Match, matchers_of
 from watchtower.config.mentions import MENTION
+from watchtower.config.oncall import ROTATIONS
 from watchtower.config.parts import COMPONENT, PARTS_MAX, alerting_needs, build_parts
-from watchtower.config.rotations import ROTATIONS
 from watchtower.config.services import DEFAULTS, ServiceType, build_service, kind_of_url
 from watchtower.config.sources import FILES_MAX, Faults
 from watchtower.config.urls import as_webhook, parse_channel_url, with_credentials

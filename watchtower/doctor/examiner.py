@@ -20,7 +20,7 @@ from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Snapshot
 from watchtower.doctor.trials import TEST_S, Trials, free_bytes, needs_resolver
 from watchtower.doctor.visits import Question, Reply, Visitor, Wanted, seal_of
-from watchtower.proxies import is_loopback
+from watchtower.outbound.proxies import is_loopback
 
 TRIALS_S: Final = TEST_S + 0.5
 VISITS_S: Final = TRIALS_S + 1.5

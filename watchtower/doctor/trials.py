@@ -27,16 +27,16 @@ from watchtower.cluster.trust import Trust
 from watchtower.core.diagnostics.doctor import HIDDEN_NAME, Kind, Tried, Why
 from watchtower.core.formatting import endpoint_text, listed, span
 from watchtower.core.settings import Channel, PeerSettings, Service, Settings
-from watchtower.missing_names import NO_SUCH_NAME
 from watchtower.notify import destinations
 from watchtower.outbound import sockets
 from watchtower.outbound.failures import network_phrase
+from watchtower.outbound.missing_names import NO_SUCH_NAME
 from watchtower.outbound.names import NAMES, ResolverError, is_address
+from watchtower.outbound.proxies import is_loopback
 from watchtower.outbound.threads import Threads
+from watchtower.peer.quorum_loss import OtherPeers
 from watchtower.probes.kinds.route53.delegation import find_delegations
 from watchtower.probes.probe import SLOW_LOOKUP_S
-from watchtower.proxies import is_loopback
-from watchtower.quorum_loss import OtherPeers
 
 TIMEOUT_S: Final = 4.0
 TEST_S: Final = 6.0

@@ -35,7 +35,7 @@ from watchtower.core.diagnostics.doctor import (
 from watchtower.core.settings import ClusterSettings
 from watchtower.doctor.trials import trouble_of
 from watchtower.outbound.sessions import Resolver
-from watchtower.quorum_loss import Seal, read_body, small_packet_socket
+from watchtower.peer.quorum_loss import Seal, read_body, small_packet_socket
 
 FIRST_ANSWER_S: Final = 5.0
 CLOCK_READINGS: Final = 5

@@ -24,11 +24,11 @@ from watchtower.config.loader import PEER_VARIABLE
 from watchtower.core.formatting import joined
 from watchtower.core.settings import ClusterSettings, Settings
 from watchtower.errors import ConfigError
-from watchtower.host_file import HostFile
 from watchtower.install import systemd
 from watchtower.install.bundle import needs
 from watchtower.install.host import Host, Step
 from watchtower.outbound import sockets
+from watchtower.revisions.host_file import HostFile
 
 
 class Plan(Struct, frozen=True):

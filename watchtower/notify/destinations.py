@@ -19,7 +19,7 @@ from watchtower.notify.slack import Slack
 from watchtower.outbound import files
 from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.failures import CaFileError
-from watchtower.proxies import resolved_here
+from watchtower.outbound.proxies import resolved_here
 
 _FIXED_URL: Final = re.compile(r"https?://[a-z0-9.-]+(?=/|$)")
 _DOCUMENTATION: Final = ("service_url", "setup_url")

@@ -25,7 +25,7 @@ from watchtower.notify.message import Message, clean
 from watchtower.notify.plugin import Plugin
 from watchtower.notify.recorder import Ending, Proof, Recorder, current
 from watchtower.notify.smtp import ADD_SSL, TLS_PORT, Server, Session
-from watchtower.proxies import is_loopback
+from watchtower.outbound.proxies import is_loopback
 
 with warnings.catch_warnings():
     # apprise imports a module that was removed in Python 3.13.

@@ -54,7 +54,7 @@ from watchtower.outbound.failures import (
     retry_after_s,
 )
 from watchtower.outbound.names import SLOW as SLOW_RESOLVER
-from watchtower.proxies import SOCKS_PORT, is_socks, proxy_for, proxy_name
+from watchtower.outbound.proxies import SOCKS_PORT, is_socks, proxy_for, proxy_name
 
 BODY_MAX: Final = 65_536
 BODY_SHOWN: Final = 120

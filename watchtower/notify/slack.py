@@ -28,7 +28,7 @@ from watchtower.notify.responses import read
 from watchtower.notify.slack_blocks import SLACK_EVENT, Json, slack_bare, slack_payload
 from watchtower.notify.slack_errors import CLASSES, UNKNOWN, Course, ErrorClass, Scope
 from watchtower.notify.slack_targets import Form, Target, target_of
-from watchtower.proxies import is_loopback
+from watchtower.outbound.proxies import is_loopback
 
 SERVER_OPTION: Final = "server"
 ACKNOWLEDGED: Final = "acknowledged"

@@ -28,9 +28,9 @@ from watchtower.outbound import files
 from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.failures import NO_ANSWER, at_last_known, network_phrase, proxy_phrase
 from watchtower.outbound.names import is_address
+from watchtower.outbound.proxies import RESOLVING_HERE, SOCKS_PORT, is_socks, proxy_for, proxy_name
 from watchtower.outbound.sessions import Resolver
 from watchtower.outbound.threads import Threads
-from watchtower.proxies import RESOLVING_HERE, SOCKS_PORT, is_socks, proxy_for, proxy_name
 
 log = logging.getLogger(__name__)
 

@@ -23,7 +23,7 @@ from msgspec import Meta, Struct
 
 from watchtower.clock import SystemClock
 from watchtower.core.status import Clock
-from watchtower.missing_names import NO_SUCH_NAME, has_address, is_gone
+from watchtower.outbound.missing_names import NO_SUCH_NAME, has_address, is_gone
 from watchtower.outbound.sockets import addresses_of
 from watchtower.outbound.threads import Job, Jobs
 

@@ -16,9 +16,9 @@ from watchtower.clock import wait_event
 from watchtower.core.model import Result
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Clock
+from watchtower.outbound.proxies import is_loopback
 from watchtower.probes.net.connection import NO_ANSWER, Resolver, is_address
 from watchtower.probes.probe import SLOW_LOOKUP_S
-from watchtower.proxies import is_loopback
 from watchtower.supervision import TaskSupervisor
 
 SAMPLE_MAX: Final = 4

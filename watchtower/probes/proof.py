@@ -14,8 +14,8 @@ from watchtower.core.model import (
 )
 from watchtower.core.status import OwnVotes
 from watchtower.core.targets import PeerTarget
+from watchtower.outbound.proxies import is_loopback
 from watchtower.probes.track import Track
-from watchtower.proxies import is_loopback
 
 _ANSWERED: Final = (
     ResultKind.OK,

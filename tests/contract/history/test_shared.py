@@ -28,7 +28,7 @@ from watchtower.errors import ClusterError
 from watchtower.history.backup import unpack
 from watchtower.history.files import ArchiveFile, SpanFile
 from watchtower.history.shared import SharedHistory
-from watchtower.quorum_loss import OtherPeers, Seal
+from watchtower.peer.quorum_loss import OtherPeers, Seal
 from watchtower.web.server import WebServer
 
 OUTAGES = 2 * PAGE_SPANS + 1

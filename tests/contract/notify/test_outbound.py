@@ -30,7 +30,6 @@ from support.sinks.authority import make_ca
 from support.sinks.http import HttpSink
 from support.sinks.mail import MailSink
 
-from watchtower import lookahead
 from watchtower.aws.client import AwsClient, AwsError
 from watchtower.cli.client import Peers
 from watchtower.clock import SystemClock
@@ -41,6 +40,7 @@ from watchtower.notify import channels, destinations, recorder, transport, watch
 from watchtower.notify.recorder import Recorder
 from watchtower.outbound import sockets
 from watchtower.outbound.names import FAILS, NAMES, SLOW
+from watchtower.peer import lookahead
 from watchtower.probes.tools import Tools
 
 HERE = ("127.0.0.1",)

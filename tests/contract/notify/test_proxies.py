@@ -21,7 +21,7 @@ from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
 from watchtower.notify import recorder, transport, watchdog
 from watchtower.notify.recorder import Recorder
-from watchtower.proxies import is_loopback, proxy_name
+from watchtower.outbound.proxies import is_loopback, proxy_name
 
 LOGIN = "jane:CANARY@"
 VARIABLES = ("http_proxy", "https_proxy", "all_proxy")

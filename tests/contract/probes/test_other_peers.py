@@ -14,7 +14,7 @@ from support.web.world import http_service, serving, settings, world
 
 from watchtower.core.settings import Settings
 from watchtower.core.status import Alert, QuorumDoc
-from watchtower.quorum_loss import ANSWER_BYTES_MAX, OtherPeers, Seal
+from watchtower.peer.quorum_loss import ANSWER_BYTES_MAX, OtherPeers, Seal
 
 PATH = "/quorum?alerts=1&posted=1"
 FAIL = b'{"status": "fail", "output": "this peer is not in a quorum"}'

@@ -13,7 +13,7 @@ from watchtower.audit.monitoring import shared_uplinks
 from watchtower.audit.report import report_of
 from watchtower.core.diagnostics.uplinks import Uplinks
 from watchtower.core.model import Severity
-from watchtower.uplinks import read_uplinks
+from watchtower.outbound.uplinks import read_uplinks
 
 ONE, TWO, THREE, PROXY = "192.0.2.1", "192.0.2.2", "192.0.2.3", "proxy.example:3128"
 

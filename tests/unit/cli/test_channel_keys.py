@@ -8,10 +8,10 @@ import pytest
 from support.cli.commands import in_process
 from support.cli.config_files import load_text
 
-from watchtower.config.changes import changes
 from watchtower.config.loader import load
 from watchtower.errors import ConfigError
 from watchtower.notify import cautions
+from watchtower.revisions.changes import changes
 
 FILE = """\
 notify:

@@ -5,9 +5,9 @@ from unittest.mock import patch
 
 import pytest
 
+from watchtower.audit.map_file import read_map
 from watchtower.config import document, sources
 from watchtower.config.loader import load
-from watchtower.config.map_file import read_map
 from watchtower.errors import ConfigError
 from watchtower.importers import foreign_yaml, gatus, result
 from watchtower.importers.prometheus import alertmanager, blackbox

@@ -12,9 +12,9 @@ from support.web.world import http_service, settings
 from watchtower.config.document import as_content
 from watchtower.config.masking import parsed
 from watchtower.config.placeholders import unmask
-from watchtower.config.service_edits import dependents, service_keys, with_service
-from watchtower.config.service_forms import kind_forms
 from watchtower.probes import kinds
+from watchtower.revisions.service_edits import dependents, service_keys, with_service
+from watchtower.revisions.service_forms import kind_forms
 from watchtower.web.routes import BadBody
 from watchtower.web.service_form import Field, ServiceForm, sent_texts, still_needed
 

@@ -19,7 +19,7 @@ from functools import lru_cache, partial
 from typing import Any, Final, TypeVar
 
 from watchtower.core.formatting import clean
-from watchtower.missing_names import NO_SUCH_NAME, hides_ipv4, is_gone
+from watchtower.outbound.missing_names import NO_SUCH_NAME, hides_ipv4, is_gone
 from watchtower.probes.failures import LocalError, ProtocolError
 from watchtower.probes.probe import CURRENT, ProbeRun
 

@@ -32,9 +32,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.formatting import clean
+from watchtower.outbound.uplinks import RESOLV_CONF, nameservers_in
 from watchtower.probes.failures import LOCAL_ERRORS, ProtocolError
 from watchtower.probes.net.connection import ADDRESSES_MAX, AddressInfo, Resolver, is_address, readable
-from watchtower.uplinks import RESOLV_CONF, nameservers_in
 
 PAYLOAD_BYTES: Final = 1_232
 """The EDNS buffer size that passes everywhere without fragments (DNS flag day 2020)."""

@@ -20,7 +20,7 @@ from watchtower.core.status import Snapshot
 from watchtower.core.values import parse_duration
 from watchtower.core.verdicts.quorum import FRESH_S, Ineligible, ineligible
 from watchtower.errors import HistoryError
-from watchtower.uplinks import read_uplinks
+from watchtower.outbound.uplinks import read_uplinks
 from watchtower.web.auth import Scope
 from watchtower.web.routes import (
     PROPOSE_S,

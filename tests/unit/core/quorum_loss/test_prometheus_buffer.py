@@ -22,7 +22,7 @@ from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
 from watchtower.core.status import ClusterStatus, OwnVotes, PeerAnswer
 from watchtower.notify.quorum_loss import describe
 from watchtower.notify.webhook import webhook_body
-from watchtower.quorum_loss import ANSWER_BYTES_MAX, Posted, Seal
+from watchtower.peer.quorum_loss import ANSWER_BYTES_MAX, Posted, Seal
 
 ALONE = ClusterStatus(links={"b": False, "c": False}, had_quorum=True)
 WELL = ClusterStatus(leader="b", links={"b": True, "c": True}, had_quorum=True)

@@ -44,7 +44,7 @@ from watchtower.core.status import (
     Stall,
 )
 from watchtower.core.view import HeldVerdict
-from watchtower.quorum_loss import SavedAlerts, kept
+from watchtower.peer.quorum_loss import SavedAlerts, kept
 
 WEB, DB = service("web"), service("db")
 ALONE = ClusterStatus(links={"b": False, "c": False}, had_quorum=True)

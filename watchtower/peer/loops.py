@@ -44,14 +44,14 @@ from watchtower.core.verdicts import quorum, route53, selfcheck
 from watchtower.core.verdicts.observer import Observer
 from watchtower.core.view import View, listen
 from watchtower.errors import ClusterError, ConfigError
-from watchtower.event_log import log_changes
 from watchtower.notify.dispatcher import Dispatcher
+from watchtower.peer.event_log import log_changes
+from watchtower.peer.quorum_loss import OtherPeers, QuorumLossNotices
+from watchtower.peer.shutdown import Shutdown
 from watchtower.probes.health import Reference
 from watchtower.probes.lookups import ResolverCheck
 from watchtower.probes.related import DependencyProbes
 from watchtower.probes.votes import Vantage
-from watchtower.quorum_loss import OtherPeers, QuorumLossNotices
-from watchtower.shutdown import Shutdown
 from watchtower.supervision import TaskSupervisor
 from watchtower.web.server import WebServer
 

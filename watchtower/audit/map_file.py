@@ -18,7 +18,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.config.map_script import SUFFIXES, read_literal
+from watchtower.audit.map_script import SUFFIXES, read_literal
 from watchtower.config.parts import ALL, NEEDED_BY_ALL_MAX, PARTS_MAX, add_needs, all_services
 from watchtower.config.sources import ALL_BYTES_MAX
 from watchtower.core.dependencies.dependency_map import DependencyMap

@@ -31,8 +31,8 @@ from watchtower.core.rules.access import AccessRules, Knowledge, grant_hashes, u
 from watchtower.core.settings import Settings, sharing_services
 from watchtower.core.status import Clock, RunningRevision
 from watchtower.errors import ConfigError
-from watchtower.host_file import HostFile, Start, cannot_run, in_one_line
-from watchtower.revisions import RETRY_S, MissingTextError
+from watchtower.revisions.exchange import RETRY_S, MissingTextError
+from watchtower.revisions.host_file import HostFile, Start, cannot_run, in_one_line
 
 log = logging.getLogger("watchtower.revision_follower")
 

@@ -20,7 +20,7 @@ from watchtower.core.model import (
     State,
     Step,
 )
-from watchtower.event_log import log_changes
+from watchtower.peer.event_log import log_changes
 
 PEERS = {name: PeerRow(session=1, boot_id=name, version="0.2.0") for name in ("a", "b", "c")}
 BEFORE = State(

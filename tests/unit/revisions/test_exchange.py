@@ -8,7 +8,7 @@ import pytest
 
 from watchtower.cluster.texts import Current, TextStore
 from watchtower.errors import ConfigError
-from watchtower.host_file import HostFile
+from watchtower.revisions.host_file import HostFile
 
 LOCAL = "services: {old: 'http://127.0.0.1/${OLD}'}\n"
 REVISION = "services: {new: 'http://127.0.0.1/${NEW}'}\n"

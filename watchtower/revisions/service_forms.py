@@ -9,12 +9,12 @@ from typing import Any, Final
 from watchtower.config.document import Parse, parse
 from watchtower.config.masking import parsed
 from watchtower.config.parts import SERVICE_KEYS
-from watchtower.config.service_edits import masked_content
 from watchtower.config.services import Form, forms
 from watchtower.core.formatting import joined
 from watchtower.core.keys import Key, ListOf, MapOf, Section
 from watchtower.core.revisions.editing import FormKey, KindForm
 from watchtower.core.values import FLAG
+from watchtower.revisions.service_edits import masked_content
 
 _LEFT_OUT: Final = frozenset({*SERVICE_KEYS, "enabled", "formerly", "confirm.peers"} - {"needs"})
 """What only the audit reads, and what has a button of its own or no choice."""

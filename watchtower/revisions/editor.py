@@ -11,12 +11,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.config.access import parse_short_sections
-from watchtower.config.changes import Change, changes, ignored
 from watchtower.config.document import path_text
 from watchtower.config.masking import PRINTED_MAX, InvalidConfig, parsed
 from watchtower.config.placeholders import mask, unmask, without_cluster_secret
-from watchtower.config.service_edits import dependents, service_keys, with_service
-from watchtower.config.service_forms import kind_forms
 from watchtower.config.sources import normalized
 from watchtower.core.commands import ProposeRevision
 from watchtower.core.formatting import clean, joined, with_more
@@ -39,7 +36,10 @@ from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
 from watchtower.notify import cautions
-from watchtower.revisions import DryRun, MissingTextError, Revisions
+from watchtower.revisions.changes import Change, changes, ignored
+from watchtower.revisions.exchange import DryRun, MissingTextError, Revisions
+from watchtower.revisions.service_edits import dependents, service_keys, with_service
+from watchtower.revisions.service_forms import kind_forms
 
 _SUMMARY_LINES: Final = 4
 _SUMMARY_LINE_MAX: Final = 110

@@ -17,7 +17,7 @@ from watchtower.config.placeholders import (
 )
 from watchtower.core.rules.access import grant_hashes
 from watchtower.errors import ConfigError
-from watchtower.host_file import HostFile
+from watchtower.revisions.host_file import HostFile
 
 SECRET = "7c1d0a93be5f48e2a6b1c0d94e7f2a385b6c9d01e2f3a4b5"
 OLD, NEW, OPS = (f"{name}-0123456789abcdef" for name in ("old", "new", "ops"))

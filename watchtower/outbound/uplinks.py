@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from watchtower.core.diagnostics.uplinks import Uplinks
-from watchtower.proxies import proxy_for, proxy_name
+from watchtower.outbound.proxies import proxy_for, proxy_name
 
 RESOLV_CONF: Final = Path("/etc/resolv.conf")
 _BEHIND_STUB: Final = {"127.0.0.53": Path("/run/systemd/resolve/resolv.conf")}

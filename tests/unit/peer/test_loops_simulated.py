@@ -10,8 +10,8 @@ from simulation.history import History
 from simulation.stubs import NoWeb
 from simulation.world import World
 
-from watchtower import peer
 from watchtower.history.store import NoHistory
+from watchtower.peer import loops
 
 pytestmark = pytest.mark.slow
 
@@ -53,7 +53,7 @@ def test_alerts_go_on_while_everything_beside_them_fails(monkeypatch: pytest.Mon
     def broken(*_arguments: object) -> None:
         raise KeyError
 
-    monkeypatch.setattr(peer, "log_changes", broken)
+    monkeypatch.setattr(loops, "log_changes", broken)
     monkeypatch.setattr(NoWeb, "on_state", broken)
     monkeypatch.setattr(NoWeb, "on_verdicts", broken)
     monkeypatch.setattr(NoHistory, "take", broken)

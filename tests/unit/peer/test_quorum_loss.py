@@ -17,7 +17,7 @@ from watchtower.cluster import alert_file, disk
 from watchtower.cluster.alert_file import FILE, AlertFile
 from watchtower.core.model import Severity, State
 from watchtower.core.status import Alert, ClusterStatus, OwnVotes, PeerAnswer
-from watchtower.quorum_loss import FORMAT, QuorumDoc, QuorumLossNotices, SavedAlerts, kept
+from watchtower.peer.quorum_loss import FORMAT, QuorumDoc, QuorumLossNotices, SavedAlerts, kept
 
 ALERT = Alert(id="m1", by="a", channel="chat", subjects=("web",), at_wall=1.0, taken_by="chat")
 WHOLE = msgspec.json.encode(SavedAlerts(format=FORMAT, cluster="test", alerts=(ALERT,)))

@@ -18,7 +18,6 @@ from watchtower.cluster.disk import reason
 from watchtower.cluster.frames import CALL_BYTES_MAX
 from watchtower.cluster.raft import Cluster
 from watchtower.cluster.texts import Current, TextStore, hash_of_text
-from watchtower.config.changes import changes
 from watchtower.config.placeholders import mask_for_backup
 from watchtower.config.sources import normalized
 from watchtower.core.chaos.restores import revision_refusal
@@ -45,8 +44,9 @@ from watchtower.core.settings import (
 )
 from watchtower.core.status import Clock
 from watchtower.errors import ConfigError
-from watchtower.host_file import HostFile, in_one_line
 from watchtower.probes.permissions import missing_programs, unreadable_files
+from watchtower.revisions.changes import changes
+from watchtower.revisions.host_file import HostFile, in_one_line
 
 PART_BYTES: Final = CALL_BYTES_MAX
 """One part of a text is under way at a time, so Raft's messages pass between them."""

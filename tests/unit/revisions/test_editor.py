@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from watchtower.editor import outcome
+from watchtower.revisions.editor import outcome
 
 
 def test_only_a_silent_minority_is_promised_the_revision() -> None:

@@ -10,13 +10,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from watchtower.config.changes import changes, ignored
 from watchtower.config.document import as_content
-from watchtower.config.flatten import flatten
 from watchtower.config.loader import load
 from watchtower.config.masking import InvalidConfig, parsed
 from watchtower.config.placeholders import mask, unmask
 from watchtower.core.settings import Settings
+from watchtower.revisions.changes import changes, ignored
+from watchtower.revisions.flatten import flatten
 
 LOCAL = """\
 cluster:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from watchtower.config.map_file import read_map
+from watchtower.audit.map_file import read_map
 from watchtower.core.dependencies.dependency_map import DependencyMap, Loss
 from watchtower.core.schema.parts import Need, Part
 from watchtower.errors import ConfigError

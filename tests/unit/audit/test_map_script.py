@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from watchtower.config.map_file import read_map
+from watchtower.audit.map_file import read_map
 from watchtower.errors import ConfigError
 
 LITERAL = """{

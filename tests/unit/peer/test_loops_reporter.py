@@ -15,7 +15,7 @@ from watchtower.core.model import COMMAND_VERSION, Checkpoint, Instant, State
 from watchtower.core.settings import Settings
 from watchtower.core.status import ClusterStatus
 from watchtower.errors import ClusterError
-from watchtower.peer import Reporter
+from watchtower.peer.loops import Reporter
 
 NOW = instant(100.0)
 MARK = Checkpoint(entries=512, hash="f00d")
@@ -136,7 +136,7 @@ def test_a_mismatch_is_said_once_and_its_end_too(caplog: pytest.LogCaptureFixtur
     """Not every half second."""
     book = Book()
     reporter = reporter_on(Log(book.state), "a-1")
-    with caplog.at_level(logging.WARNING, "watchtower.peer"):
+    with caplog.at_level(logging.WARNING, "watchtower.peer.loops"):
         for peers in (("a", "b"), ("a", "b"), ("a", "b", "c")):
             reporter.next(settings(peers=peers), NOW, is_draining=False)
     first, last = (record.getMessage() for record in caplog.records)

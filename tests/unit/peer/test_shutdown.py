@@ -17,13 +17,13 @@ from watchtower.core import commands as c
 from watchtower.core.commands import Answer, Command
 from watchtower.core.model import Instant, State
 from watchtower.core.status import ClusterStatus
-from watchtower.shutdown import Shutdown
+from watchtower.peer.shutdown import Shutdown
 
 
 @pytest.fixture(autouse=True)
 def no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     """Retry without delay: the test controls the clock."""
-    monkeypatch.setattr("watchtower.shutdown.RETRY_S", 0.0001)
+    monkeypatch.setattr("watchtower.peer.shutdown.RETRY_S", 0.0001)
 
 
 class Clock:
@@ -226,7 +226,7 @@ def test_leadership_is_offered_until_somebody_can_take_it() -> None:
 
 def test_a_transfer_that_never_answers_does_not_hold_the_stop_up(monkeypatch: pytest.MonkeyPatch) -> None:
     """Three seconds at most."""
-    monkeypatch.setattr("watchtower.shutdown.TRANSFER_S", 0.01)
+    monkeypatch.setattr("watchtower.peer.shutdown.TRANSFER_S", 0.01)
     stage = Stage()
 
     async def stuck(to: str = "") -> str:

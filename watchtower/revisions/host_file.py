@@ -22,7 +22,6 @@ from watchtower.cluster.storage import located
 from watchtower.cluster.texts import Current, TextStore
 from watchtower.config.access import load_rules
 from watchtower.config.document import TreeCache
-from watchtower.config.flatten import flatten_files, read_files
 from watchtower.config.loader import Loader
 from watchtower.config.masking import InvalidConfig
 from watchtower.config.sources import Source
@@ -34,6 +33,7 @@ from watchtower.core.settings import HistorySettings, Settings
 from watchtower.errors import ConfigError, DeliveryError
 from watchtower.notify import channels
 from watchtower.probes.permissions import check_permissions
+from watchtower.revisions.flatten import flatten_files, read_files
 
 log = logging.getLogger("watchtower.host_file")
 

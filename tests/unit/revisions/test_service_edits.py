@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from watchtower.config.document import as_content
 from watchtower.config.masking import parsed
 from watchtower.config.placeholders import mask, unmask
-from watchtower.config.service_edits import service_keys, with_service
 from watchtower.core.revisions.editing import ServiceKeys
 from watchtower.errors import ConfigError
+from watchtower.revisions.service_edits import service_keys, with_service
 
 PAUSE: ServiceKeys = {"enabled": "false"}
 NEW: ServiceKeys = {"url": "tcp://h:1"}

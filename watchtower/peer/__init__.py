@@ -1,0 +1,1 @@
+"""A running peer: the loops that connect probes, Raft, the core and delivery. Start at loops.py."""

@@ -1,0 +1,1 @@
+"""Changes of the configuration on all peers at once: editing, proposing and following revisions."""
