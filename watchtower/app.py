@@ -26,15 +26,15 @@ from watchtower.breaker import Purpose
 from watchtower.chaos.duties import Duties
 from watchtower.chaos.own_faults import OwnFaults
 from watchtower.clock import SteadyClock, SystemClock
-from watchtower.cluster.alert_file import AlertFile
-from watchtower.cluster.calls import Calls
-from watchtower.cluster.foreign_data import ForeignData
-from watchtower.cluster.host_token import HostTokenFile
 from watchtower.cluster.lease import Lease
-from watchtower.cluster.raft import Cluster, RaftThread
-from watchtower.cluster.replica import Replica
-from watchtower.cluster.snapshot import AttachedHistory, with_history
-from watchtower.cluster.storage import holds_journal
+from watchtower.cluster.net.calls import Calls
+from watchtower.cluster.raft.node import Cluster, RaftThread
+from watchtower.cluster.raft.replica import Replica
+from watchtower.cluster.storage.folder import holds_journal
+from watchtower.cluster.storage.foreign_data import ForeignData
+from watchtower.cluster.storage.host_token import HostTokenFile
+from watchtower.cluster.storage.quorum_loss import AlertFile
+from watchtower.cluster.storage.snapshot import AttachedHistory, with_history
 from watchtower.core.model import State
 from watchtower.core.records.chaos import active_run
 from watchtower.core.settings import Settings

@@ -14,7 +14,7 @@ from benchmarks.table import CURRENT, Build, Row, Run
 from support.cluster.processes import Cluster, wait_for
 from support.sinks.http import HttpSink
 
-from watchtower.cluster.journal import _MARK_PAYLOAD, JOURNAL
+from watchtower.cluster.storage.journal import _MARK_PAYLOAD, JOURNAL
 
 SETTLE_S = 10.0
 SAMPLE_S = 60.0

@@ -14,7 +14,7 @@ from support.cluster.networks import Networks
 from support.cluster.processes import PEERS, Cluster, Target, running, wait_for
 from support.sinks.http import HttpSink
 
-from watchtower.cluster.alert_file import FILE
+from watchtower.cluster.storage.quorum_loss import FILE
 from watchtower.peer.quorum_loss import kept
 
 pytestmark = pytest.mark.timeout(300)

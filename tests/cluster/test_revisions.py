@@ -22,7 +22,7 @@ from support.cluster.operating import Operated
 from support.cluster.processes import ADMIN_TOKEN, PEERS, Target, running, wait_for
 from support.sinks.http import HttpSink
 
-from watchtower.cluster.texts import hash_of_text
+from watchtower.cluster.storage.revisions import hash_of_text
 from watchtower.config.placeholders import PLACEHOLDER
 
 pytestmark = pytest.mark.timeout(600)

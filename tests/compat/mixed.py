@@ -33,7 +33,10 @@ SIGNALS = ("start", "log", "0")
 """One of them leaves an entry; the same again within a second leaves none."""
 PROGRAM = """
 import runpy, watchtower
-from watchtower.cluster import replica
+try:
+    from watchtower.cluster.raft import replica
+except ImportError:  # an earlier release
+    from watchtower.cluster import replica
 print("code:", watchtower.__file__, flush=True)
 assert replica.CHECK_EVERY == {usual}, "peers of different releases must hash the same states"
 replica.CHECK_EVERY = {every}

@@ -19,7 +19,10 @@ from support.cluster.processes import wait_for
 
 LOG_BYTES_MAX = 40_000
 PROGRAM = f"""
-from watchtower.cluster import engine
+try:
+    from watchtower.cluster.raft import engine
+except ImportError:  # an earlier release
+    from watchtower.cluster import engine
 engine.LOG_BYTES_MAX = {LOG_BYTES_MAX}
 from watchtower.cli.main import main
 main()

@@ -23,7 +23,7 @@ from support.core.builders import WALL, Book
 from support.core.strategies import deed_of, entry_of, wild_entries
 from unit.core.test_commands import SAMPLES
 
-from watchtower.cluster.replica import hash_of
+from watchtower.cluster.raft.replica import hash_of
 from watchtower.core import commands as c
 from watchtower.core.commands import COMMAND_VERSION, Answer, Entry
 from watchtower.core.ledger import state_machine

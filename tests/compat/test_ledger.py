@@ -22,7 +22,7 @@ import pytest
 from compat.release import RELEASES, Release
 from compat.state_after import state_after
 
-from watchtower.cluster.replica import hash_of
+from watchtower.cluster.raft.replica import hash_of
 from watchtower.core.commands import decode, encode
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import State

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from planted.planting import Fault, Finder, PlanFile, Scenario, Seed, UnitTest, Walk
 
 from watchtower import clock
-from watchtower.cluster import library
 from watchtower.cluster.lease import Lease
-from watchtower.cluster.transport import GuardTransport, Quarantine, term_at
+from watchtower.cluster.raft import adapter
+from watchtower.cluster.raft.guard import GuardTransport, Quarantine, term_at
 from watchtower.core import commands as c
 from watchtower.core import decide as deciding
 from watchtower.core import rollout
@@ -1527,4 +1527,4 @@ def _(patch):
     for name in ("no-term-tag", "no-pre-vote", "no-quarantine", "ack-before-fsync", "no-nudge"):
         FAULTS[name].apply(patch)
     patch(GuardTransport, "_append", append)
-    patch(library, "BATCH_BYTES_MAX", 6_000)
+    patch(adapter, "BATCH_BYTES_MAX", 6_000)

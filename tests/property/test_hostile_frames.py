@@ -18,9 +18,9 @@ from support.raft.guard import Border
 from support.raft.sim_disk import SimDisk
 from support.raft.storage import history, snapshot_of
 
-from watchtower.cluster.frames import CHUNK_BYTES_MAX, FrameError, Message, decode, encode
-from watchtower.cluster.snapshot import SNAPSHOT_BYTES_MAX
-from watchtower.cluster.storage import Storage
+from watchtower.cluster.net.frames import CHUNK_BYTES_MAX, FrameError, Message, decode, encode
+from watchtower.cluster.storage.folder import Storage
+from watchtower.cluster.storage.snapshot import SNAPSHOT_BYTES_MAX
 
 _RAN: list[str] = []
 PEERS: Final = ("b", "c", "z")

@@ -19,9 +19,9 @@ from support.cpu import cpu_at_most
 from support.raft.sim_disk import SimDisk
 from support.raft.storage import CLUSTER, Memory, open_storage, snapshot_of, state_after, used_disk
 
-from watchtower.cluster import journal
-from watchtower.cluster.journal import DamageError, Mark, Reading
-from watchtower.cluster.snapshot import Content, decode
+from watchtower.cluster.storage import journal
+from watchtower.cluster.storage.journal import DamageError, Mark, Reading
+from watchtower.cluster.storage.snapshot import Content, decode
 from watchtower.errors import ClusterError
 
 EXAMPLES: Final = settings(max_examples=300, deadline=None)

@@ -19,7 +19,7 @@ from simulation.plans import IDEAL_FAULTS_S, Plan
 from simulation.process import Process
 from simulation.world import World
 
-from watchtower.cluster.engine import Done, OnReason
+from watchtower.cluster.raft.engine import Done, OnReason
 from watchtower.core.commands import Answer, decode
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import State

@@ -31,11 +31,11 @@ from support.raft.sim_disk import SimCrash, SimDisk
 
 from watchtower.chaos.duties import Duties
 from watchtower.clock import SteadyClock
-from watchtower.cluster.engine import Engine
-from watchtower.cluster.frames import Message as RaftMessage
-from watchtower.cluster.raft import Cluster
-from watchtower.cluster.replica import Replica
-from watchtower.cluster.storage import Storage
+from watchtower.cluster.net.frames import Message as RaftMessage
+from watchtower.cluster.raft.engine import Engine
+from watchtower.cluster.raft.node import Cluster
+from watchtower.cluster.raft.replica import Replica
+from watchtower.cluster.storage.folder import Storage
 from watchtower.core.commands import Answer, Command, Join
 from watchtower.core.model import Result, State
 from watchtower.core.settings import Service, Settings

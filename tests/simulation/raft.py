@@ -18,10 +18,10 @@ from simulation.loop import Timeline
 from simulation.network import Network
 from support.raft.sim_disk import SimCrash
 
-from watchtower.cluster import frames
-from watchtower.cluster.engine import Done, Engine, OnReason
-from watchtower.cluster.frames import FrameError, Message
-from watchtower.cluster.raft import HAND_OVER_AGAIN_S
+from watchtower.cluster.net import frames
+from watchtower.cluster.net.frames import FrameError, Message
+from watchtower.cluster.raft.engine import Done, Engine, OnReason
+from watchtower.cluster.raft.node import HAND_OVER_AGAIN_S
 from watchtower.core.commands import Answer
 from watchtower.core.model import Instant
 from watchtower.core.settings import PeerSettings

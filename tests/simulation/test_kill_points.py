@@ -16,7 +16,7 @@ from msgspec import Struct
 from support.raft.sim_disk import SimCrash, SimDisk, When
 from support.raft.storage import NO_OP, Memory, command, history, snapshot_of, state_after, used_disk
 
-from watchtower.cluster.journal import LogEntry
+from watchtower.cluster.storage.journal import LogEntry
 
 MOMENTS: tuple[When, ...] = ("before", "during", "after")
 IMAGES = 12

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from support.raft.sim_disk import SimDisk
 
-from watchtower.cluster.texts import Current
+from watchtower.cluster.storage.revisions import Current
 from watchtower.core.records.revisions import Revision
 from watchtower.core.rules.access import AccessRules
 from watchtower.core.settings import Settings

@@ -29,8 +29,8 @@ from simulation.targets import CONDITIONS, Targets
 from support.raft.sim_disk import SimCrash, SimDisk
 
 from watchtower.clock import AGREE_S
-from watchtower.cluster import library
-from watchtower.cluster.frames import CHUNK_BYTES_MAX
+from watchtower.cluster.net.frames import CHUNK_BYTES_MAX
+from watchtower.cluster.raft import adapter
 from watchtower.core.commands import Ping
 from watchtower.core.ledger import incidents
 from watchtower.core.ledger.incidents import Move
@@ -112,21 +112,21 @@ class World:
 
     def run(self) -> History:
         """All of it."""
-        library.use(now_s=Running.now_s, dice=SeededRandom(self._random("pysyncobj")))
+        adapter.use(now_s=Running.now_s, dice=SeededRandom(self._random("pysyncobj")))
         watch = _Watch(self.history)
         move = incidents.move
         incidents.move = self._counted(move)
         # Snapshots are small here, and must travel in many parts all the same.
-        setattr(library, "CHUNK_BYTES_MAX", PART_BYTES)  # noqa: B010 - a constant of the product
+        setattr(adapter, "CHUNK_BYTES_MAX", PART_BYTES)  # noqa: B010 - a constant of the product
         try:
             self._schedule()
             self.time.run(self.faults_s + self.healing_s)
             self._finish()
         finally:
             incidents.move = move
-            setattr(library, "CHUNK_BYTES_MAX", CHUNK_BYTES_MAX)  # noqa: B010 - as above
+            setattr(adapter, "CHUNK_BYTES_MAX", CHUNK_BYTES_MAX)  # noqa: B010 - as above
             watch.end()
-            library.use()
+            adapter.use()
             for host in self.hosts.values():
                 if host.process is not None:
                     host.process.crash("the run is over")

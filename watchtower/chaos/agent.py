@@ -20,7 +20,7 @@ from msgspec import Meta, Struct
 
 from watchtower.chaos.fault import Fault, FaultError
 from watchtower.chaos.guardian import STEP_S
-from watchtower.cluster.trust import Trust
+from watchtower.cluster.net.trust import Trust
 from watchtower.core.formatting import clean
 from watchtower.core.schema.chaos import Experiment
 from watchtower.core.secret import Secret

@@ -158,7 +158,7 @@ def backup(*, file: Path, force: bool, client: Client, as_json: bool) -> None:
     That is everything but secrets: the revision in force, uptime, incidents with notes, notifications, posts,
     silences, swaps and members. Only you can read the file (mode 0600). Needs a token of scope admin.
     """
-    from watchtower.cluster import snapshot  # noqa: PLC0415 - slow, and only needed here
+    from watchtower.cluster.storage import snapshot  # noqa: PLC0415 - slow, and only needed here
 
     if file.exists() and not force:
         fail(f"{file} already exists; add --force to overwrite it")

@@ -17,7 +17,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.cli.run import open_files_limit
-from watchtower.cluster.storage import located
+from watchtower.cluster.storage.folder import located
 from watchtower.config import estimate
 from watchtower.config.values import weakness
 from watchtower.core.alerting import muting, routing

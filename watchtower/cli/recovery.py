@@ -20,10 +20,11 @@ from msgspec.structs import replace
 from watchtower import installed
 from watchtower.cli.options import FILE, combine, config_option, confirm, json_option, peer_option, yes_option
 from watchtower.cli.output import fail, print_json
-from watchtower.cluster import offline, snapshot
-from watchtower.cluster.host_token import HostTokenFile
-from watchtower.cluster.storage import disk_name, located
-from watchtower.cluster.texts import Current, TextStore, hash_of_text
+from watchtower.cluster import offline
+from watchtower.cluster.storage import snapshot
+from watchtower.cluster.storage.folder import disk_name, located
+from watchtower.cluster.storage.host_token import HostTokenFile
+from watchtower.cluster.storage.revisions import Current, TextStore, hash_of_text
 from watchtower.config.access import load_location
 from watchtower.config.loader import PEER_VARIABLE
 from watchtower.config.placeholders import restored

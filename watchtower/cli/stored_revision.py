@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from watchtower.cli.options import read_settings
 from watchtower.cli.output import note
-from watchtower.cluster.storage import located
-from watchtower.cluster.texts import TextStore
+from watchtower.cluster.storage.folder import located
+from watchtower.cluster.storage.revisions import TextStore
 from watchtower.config.access import load_access
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError

@@ -18,12 +18,12 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.cluster import snapshot
-from watchtower.cluster.disk import Disk, reason
-from watchtower.cluster.journal import JOURNAL, JOURNAL_PREVIOUS, Head, Journal, LogEntry, Reading
-from watchtower.cluster.replica import after
-from watchtower.cluster.snapshot import SNAPSHOT, SNAPSHOT_PREVIOUS, Content, SnapshotStore, encode
-from watchtower.cluster.storage import EMPTY, IDENTITY, Folder, Storage, open_folder
+from watchtower.cluster.raft.replica import after
+from watchtower.cluster.storage import snapshot
+from watchtower.cluster.storage.disk import Disk, reason
+from watchtower.cluster.storage.folder import EMPTY, IDENTITY, Folder, Storage, open_folder
+from watchtower.cluster.storage.journal import JOURNAL, JOURNAL_PREVIOUS, Head, Journal, LogEntry, Reading
+from watchtower.cluster.storage.snapshot import SNAPSHOT, SNAPSHOT_PREVIOUS, Content, SnapshotStore, encode
 from watchtower.core.commands import AddNote, ForArchive, NewerVersion, Resize
 from watchtower.core.ledger import peers, revisions
 from watchtower.core.model import COMMAND_VERSION, Incident, State

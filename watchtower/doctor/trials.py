@@ -22,8 +22,8 @@ from msgspec.structs import replace
 
 from watchtower.aws.readings import read_once
 from watchtower.clock import SystemClock
-from watchtower.cluster.disk import WAIT_S, reason
-from watchtower.cluster.trust import Trust
+from watchtower.cluster.net.trust import Trust
+from watchtower.cluster.storage.disk import WAIT_S, reason
 from watchtower.core.diagnostics.doctor import HIDDEN_NAME, Kind, Tried, Why
 from watchtower.core.formatting import endpoint_text, listed, span
 from watchtower.core.settings import Channel, PeerSettings, Service, Settings

@@ -17,7 +17,7 @@ from typing import Final
 from yarl import URL
 
 from watchtower.clock import next_tick
-from watchtower.cluster.disk import WAIT_S, FolderDisk, reason
+from watchtower.cluster.storage.disk import WAIT_S, FolderDisk, reason
 from watchtower.core.settings import Settings
 from watchtower.notify import destinations, late
 from watchtower.outbound.names import NAMES

@@ -22,9 +22,9 @@ from msgspec.structs import replace
 
 from watchtower import __version__
 from watchtower.clock import IDLE_TICK_S, until_tick, wait_event
-from watchtower.cluster.alert_file import AlertFile
 from watchtower.cluster.lease import Lease
-from watchtower.cluster.raft import Cluster
+from watchtower.cluster.raft.node import Cluster
+from watchtower.cluster.storage.quorum_loss import AlertFile
 from watchtower.core.agenda import Agenda
 from watchtower.core.commands import Command, Found, Join, Leaving, Release, Report
 from watchtower.core.decide import is_as_before, is_idle, may_claim

@@ -27,8 +27,8 @@ from msgspec.structs import replace
 
 from watchtower import __version__
 from watchtower.clock import next_tick
-from watchtower.cluster.alert_file import AlertFile
-from watchtower.cluster.raft import Cluster
+from watchtower.cluster.raft.node import Cluster
+from watchtower.cluster.storage.quorum_loss import AlertFile
 from watchtower.core.alerting.context import Context, severity
 from watchtower.core.commands import PutAlerts, Retract
 from watchtower.core.formatting import clean, listed

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from watchtower.clock import wait_event
-from watchtower.cluster.raft import Cluster
+from watchtower.cluster.raft.node import Cluster
 from watchtower.core.commands import Leaving
 from watchtower.core.model import State
 from watchtower.core.status import Clock

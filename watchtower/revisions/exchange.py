@@ -13,11 +13,11 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from watchtower.clock import wait_event
-from watchtower.cluster.calls import Calls
-from watchtower.cluster.disk import reason
-from watchtower.cluster.frames import CALL_BYTES_MAX
-from watchtower.cluster.raft import Cluster
-from watchtower.cluster.texts import Current, TextStore, hash_of_text
+from watchtower.cluster.net.calls import Calls
+from watchtower.cluster.net.frames import CALL_BYTES_MAX
+from watchtower.cluster.raft.node import Cluster
+from watchtower.cluster.storage.disk import reason
+from watchtower.cluster.storage.revisions import Current, TextStore, hash_of_text
 from watchtower.config.placeholders import mask_for_backup
 from watchtower.config.sources import normalized
 from watchtower.core.chaos.restores import revision_refusal

@@ -12,8 +12,8 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from watchtower.clock import wait_event
-from watchtower.cluster.raft import Cluster
-from watchtower.cluster.texts import Current
+from watchtower.cluster.raft.node import Cluster
+from watchtower.cluster.storage.revisions import Current
 from watchtower.core.commands import AnswerRevision
 from watchtower.core.model import State
 from watchtower.core.records.oncall import Swaps

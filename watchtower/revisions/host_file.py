@@ -18,8 +18,8 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.cluster.storage import located
-from watchtower.cluster.texts import Current, TextStore
+from watchtower.cluster.storage.folder import located
+from watchtower.cluster.storage.revisions import Current, TextStore
 from watchtower.config.access import load_rules
 from watchtower.config.document import TreeCache
 from watchtower.config.loader import Loader

@@ -8,8 +8,8 @@ from pathlib import Path
 from msgspec.structs import replace
 from support.core.builders import settings
 
-from watchtower.cluster.foreign_data import ForeignData
-from watchtower.cluster.storage import Folder, Storage, open_folder
+from watchtower.cluster.storage.folder import Folder, Storage, open_folder
+from watchtower.cluster.storage.foreign_data import ForeignData
 
 SETTINGS = settings()
 

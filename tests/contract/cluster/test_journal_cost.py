@@ -9,7 +9,7 @@ from statistics import quantiles
 
 import pytest
 
-from watchtower.cluster.storage import Storage, open_folder
+from watchtower.cluster.storage.folder import Storage, open_folder
 
 BATCHES = 300
 ENTRIES = 4000

@@ -15,7 +15,7 @@ import pytest
 from support.ports import free_port, free_ports
 from support.raft.peers import OTHER_SECRET, PATIENCE_S, Peer, Trio, settings_of, until
 
-from watchtower.cluster import engine, raft
+from watchtower.cluster.raft import engine, node
 from watchtower.core.commands import Answer, Entry, Found, Leaving, Ping, encode
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import COMMAND_VERSION, State
@@ -132,8 +132,8 @@ def test_a_leader_that_stops_hands_over_at_once(
 ) -> None:
     """A planned stop costs no election timeout: the next term has begun before the leader is gone."""
     if within_s == PATIENCE_S:
-        monkeypatch.setattr(raft, "_HAND_OVER_S", PATIENCE_S)
-        monkeypatch.setattr(raft, "_STOP_S", PATIENCE_S)
+        monkeypatch.setattr(node, "_HAND_OVER_S", PATIENCE_S)
+        monkeypatch.setattr(node, "_STOP_S", PATIENCE_S)
 
     async def scenario() -> None:
         async with Trio(tmp_path) as trio:
@@ -231,7 +231,7 @@ def test_a_raft_thread_without_progress_ends_the_peer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The watchdog notices a thread that does not tick any more."""
-    monkeypatch.setattr(raft, "_STUCK_CHECKS", 2)
+    monkeypatch.setattr(node, "_STUCK_CHECKS", 2)
 
     async def scenario() -> None:
         peer = Peer(settings_of("a", {"a": 1}, tmp_path))
@@ -263,7 +263,7 @@ def test_a_peer_that_catches_up_slowly_is_not_taken_for_stuck(
             await away.cluster.stop()
             for number in range(missed):
                 await trio.leader.commit(partial(trio.leader.cluster.submit, beat(float(number))))
-            monkeypatch.setattr(raft, "_STUCK_CHECKS", 6)
+            monkeypatch.setattr(node, "_STUCK_CHECKS", 6)
             back = trio.make(away.name, "boot2")
             back.replica.apply = slowly
             await back.cluster.start()

@@ -15,10 +15,10 @@ import pytest
 from support.ports import free_ports
 from support.raft.peers import PATIENCE_S, SECRET, Peer, remember, settings_of, until
 
-from watchtower.cluster import frames, links
-from watchtower.cluster.frames import FRAME_BYTES_MAX
-from watchtower.cluster.links import PATH, PROTOCOL, Listener
-from watchtower.cluster.trust import Trust
+from watchtower.cluster.net import frames, links
+from watchtower.cluster.net.frames import FRAME_BYTES_MAX
+from watchtower.cluster.net.links import PATH, PROTOCOL, Listener
+from watchtower.cluster.net.trust import Trust
 from watchtower.core.secret import Secret
 
 HEARTBEAT = {"type": "append_entries", "term": 1, "commit_index": 0}

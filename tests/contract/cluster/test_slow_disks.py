@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 from support.raft.peers import PATIENCE_S, Trio, until
 
-from watchtower.cluster import link_thread, raft
-from watchtower.cluster.disk import DiskTimes, FolderDisk
+from watchtower.cluster.net import link_thread
+from watchtower.cluster.raft import node
+from watchtower.cluster.storage.disk import DiskTimes, FolderDisk
 from watchtower.core.commands import Ping
 
 
@@ -58,7 +59,7 @@ def test_a_leader_whose_disk_hangs_steps_down_keeps_its_links_and_lives_on(
     tmp_path: Path, disks: Disks, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The wait is longer than a link may be silent, and than Raft may stand still."""
-    monkeypatch.setattr(raft, "_STUCK_CHECKS", 6)
+    monkeypatch.setattr(node, "_STUCK_CHECKS", 6)
     caplog.set_level("INFO", "watchtower")
 
     async def scenario() -> None:
@@ -85,7 +86,7 @@ def test_a_follower_with_a_slow_disk_keeps_up(
     tmp_path: Path, disks: Disks, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It syncs once for all that has arrived meanwhile, shows how long that takes, and later reports it."""
-    monkeypatch.setattr(raft, "SLOW_DISK_REPORTED_AFTER_S", 1.0)
+    monkeypatch.setattr(node, "SLOW_DISK_REPORTED_AFTER_S", 1.0)
 
     async def scenario() -> None:
         async with Trio(tmp_path) as trio:

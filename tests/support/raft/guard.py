@@ -6,13 +6,13 @@ import random
 
 from msgspec import structs
 
-from watchtower.cluster import library
-from watchtower.cluster.disk import Disk
-from watchtower.cluster.frames import Message
-from watchtower.cluster.library import Consensus, SnapshotExchange
-from watchtower.cluster.replica import Replica
-from watchtower.cluster.storage import Storage
-from watchtower.cluster.transport import Hello
+from watchtower.cluster.net.frames import Message
+from watchtower.cluster.raft import adapter
+from watchtower.cluster.raft.adapter import Consensus, SnapshotExchange
+from watchtower.cluster.raft.guard import Hello
+from watchtower.cluster.raft.replica import Replica
+from watchtower.cluster.storage.disk import Disk
+from watchtower.cluster.storage.folder import Storage
 from watchtower.core.settings import LAN
 
 
@@ -39,7 +39,7 @@ class Border:
 
     def __init__(self, disk: Disk, *, amnesia: bool = False) -> None:
         self.clock_s = 1000.0
-        library.use(now_s=lambda: self.clock_s, dice=random.Random(1))  # noqa: S311 - the same in every run
+        adapter.use(now_s=lambda: self.clock_s, dice=random.Random(1))  # noqa: S311 - the same in every run
         self.sent: list[tuple[str, Message]] = []
         self.replica = Replica()
         self.disk = disk
@@ -110,7 +110,7 @@ class Border:
     def close(self) -> None:
         """Let go of the journal and of the clock."""
         self.consensus.close()
-        library.use()
+        adapter.use()
 
 
 def tail(message: Message) -> Message:

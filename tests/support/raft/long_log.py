@@ -15,9 +15,9 @@ from support.core.builders import settings
 from support.raft.sim_disk import SimDisk
 
 from watchtower.clock import SystemClock
-from watchtower.cluster.engine import Engine
-from watchtower.cluster.replica import Replica
-from watchtower.cluster.storage import Storage
+from watchtower.cluster.raft.engine import Engine
+from watchtower.cluster.raft.replica import Replica
+from watchtower.cluster.storage.folder import Storage
 from watchtower.core.commands import Entry, Ping, encode
 from watchtower.process import trim_heap
 

@@ -10,9 +10,9 @@ from typing import Self
 from support.ports import free_ports
 
 from watchtower.clock import SystemClock
-from watchtower.cluster.raft import Cluster, RaftThread
-from watchtower.cluster.replica import Replica
-from watchtower.cluster.storage import Storage, open_folder
+from watchtower.cluster.raft.node import Cluster, RaftThread
+from watchtower.cluster.raft.replica import Replica
+from watchtower.cluster.storage.folder import Storage, open_folder
 from watchtower.core.commands import Found, Join
 from watchtower.core.model import State
 from watchtower.core.secret import Secret

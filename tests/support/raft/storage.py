@@ -11,11 +11,11 @@ import zlib
 
 from support.raft.sim_disk import SimDisk
 
-from watchtower.cluster.journal import LogEntry
-from watchtower.cluster.library import SnapshotExchange
-from watchtower.cluster.replica import Replica
-from watchtower.cluster.snapshot import Content, encode
-from watchtower.cluster.storage import Storage
+from watchtower.cluster.raft.adapter import SnapshotExchange
+from watchtower.cluster.raft.replica import Replica
+from watchtower.cluster.storage.folder import Storage
+from watchtower.cluster.storage.journal import LogEntry
+from watchtower.cluster.storage.snapshot import Content, encode
 from watchtower.core.model import State
 
 CLUSTER = "prod"

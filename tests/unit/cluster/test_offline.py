@@ -16,9 +16,10 @@ from msgspec.structs import replace
 from support.core.builders import settings as some_settings
 from support.history.incidents import ended
 
-from watchtower.cluster import offline, snapshot
-from watchtower.cluster.snapshot import Content
-from watchtower.cluster.storage import EMPTY, Storage, open_folder
+from watchtower.cluster import offline
+from watchtower.cluster.storage import snapshot
+from watchtower.cluster.storage.folder import EMPTY, Storage, open_folder
+from watchtower.cluster.storage.snapshot import Content
 from watchtower.core.commands import Entry, Found, Join, Ping, encode
 from watchtower.core.history.archive import Archive
 from watchtower.core.history.spans import Spans

@@ -13,8 +13,8 @@ import pytest
 from msgspec.structs import replace
 from support.core.builders import down, instant, service, settings, view
 
-from watchtower.cluster import alert_file, disk
-from watchtower.cluster.alert_file import FILE, AlertFile
+from watchtower.cluster.storage import disk, quorum_loss
+from watchtower.cluster.storage.quorum_loss import FILE, AlertFile
 from watchtower.core.model import Severity, State
 from watchtower.core.status import Alert, ClusterStatus, OwnVotes, PeerAnswer
 from watchtower.peer.quorum_loss import FORMAT, QuorumDoc, QuorumLossNotices, SavedAlerts, kept
@@ -137,7 +137,7 @@ def test_a_disk_that_takes_nothing_is_reported_once_and_costs_nothing(
 
 def test_a_disk_that_hangs_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """`save` returns after two seconds, and the file is written when the disk recovers."""
-    monkeypatch.setattr(alert_file, "WAIT_S", 0.1)
+    monkeypatch.setattr(quorum_loss, "WAIT_S", 0.1)
     os.mkfifo(tmp_path / "slow")
 
     class Slow(disk.FolderDisk):
@@ -146,7 +146,7 @@ def test_a_disk_that_hangs_is_not_waited_for(tmp_path: Path, monkeypatch: pytest
                 (tmp_path / "slow").read_bytes()  # until somebody writes
             super().sync(name)
 
-    monkeypatch.setattr(alert_file, "FolderDisk", Slow)
+    monkeypatch.setattr(quorum_loss, "FolderDisk", Slow)
 
     async def main() -> None:
         file = file_in(tmp_path)

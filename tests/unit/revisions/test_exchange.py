@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from watchtower.cluster.texts import Current, TextStore
+from watchtower.cluster.storage.revisions import Current, TextStore
 from watchtower.errors import ConfigError
 from watchtower.revisions.host_file import HostFile
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from support.cli.commands import in_process
 
-from watchtower.cluster.texts import Current
+from watchtower.cluster.storage.revisions import Current
 from watchtower.config.masking import parsed
 from watchtower.config.placeholders import (
     PLACEHOLDER,

@@ -1,0 +1,1 @@
+"""The connections between peers, and the messages on them."""

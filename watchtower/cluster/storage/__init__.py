@@ -1,0 +1,1 @@
+"""The files in a peer's data folder. Start at folder.py."""
