@@ -13,14 +13,14 @@ STARTERS = ("create_task", "ensure_future", "Task", "Thread", "Timer", "run_coro
 # One line for each call in the file.
 UNSUPERVISED = (
     ("supervision.py", "the supervisor itself"),
-    ("shutdown.py", "awaited after the handover"),
-    ("editor.py", "awaited by the plan"),
+    ("peer/shutdown.py", "awaited after the handover"),
+    ("revisions/editor.py", "awaited by the plan"),
     ("chaos/runner.py", "awaited by the guard of the experiment"),
     ("cluster/net/links.py", "the writer of a link ends with its connection, which ends the reader"),
     ("history/shared.py", "awaited by every request for these latencies"),
     ("probes/health.py", "awaited by the check"),
     ("probes/net/authoritative.py", "awaited by the race"),
-    ("web/heartbeats.py", "awaited by every request with this ping"),
+    ("web/api/heartbeat.py", "awaited by every request with this ping"),
     ("chaos/guardian.py", "thread: only reaps a process"),
     ("cluster/storage/quorum_loss.py", "thread: its result goes to the caller"),
     ("cluster/net/link_thread.py", "thread: an essential task watches it"),

@@ -63,9 +63,9 @@ from watchtower.notify.recorder import Ending, Found, Trace
 from watchtower.peer import quorum_loss as notices
 from watchtower.probes import proof, votes
 from watchtower.probes.others import Others
-from watchtower.web import health
+from watchtower.web.api import health
 from watchtower.web.api import status as status_api
-from watchtower.web.refused_pings import RefusedPings
+from watchtower.web.api.refused_pings import RefusedPings
 
 FAULTS: Final[dict[str, Fault]] = {}
 

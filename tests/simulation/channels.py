@@ -29,10 +29,10 @@ from watchtower.core.secret import Secret
 from watchtower.core.settings import CLUSTER_SUBJECT, Channel
 from watchtower.notify import channels, pagers
 from watchtower.notify.alertmanager import alertmanager_body
-from watchtower.notify.mail_body import mail_parts
+from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.message import Message, Tone
 from watchtower.notify.recorder import Ending, Exchange, Fenced, Found, Recorder, Trace
-from watchtower.notify.slack import ACKNOWLEDGED
+from watchtower.notify.slack.channel import ACKNOWLEDGED
 from watchtower.notify.text_formats import plain
 from watchtower.notify.transport import fit
 

@@ -50,7 +50,7 @@ from watchtower.probes.scheduler import Scheduler
 from watchtower.probes.votes import Vantage
 from watchtower.revisions.follower import RevisionFollower
 from watchtower.revisions.host_file import Start
-from watchtower.web.refused_pings import RefusedPings
+from watchtower.web.api.refused_pings import RefusedPings
 
 
 class Host:

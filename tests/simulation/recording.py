@@ -21,8 +21,8 @@ from simulation.world import World
 from support.raft.sim_disk import SimDisk
 from support.web import world
 
-from watchtower.notify.mail_body import mail_parts
-from watchtower.notify.slack_blocks import slack_payload
+from watchtower.notify.mail.body import mail_parts
+from watchtower.notify.slack.blocks import slack_payload
 from watchtower.notify.text_formats import markdown, plain, short
 from watchtower.notify.webhook import webhook_body
 

@@ -12,8 +12,8 @@ from simulation.process import Process
 
 from watchtower.core.status import Snapshot
 from watchtower.core.verdicts import selfcheck
+from watchtower.web.api.health import Health
 from watchtower.web.api.status import alarms
-from watchtower.web.health import Health
 
 
 def untroubled(process: Process, *, is_hopeless: bool) -> Iterator[str]:

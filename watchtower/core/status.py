@@ -426,7 +426,7 @@ PADDING_BYTES: Final = 10_000
 
 
 class QuorumDoc(Struct, frozen=True, kw_only=True):
-    """What other peers read in the answer of `/quorum`; `alerts` are sealed by watchtower/peer/quorum_loss.py.
+    """What other peers read in the answer of `/quorum`; `alerts` are sealed by peer/quorum_loss.py.
 
     So is `posted`, which a release lacks that sends no posted alerts without a quorum.
     """

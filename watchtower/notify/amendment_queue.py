@@ -23,7 +23,7 @@ from watchtower.notify.amendments import Amendment, First
 from watchtower.notify.claims import BUDGET_S
 from watchtower.notify.message import Opened
 from watchtower.notify.recorder import Ending
-from watchtower.notify.slack import is_receipt
+from watchtower.notify.slack.channel import is_receipt
 
 EVERY_S: Final = 1.5
 """Over all channels, which may share a token. Slack allows 50 edits a minute, and a post a second."""

@@ -20,7 +20,7 @@ from watchtower.core.status import Outgoing
 from watchtower.notify import quorum_loss
 from watchtower.notify.message import LINE_MAX, Message, Opened, Tone, clean, direct
 from watchtower.notify.render import render
-from watchtower.notify.slack import ACKNOWLEDGED, is_receipt
+from watchtower.notify.slack.channel import ACKNOWLEDGED, is_receipt
 from watchtower.notify.wording import name_of
 
 _ID_CHARS: Final = 16

@@ -8,10 +8,10 @@ from watchtower.core.alerting import mentions
 from watchtower.core.settings import Channel, Settings
 from watchtower.errors import DeliveryError
 from watchtower.notify import channels, recorder, transport
-from watchtower.notify.email import Mail
+from watchtower.notify.mail.channel import Mail
 from watchtower.notify.message import direct
 from watchtower.notify.recorder import Proof, Rehearsal, recording
-from watchtower.notify.slack import Slack
+from watchtower.notify.slack.channel import Slack
 
 
 def warnings(settings: Settings) -> list[str]:

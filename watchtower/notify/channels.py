@@ -29,14 +29,14 @@ from watchtower.core.settings import PLACEHOLDER_SCHEMA, Channel, Settings
 from watchtower.errors import DeliveryError
 from watchtower.notify import pagers, recipients, recorder
 from watchtower.notify.claims import BUDGET_S, CONNECT_TIMEOUT_S, answer_s
-from watchtower.notify.email import Mail
-from watchtower.notify.graph import Graph
+from watchtower.notify.mail.channel import Mail
+from watchtower.notify.mail.graph import Graph
+from watchtower.notify.mail.smtp import as_utf8
 from watchtower.notify.pagers import Opsgenie, ServiceManagement
 from watchtower.notify.placeholder import Placeholder
 from watchtower.notify.plugin import Plugin
 from watchtower.notify.recorder import Proof
-from watchtower.notify.slack import Slack
-from watchtower.notify.smtp import as_utf8
+from watchtower.notify.slack.channel import Slack
 from watchtower.notify.webhook import Webhook
 
 log = logging.getLogger(__name__)

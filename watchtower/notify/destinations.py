@@ -12,10 +12,10 @@ from urllib.parse import urlsplit
 from watchtower.core.settings import Channel, Settings
 from watchtower.errors import DeliveryError
 from watchtower.notify import channels, recorder, transport
-from watchtower.notify.email import Mail
+from watchtower.notify.mail.channel import Mail
 from watchtower.notify.message import Message, direct
 from watchtower.notify.recorder import Proof, Rehearsal, recording
-from watchtower.notify.slack import Slack
+from watchtower.notify.slack.channel import Slack
 from watchtower.outbound import files
 from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.failures import CaFileError

@@ -42,7 +42,7 @@ from watchtower.notify.claims import BEGIN_S, HOLD_S, SEARCH_S, Claims, Search, 
 from watchtower.notify.message import Message, direct
 from watchtower.notify.recorder import DETAIL_MAX, Ending, Found, Recorder, Trace, is_own_fault, own_fault
 from watchtower.notify.render import opened, render
-from watchtower.notify.slack import is_receipt
+from watchtower.notify.slack.channel import is_receipt
 from watchtower.notify.transport import SEARCH_BODY_MAX, Transport
 from watchtower.supervision import TaskSupervisor
 
@@ -115,7 +115,7 @@ class Dispatcher:
         self._state, self._session = state, session
 
     def on_notified(self, notified: Notified | None) -> None:
-        """Set what was notified without a quorum (core/quorum_loss/sender.py). None pauses claims until known."""
+        """Set what was notified without a quorum. None pauses claims until known."""
         if notified != self._notified:
             self._notified = notified
             self._changed.set()

@@ -23,8 +23,8 @@ from watchtower.core.verdicts.prometheus import EXPIRED
 from watchtower.notify.digests import ended_keys
 from watchtower.notify.message import SUBJECT_MAX, Member, Message, Tone
 from watchtower.notify.quorum_loss import NOTICE
+from watchtower.notify.quorum_loss_prometheus import MEMBERS_MAX
 from watchtower.notify.render import opened, thread_of
-from watchtower.notify.unconfirmed_alerts import MEMBERS_MAX
 
 SUMMARY: Final = "The full text of this message could not be sent."
 REPEAT_NOTE: Final = "This may be a repeat."

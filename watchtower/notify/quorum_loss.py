@@ -30,8 +30,8 @@ from watchtower.notify.message import (
     Tone,
     clean,
 )
+from watchtower.notify.quorum_loss_prometheus import MEMBERS_MAX, about_alerts, names_of
 from watchtower.notify.render import UNDELIVERED_NOTE
-from watchtower.notify.unconfirmed_alerts import MEMBERS_MAX, about_alerts, names_of
 from watchtower.notify.wording import (
     NAME_MAX,
     NAMED_MAX,

@@ -40,7 +40,7 @@ from watchtower.core.verdicts import chaos as alerts
 from watchtower.notify import alertmanager, digests, wording
 from watchtower.notify.layout import WHY
 from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Opened, Outline, Tone, clean
-from watchtower.notify.posts import public_message
+from watchtower.notify.statuspage import public_message
 from watchtower.notify.wording import NAME_MAX, links, name_of, overview, subject_line
 
 _TONE: Final = {

@@ -27,8 +27,8 @@ from watchtower.core.formatting import rounded_duration, utc_and_local
 from watchtower.core.model import Outcome
 from watchtower.core.settings import Channel
 from watchtower.errors import DeliveryError
-from watchtower.notify import channels, pagers, plain_form, slack
-from watchtower.notify.mail_body import mail_parts
+from watchtower.notify import channels, pagers, plain_form
+from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.message import SUBJECT_MAX, Message, clean, clean_post
 from watchtower.notify.pagers import Opsgenie, ServiceManagement
 from watchtower.notify.plugin import Plugin
@@ -46,7 +46,8 @@ from watchtower.notify.recorder import (
     own_fault,
     recording,
 )
-from watchtower.notify.slack import Slack
+from watchtower.notify.slack import channel as slack
+from watchtower.notify.slack.channel import Slack
 from watchtower.notify.text_formats import SHORT_MAX, cut, defuser, markdown, plain, short
 from watchtower.notify.webhook import Webhook
 from watchtower.outbound.blocking import Dialler

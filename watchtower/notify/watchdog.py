@@ -1,7 +1,8 @@
 """Pings an external dead man's switch (Healthchecks, Dead Man's Snitch) while monitoring works.
 
-The alerter pings for the cluster, and each peer pings its own URL if it has one. core/verdicts/selfcheck.py decides
-whether a ping may be sent. The URLs are secrets, so logs and pages use the names `cluster` and `peer`.
+The alerter pings for the cluster, and each peer pings its own URL if it has one. core/verdicts/selfcheck.py
+decides whether a ping may be sent. The URLs are secrets, so logs and pages use the names `cluster` and
+`peer`.
 """
 
 from __future__ import annotations

@@ -6,8 +6,8 @@ from typing import Final
 
 from aiohttp import web
 
+from watchtower.web.api.health import HEALTH_JSON
 from watchtower.web.auth import Scope
-from watchtower.web.health import HEALTH_JSON
 from watchtower.web.routes import HttpError, Route
 
 SHARED_WITH: Final = web.RequestKey("shared_with", str)

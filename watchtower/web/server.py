@@ -29,38 +29,40 @@ from watchtower.outbound.names import NAMES
 from watchtower.outbound.sockets import is_own_address
 from watchtower.supervision import TaskSupervisor
 from watchtower.web import cors
-from watchtower.web.api.alertmanager import AlertmanagerApi
-from watchtower.web.api.alertmanager_listings import AlertmanagerListings
-from watchtower.web.api.alertmanager_silences import AlertmanagerSilences
-from watchtower.web.api.builtin import BuiltinApi
 from watchtower.web.api.chaos import ChaosApi
+from watchtower.web.api.chaos_builtin import BuiltinApi
 from watchtower.web.api.cluster import ClusterApi, ineligibility
-from watchtower.web.api.config import ConfigApi
 from watchtower.web.api.doctor import DoctorApi, DoctorExchange
-from watchtower.web.api.health import HEALTH_PATH, HealthApi, unknown_health
+from watchtower.web.api.events import EventStream, Ring, cluster_changes, state_changes, verdict_changes
+from watchtower.web.api.health import Health
+from watchtower.web.api.heartbeat import Heartbeats
 from watchtower.web.api.in_force import InForceApi
 from watchtower.web.api.incidents import IncidentsApi
 from watchtower.web.api.notifications import NotificationsApi
 from watchtower.web.api.oncall import OnCallApi
 from watchtower.web.api.openapi import SchemaApi
-from watchtower.web.api.posts import PostsApi
+from watchtower.web.api.prometheus.alerts import AlertmanagerApi
+from watchtower.web.api.prometheus.listings import AlertmanagerListings
+from watchtower.web.api.prometheus.silences import AlertmanagerSilences
+from watchtower.web.api.revisions import ConfigApi
 from watchtower.web.api.risk import RiskApi
+from watchtower.web.api.route53 import Route53Checks
+from watchtower.web.api.service_health import HEALTH_PATH, HealthApi, unknown_health
 from watchtower.web.api.services import ServicesApi
 from watchtower.web.api.silences import SilencesApi
 from watchtower.web.api.status import StatusApi, StatusCache
+from watchtower.web.api.statuspage import PostsApi
 from watchtower.web.api.uptime import HistoryExchange, UptimeApi
 from watchtower.web.auth import CALLER, PERSON, Access, Denied, Scope
-from watchtower.web.cluster_page import ClusterPage
-from watchtower.web.config_pages import ConfigPages
-from watchtower.web.events import EventStream, Ring, cluster_changes, state_changes, verdict_changes
-from watchtower.web.experiments_page import ExperimentsPage
-from watchtower.web.health import Health
-from watchtower.web.heartbeats import Heartbeats
-from watchtower.web.map_page import MapPage
 from watchtower.web.metrics.scrape import Metrics
-from watchtower.web.oncall_page import OnCallPage
-from watchtower.web.pages import ActionLinks, Login, Pages, Templates
-from watchtower.web.route53 import Route53Checks
+from watchtower.web.pages.chaos import ExperimentsPage
+from watchtower.web.pages.cluster import ClusterPage
+from watchtower.web.pages.map import MapPage
+from watchtower.web.pages.oncall import OnCallPage
+from watchtower.web.pages.revisions import ConfigPages
+from watchtower.web.pages.service import ServicePage
+from watchtower.web.pages.statuspage import PostForms
+from watchtower.web.pages.views import ActionLinks, Login, Pages, Templates
 from watchtower.web.routes import (
     BODY_BYTES_MAX,
     BODY_S,
@@ -74,8 +76,6 @@ from watchtower.web.routes import (
     receive_body,
     routes_of,
 )
-from watchtower.web.service_page import ServicePage
-from watchtower.web.statuspage.forms import PostForms
 from watchtower.web.statuspage.handlers import ServiceBadges, StatusPages, is_public
 
 log = logging.getLogger(__name__)

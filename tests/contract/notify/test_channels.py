@@ -29,10 +29,11 @@ from support.sinks.mail import MailSink
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import channels, email, recorder, transport
+from watchtower.notify import channels, recorder, transport
 from watchtower.notify.channels import Redactor, restrict_library_logs
 from watchtower.notify.claims import BEGIN_S, answer_s, hold_s
-from watchtower.notify.mail_body import MailParts
+from watchtower.notify.mail import channel as email
+from watchtower.notify.mail.body import MailParts
 from watchtower.notify.recorder import Ending, Recorder
 
 TOKEN = "CANARYCANARYCANARYCANARY"
@@ -395,7 +396,7 @@ def test_a_refusing_fence_leaves_half_a_dialogue_and_no_mail(smtp: MailSink) -> 
 
 def test_a_mail_server_that_is_too_slow_is_named(smtp: MailSink, monkeypatch: pytest.MonkeyPatch) -> None:
     """With what helps: the claim ran out because of it. One that greets late has that time by default."""
-    monkeypatch.setattr("watchtower.notify.smtp.SLOW_S", 0.0)
+    monkeypatch.setattr("watchtower.notify.mail.smtp.SLOW_S", 0.0)
     assert send(mail_url(smtp), may_send=False).detail == recorder.SLOW
     greeting_s = 5.0
     one = channel(mail_url(smtp))

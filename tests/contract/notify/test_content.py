@@ -21,8 +21,8 @@ from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
 from watchtower.notify import channels, recorder, transport
-from watchtower.notify.email import compose
-from watchtower.notify.mail_headers import OWN_HEADERS
+from watchtower.notify.mail.channel import compose
+from watchtower.notify.mail.headers import OWN_HEADERS
 from watchtower.notify.message import Link, Message, clean
 from watchtower.notify.plain_form import SUMMARY
 from watchtower.notify.recorder import Ending, Recorder

@@ -11,7 +11,8 @@ from support.sinks import mail
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import smtp, transport
+from watchtower.notify import transport
+from watchtower.notify.mail import smtp
 from watchtower.notify.recorder import Recorder
 
 HOSTS = "127.0.0.1 localhost # box\n\n127.0.1.1\tbox.example.test box\n10.0.0.7 short\n"

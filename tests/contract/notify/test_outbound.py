@@ -695,7 +695,7 @@ def test_a_loaded_channel_does_not_wait_for_other_plugins(added):
 EXHAUSTED = """
 import asyncio, contextlib, json, os, resource, sys, threading
 from support.notify.builders import MESSAGE, settings
-from watchtower import lookahead
+from watchtower.peer import lookahead
 from watchtower.notify.recorder import Recorder
 from watchtower.notify.transport import ThreadTransport
 from watchtower.outbound.names import NAMES

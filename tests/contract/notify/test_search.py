@@ -19,9 +19,10 @@ from support.sinks.http import HttpSink
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import recorder, slack, transport
+from watchtower.notify import recorder, transport
 from watchtower.notify.message import Message, Tone
 from watchtower.notify.recorder import Found, Recorder, Trace
+from watchtower.notify.slack import channel as slack
 
 ID = "0123456789abcdef"
 BOT = "slack://xoxb-1234-1234-4ddbc191d40ee098cbaae6f3523ada2d"

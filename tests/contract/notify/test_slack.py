@@ -18,7 +18,7 @@ from watchtower.core.settings import Channel
 from watchtower.notify import channels, recorder, transport
 from watchtower.notify.message import Message, Opened
 from watchtower.notify.recorder import Ending, Recorder, Trace
-from watchtower.notify.slack import Slack
+from watchtower.notify.slack.channel import Slack
 
 BOT, HOOK = "xoxb-1-2-abc", "T000/B000/madeup"
 PAT, TS = "pat.o'neill+ops@example.com", "1700000000.000100"

@@ -12,9 +12,10 @@ from support.sinks.mail import MailSink, scripted
 from watchtower.core.model import Outcome
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel
-from watchtower.notify import smtp, transport
+from watchtower.notify import transport
 from watchtower.notify.dispatcher import DETAIL_MAX
-from watchtower.notify.mail_errors import Step, smtp_refusal
+from watchtower.notify.mail import smtp
+from watchtower.notify.mail.errors import Step, smtp_refusal
 from watchtower.notify.recorder import Ending, Recorder
 
 LOGIN = "&user=alerts&pass=CANARY"

@@ -414,7 +414,7 @@ def test_a_worker_imports_only_what_probing_needs() -> None:
         *(
             "watchtower.history",
             "watchtower.web",
-            "watchtower.peer.loops",
+            "watchtower.peer",
             "watchtower.app",
             "watchtower.probes.votes",
         ),

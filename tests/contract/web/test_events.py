@@ -124,7 +124,7 @@ def test_resuming_from_too_far_back_is_a_reset(last: str) -> None:
 
 def test_an_idle_stream_is_kept_alive(monkeypatch: pytest.MonkeyPatch) -> None:
     """Comments come, so that no proxy closes the connection."""
-    monkeypatch.setattr("watchtower.web.events.KEEP_ALIVE_S", 0.05)
+    monkeypatch.setattr("watchtower.web.api.events.KEEP_ALIVE_S", 0.05)
 
     async def main() -> None:
         async with serving(world()) as (_, http), http.get("/api/v1/events") as answer:
@@ -139,7 +139,7 @@ def test_a_listener_that_reads_nothing_is_cut_off_and_the_others_go_on(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Its bytes pile up in nobody's memory; a metric counts it."""
-    monkeypatch.setattr("watchtower.web.events.WRITE_S", 0.2)
+    monkeypatch.setattr("watchtower.web.api.events.WRITE_S", 0.2)
 
     async def main() -> None:
         made = world()
@@ -170,7 +170,7 @@ def test_a_listener_that_reads_nothing_is_cut_off_and_the_others_go_on(
 
 def test_too_many_listeners_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """503 with the advice to try another peer."""
-    monkeypatch.setattr("watchtower.web.events.LISTENERS_MAX", 1)
+    monkeypatch.setattr("watchtower.web.api.events.LISTENERS_MAX", 1)
 
     async def main() -> None:
         async with serving(world()) as (server, http), http.get("/api/v1/events"):

@@ -12,7 +12,7 @@ import aiohttp
 import pytest
 from support.web.world import PING_KEY, WRITE, bearer, eventually, http_service, serving, world
 
-from watchtower.web import heartbeats
+from watchtower.web.api import heartbeat
 
 
 def test_too_many_requests_at_once_are_refused_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -42,7 +42,7 @@ def test_too_many_requests_at_once_are_refused_and_counted(monkeypatch: pytest.M
 
 def test_waiting_heartbeats_leave_room_for_everything_else(monkeypatch: pytest.MonkeyPatch) -> None:
     """While the log does not answer, health and status still do."""
-    monkeypatch.setattr(heartbeats, "WAITING_MAX", 2)
+    monkeypatch.setattr(heartbeat, "WAITING_MAX", 2)
 
     async def main() -> None:
         made = world()
@@ -63,7 +63,7 @@ def test_a_slow_ping_is_accepted_and_blocks_no_other(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A long log may take its time; meanwhile the other jobs call."""
-    monkeypatch.setattr(heartbeats, "WAITING_MAX", 1)
+    monkeypatch.setattr(heartbeat, "WAITING_MAX", 1)
 
     async def main() -> None:
         made = world()

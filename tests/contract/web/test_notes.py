@@ -14,7 +14,7 @@ from watchtower.core.commands import AddNote
 from watchtower.core.ledger.incidents import NOTE_CHARS_MAX, NOTES_MAX
 from watchtower.core.ledger.state_machine import add_note
 from watchtower.core.model import Note
-from watchtower.web.events import state_changes
+from watchtower.web.api.events import state_changes
 
 
 def _post(made: World, *texts: str, number: int = 2, token: str = WRITE) -> list[int]:

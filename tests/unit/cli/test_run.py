@@ -32,7 +32,7 @@ def record(message: str, *, failed: bool = False, level: int = logging.INFO) -> 
             fail()
         except ValueError:
             trace = sys.exc_info()
-    return logging.LogRecord("watchtower.peer.loops", level, "peer.py", 1, "%s", (message,), trace)
+    return logging.LogRecord("watchtower.peer", level, "peer.py", 1, "%s", (message,), trace)
 
 
 @given(st.text(max_size=3 * MESSAGE_MAX))

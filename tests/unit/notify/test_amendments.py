@@ -14,7 +14,7 @@ from watchtower.notify import amendments
 from watchtower.notify.amendment_queue import INHERITED_S, AmendmentQueue
 from watchtower.notify.message import Message, Tone
 from watchtower.notify.recorder import Ending
-from watchtower.notify.slack_blocks import slack_payload
+from watchtower.notify.slack.blocks import slack_payload
 from watchtower.notify.text_formats import plain
 
 SETTINGS = builders.settings({"chat": "slack://xoxb-1/#ops"})

@@ -20,9 +20,9 @@ from watchtower.core.schema.statuspage import Logo
 from watchtower.core.settings import ChannelTemplate
 from watchtower.notify import channels, transport
 from watchtower.notify.layout import layout_of
-from watchtower.notify.mail_body import mail_parts
+from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.render import STOPPED_NOTE, render
-from watchtower.notify.slack_blocks import slack_bare, slack_payload
+from watchtower.notify.slack.blocks import slack_bare, slack_payload
 from watchtower.notify.text_formats import markdown, plain
 from watchtower.notify.wording import address_of
 from watchtower.probes.kinds.http import HttpTarget

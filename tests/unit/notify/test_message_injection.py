@@ -23,9 +23,9 @@ from support.notify.injection import (
     slack_texts,
 )
 
-from watchtower.notify.mail_body import mail_parts
+from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.message import Group, Link, Message, Opened, PeerEvidence, Tone, direct
-from watchtower.notify.slack_blocks import slack_bare, slack_payload
+from watchtower.notify.slack.blocks import slack_bare, slack_payload
 from watchtower.notify.text_formats import markdown, plain, short
 from watchtower.notify.webhook import webhook_body
 

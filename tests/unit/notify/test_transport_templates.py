@@ -21,10 +21,10 @@ from watchtower import templating
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel, ChannelTemplate
 from watchtower.notify import transport
-from watchtower.notify.mail_body import mail_parts
+from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.message import Message
 from watchtower.notify.render import render
-from watchtower.notify.slack_blocks import slack_bare, slack_payload
+from watchtower.notify.slack.blocks import slack_bare, slack_payload
 from watchtower.notify.text_formats import markdown, plain, short
 from watchtower.notify.transport import apply_template, values_of
 

@@ -136,7 +136,7 @@ def test_a_mismatch_is_said_once_and_its_end_too(caplog: pytest.LogCaptureFixtur
     """Not every half second."""
     book = Book()
     reporter = reporter_on(Log(book.state), "a-1")
-    with caplog.at_level(logging.WARNING, "watchtower.peer.loops"):
+    with caplog.at_level(logging.WARNING, "watchtower.peer"):
         for peers in (("a", "b"), ("a", "b"), ("a", "b", "c")):
             reporter.next(settings(peers=peers), NOW, is_draining=False)
     first, last = (record.getMessage() for record in caplog.records)

@@ -28,7 +28,7 @@ from watchtower.probes.kinds.dns_zone import ZoneTarget
 from watchtower.probes.kinds.domain import DomainTarget
 from watchtower.probes.kinds.route53 import Route53Target
 from watchtower.probes.probe import PHASES
-from watchtower.web.events import EventStream, Ring
+from watchtower.web.api.events import EventStream, Ring
 from watchtower.web.metrics.exposition import Family, GaugeText, exposition, labels
 from watchtower.web.metrics.scrape import Metrics
 from watchtower.web.routes import Counters

@@ -1,7 +1,7 @@
 """Resolved incidents, kept beside the ledger for as long as uptime (docs/internals/storage.md).
 
-Merging two copies gives the same result in any order and however often, as with core/history/spans.py. What one peer
-drops at a limit, the others drop too: which incidents fit depends on the order in which they came.
+Merging two copies gives the same result in any order and however often, as with core/history/spans.py. What
+one peer drops at a limit, the others drop too: which incidents fit depends on the order in which they came.
 """
 
 from __future__ import annotations

@@ -1,153 +1,165 @@
-"""One URL whose HTTP status says whether some services work, for scripts and load balancers."""
+"""Health checks for orchestrators and load balancers, as in draft-inadarei-api-health-check-06.
+
+Liveness ignores the cluster: otherwise an orchestrator would restart every peer when the quorum is lost.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import islice
-from typing import Final, Literal
+from typing import Final
 
 from aiohttp import web
-from msgspec import Struct
 
-from watchtower.core.alerting.service_health import ServiceHealth
-from watchtower.core.formatting import listed, plural, shown_key, suggestion
-from watchtower.core.model import Level, MuteReason
-from watchtower.core.rules.filters import Filter
-from watchtower.core.settings import PEER_PREFIX
-from watchtower.core.status import Snapshot
-from watchtower.web.api.status import MATCH, REBUILD_S, StatusCache
-from watchtower.web.auth import Scope
-from watchtower.web.routes import BadQuery, NotFound, Param, error_response, json_response, route
+from watchtower.core.status import PADDING_BYTES, Snapshot
+from watchtower.core.verdicts.selfcheck import nobody_reached
+from watchtower.web.routes import json_response, route
 
-HEALTH_PATH: Final = "/api/v1/health"
-PROBLEMS_MAX: Final = 10
-REUSE_FROM: Final = 500
-"""The answer about so many services is reused for REBUILD_S, however many programs ask."""
-_WORST_FIRST: Final = (Level.DOWN, Level.UNKNOWN, Level.PARTIAL, Level.DEGRADED, Level.UP)
-_QUERY: Final = (
-    Param("service", "Any of these services.", list[str], ["shop"]),
-    Param("group", "Any of these groups.", list[str]),
-    MATCH,
-    Param("unknown", "The HTTP status if the answer is not known; by default 503.", Literal["200", "503"]),
-)
+HEALTH_JSON: Final = "application/health+json"
+TICK_GAP_MAX_S: Final = 30.0
+LOOP_LAG_WARN_S: Final = 0.5
 
 
-class ProblemDoc(Struct, frozen=True, kw_only=True):
-    """A service that is not up. `muted`: why its incident alerts nobody."""
+class Health:
+    """Handlers of the health checks."""
 
-    service: str
-    status: Level
-    reason: str
-    incident: int | None
-    muted: MuteReason | None
-
-
-class HealthDoc(Struct, frozen=True, kw_only=True):
-    """The worst `status` of some services. `counts`: by status, and `paused`. `problems`: the worst ten."""
-
-    status: Level
-    reason: str
-    counts: dict[str, int] = {}
-    problems: list[ProblemDoc] = []
-
-
-class HealthApi:
-    """Answers from the snapshot, without building the status document."""
-
-    def __init__(self, snapshot: Callable[[], Snapshot], cache: StatusCache) -> None:
+    def __init__(self, snapshot: Callable[[], Snapshot]) -> None:
         self._snapshot = snapshot
-        self._cache = cache
-        self._recent: dict[Filter, HealthDoc] = {}
-        self._recent_boot = float("-inf")
 
-    # It has priority because "too busy" is a 503 too.
-    @route(
-        "GET", HEALTH_PATH, Scope.READ, HealthDoc, query=_QUERY, also=(503,), errors=(404,), is_priority=True
-    )
-    async def health(self, request: web.Request) -> web.Response:
-        """[200 or 503](../guide/status-url.md) for a service, a group or any filter.
+    @route("GET", "/livez", None, HEALTH_JSON, is_priority=True, also=(503,))
+    async def livez(self, _request: web.Request) -> web.Response:
+        """200 while the process works, even without a quorum; 503 when its Raft thread is stuck for 30 s."""
+        snap = self._snapshot()
+        stuck = snap.cluster.tick_gap_s > TICK_GAP_MAX_S
+        raft = _check("fail" if stuck else "pass", "s", snap.cluster.tick_gap_s)
+        slow = snap.loop_lag_s > LOOP_LAG_WARN_S
+        loop = _check("warn" if slow else "pass", "s", snap.loop_lag_s)
+        reason = "the Raft thread is stuck" if stuck else "the app loop is slow" if slow else ""
+        return _health(
+            snap,
+            "fail" if stuck else "warn" if slow else "pass",
+            reason,
+            {"raft:tick_gap": [raft], "app:loop_lag": [loop]},
+        )
 
-        404 if the filter names something that no service has, or matches nothing.
+    @route("GET", "/readyz", None, HEALTH_JSON, is_priority=True, also=(503,))
+    async def readyz(self, _request: web.Request) -> web.Response:
+        """200 when this peer takes part in the cluster; otherwise 503 with the reason in `output`."""
+        snap = self._snapshot()
+        cluster = snap.cluster
+        quorum = _check("pass" if cluster.has_quorum else "warn", "", cluster.leader)
+        undeliverable = nobody_reached(snap)
+        folders = snap.foreign_data or snap.settings.storage_warning
+        warning = (
+            snap.unhealthy_reason
+            or (f"no alert can be delivered: {undeliverable}" if undeliverable else "")
+            or cluster.disk_warning
+            or (f"no quorum: {cluster.stall_reason}" if cluster.stall_reason else "")
+            or folders
+        )
+        status = "fail" if snap.ready_reason else "warn" if warning else "pass"
+        checks: dict[str, object] = {
+            "cluster:quorum": [quorum],
+            "cluster:members": [_check_reason("warn", snap.mismatch)],
+            "raft:quarantine": [_check_reason("fail", snap.cluster.quarantine)],
+            "disk:trouble": [_check_reason("fail", snap.cluster.trouble)],
+            "disk:sync_time": [_check("warn" if cluster.disk_warning else "pass", "s", cluster.sync_s)],
+            "disk:folders": [_check_reason("warn", folders)],
+            "vantage:doubt": [_check_reason("warn", snap.unhealthy_reason)],
+            "alerting:reach": [_check_reason("warn", undeliverable)],
+        }
+        # A duplicate peer name must become an incident even if the alerter does not see it itself.
+        namesakes = {"namesakes": snap.cluster.namesakes} if snap.cluster.namesakes else {}
+        # Lets other peers name the sections in which two configurations differ.
+        config = snap.settings.section_hashes
+        return _health(
+            snap, status, snap.ready_reason or warning, checks, config=config, **namesakes, **_joining(snap)
+        )
+
+    @route("GET", "/-/healthy", None, "text/plain", is_priority=True, also=(503,))
+    @route("GET", "/-/ready", None, "text/plain", is_priority=True, also=(503,))
+    async def as_alertmanager(self, request: web.Request) -> web.Response:
+        """Alertmanager's checks. Both follow `/livez`: a peer without a majority must still get alerts."""
+        answer = await self.livez(request)
+        return web.Response(status=answer.status, text=answer.reason, headers={"Cache-Control": "no-store"})
+
+    @route("GET", "/leader", None, HEALTH_JSON, is_priority=True, also=(503,))
+    async def leader(self, _request: web.Request) -> web.Response:
+        """200 only at the Raft leader with a majority."""
+        cluster = self._snapshot().cluster
+        return _role_response(cluster.role == "leader" and cluster.can_write, "the leader", cluster.leader)
+
+    @route("GET", "/alerter", None, HEALTH_JSON, is_priority=True, also=(503,))
+    async def alerter(self, _request: web.Request) -> web.Response:
+        """200 only at the holder of the alerting lease."""
+        snap = self._snapshot()
+        lease = snap.state.lease
+        return _role_response(snap.is_alerter, "the alerter", "" if lease.released else lease.holder)
+
+    @route("GET", "/quorum", None, HEALTH_JSON, is_priority=True, also=(503,))
+    async def quorum(self, request: web.Request) -> web.Response:
+        """200 only at a peer whose majority has a leader and makes progress.
+
+        `can_speak`: whether this peer could send notifications without one. `sync_s`: its disk's sync time.
         """
         snap = self._snapshot()
-        wanted = self._cache.filter(_matchers(request), snap.settings)
-        if len(wanted.names) < REUSE_FROM:
-            return _response(request, _health_doc(snap, wanted))
-        if snap.now.boot - self._recent_boot >= REBUILD_S:
-            self._recent, self._recent_boot = {}, snap.now.boot
-        doc = self._recent.get(wanted) or self._recent.setdefault(wanted, _health_doc(snap, wanted))
-        return _response(request, doc)
+        # Peers without a quorum ask each other which alerts were already sent.
+        more: dict[str, object] = {"alerts": snap.alerts} if "alerts" in request.query else {}
+        more |= {"posted": snap.posted} if "posted" in request.query else {}
+        # They also try whether large packets pass.
+        more |= {"padding": " " * PADDING_BYTES} if "padding" in request.query else {}
+        more |= {"disk_error": snap.cluster.trouble} if snap.cluster.trouble else {}
+        more |= {"reserve": True} if snap.is_reserve else {}
+        # A peer on the wrong volume has no ledger, so another one must name the folder.
+        more |= {"foreign_data": snap.foreign_data} if snap.foreign_data else {}
+        cluster = snap.cluster
+        what = f"in a quorum: {cluster.stall_reason}" if cluster.stall_reason else "in a quorum"
+        sync_s = round(cluster.sync_s, 3)
+        return _role_response(cluster.has_quorum, what, "", can_speak=snap.can_notify, sync_s=sync_s, **more)
 
 
-def unknown_health(request: web.Request, reason: str) -> web.Response:
-    """The answer of a peer that does not even know yet who may ask, nor which services there are."""
-    try:
-        _matchers(request)
-    except BadQuery as error:
-        return error_response(error.status, error.error, error.detail)
-    return _response(request, HealthDoc(status=Level.UNKNOWN, reason=reason))
+def _joining(snap: Snapshot) -> dict[str, object]:
+    """What `cluster resize` asks of a new peer, which accepts no token yet."""
+    if not snap.cluster.quarantine:
+        return {}
+    doc = {
+        "peer": snap.settings.me,
+        "cluster": snap.settings.cluster.name,
+        "file_peers": snap.settings.cluster.peer_names,
+        "counted": snap.cluster.members,
+        "quarantine": snap.cluster.quarantine,
+        "peers": [{"name": name, "linked": is_up} for name, is_up in snap.cluster.links.items()],
+    }
+    return {"joining": doc}
 
 
-def _response(request: web.Request, doc: HealthDoc) -> web.Response:
-    statuses = {Level.DOWN: 503, Level.UNKNOWN: 200 if request.query.get("unknown") == "200" else 503}
-    return json_response(doc, status=statuses.get(doc.status, 200))
+def _check(status: str, unit: str, value: float | str) -> dict[str, object]:
+    shown = round(value, 3) if isinstance(value, float) else value
+    return {"status": status, "observedValue": shown, **({"observedUnit": unit} if unit else {})}
 
 
-def _matchers(request: web.Request) -> list[str]:
-    """Raises BadQuery. Ignoring a mistyped parameter would answer another question than was asked."""
-    query, known = request.query, [one.name for one in _QUERY]
-    for key in query:
-        if key not in known:
-            raise BadQuery(f"`{shown_key(key)}` is no parameter here; {suggestion(key, known)}")
-    if query.getall("unknown", []) not in ([], ["200"], ["503"]):
-        raise BadQuery("unknown is either 200 or 503")
-    short = [f"{key}=" + "\n".join(query.getall(key)) for key in ("service", "group") if key in query]
-    return [*short, *query.getall("match", [])]
+def _check_reason(status: str, reason: str) -> dict[str, object]:
+    """A check that has `status` if there is a reason, and passes otherwise."""
+    return {"status": status, "output": reason} if reason else {"status": "pass"}
 
 
-def _health_doc(snap: Snapshot, wanted: Filter) -> HealthDoc:
-    health, has_peers = ServiceHealth(snap), wanted.names_peers
-    found: dict[Level, list[str]] = {level: [] for level in _WORST_FIRST}
-    paused = []
-    for name in wanted.names:
-        if name not in snap.settings.services:
-            paused.append(name)
-        elif has_peers or not name.startswith(PEER_PREFIX):
-            found[health.of(name)[0]].append(name)
-    if paused and not any(found.values()) and not wanted.hint:
-        reason = f"paused: {listed(paused, 3)}"
-        return HealthDoc(status=Level.UNKNOWN, reason=reason, counts={"paused": len(paused)})
-    # A service whose status is unknown may have any level.
-    found = {key: names for key, names in found.items() if names and key in (*wanted.levels, Level.UNKNOWN)}
-    if not found or (wanted.hint and Level.DOWN not in found):
-        raise NotFound(wanted.hint or "no service matches this filter")
-    status, worst = next(iter(found.items()))
-    failing = (name for level, names in found.items() if level is not Level.UP for name in names)
-    counts = {level.value: len(names) for level, names in found.items()}
-    return HealthDoc(
-        status=status,
-        reason="; ".join(filter(None, (_reason(health, worst), wanted.hint))),
-        counts=counts | ({"paused": len(paused)} if paused else {}),
-        problems=[_problem(health, name) for name in islice(failing, PROBLEMS_MAX)],
-    )
+def _health(
+    snap: Snapshot, status: str, reason: str, checks: dict[str, object], **more: object
+) -> web.Response:
+    doc = {
+        "status": status,
+        "version": snap.version,
+        "serviceId": snap.settings.me,
+        "description": f"watchtower peer {snap.settings.me}",
+        "output": reason,
+        "checks": checks,
+        **more,
+    }
+    return json_response(doc, status=503 if status == "fail" else 200, content_type=HEALTH_JSON)
 
 
-def _reason(health: ServiceHealth, worst: list[str]) -> str:
-    status, reason = health.of(worst[0])
-    if health.why_unknown and status is Level.UNKNOWN:
-        return reason
-    if len(worst) == 1:
-        return f"{worst[0]} is {status}: {reason}"
-    return f"{plural(len(worst), 'service')} are {status}: {listed(worst, 3)}"
-
-
-def _problem(health: ServiceHealth, name: str) -> ProblemDoc:
-    status, reason = health.of(name)
-    incident = health.snap.state.open_incident(name)
-    return ProblemDoc(
-        service=name,
-        status=status,
-        reason=reason,
-        incident=incident.number if incident else None,
-        muted=incident.muted.why if incident and incident.muted else None,
-    )
+def _role_response(holds: bool, what: str, holder: str, **more: object) -> web.Response:  # noqa: FBT001 - a value, not a mode
+    output = "" if holds else f"this peer is not {what}"
+    doc: dict[str, object] = {"status": "pass" if holds else "fail", "output": output, **more}
+    if holder:
+        doc["holder"] = holder
+    return json_response(doc, status=200 if holds else 503, content_type=HEALTH_JSON)

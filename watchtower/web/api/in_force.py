@@ -16,7 +16,7 @@ from watchtower.core.records.revisions import in_force
 from watchtower.core.rules.outline import Outline, key_hash, outline_of
 from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.core.status import Snapshot
-from watchtower.web.api.config import CONFIG
+from watchtower.web.api.revisions import CONFIG
 from watchtower.web.auth import Scope
 from watchtower.web.routes import (
     BadBody,

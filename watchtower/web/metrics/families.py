@@ -24,9 +24,9 @@ from watchtower.core.verdicts import selfcheck
 from watchtower.core.verdicts.route53 import reading_of
 from watchtower.log_output import dropped_lines
 from watchtower.web.api.cluster import ineligibility
+from watchtower.web.api.events import EventStream
 from watchtower.web.api.incidents import open_incidents
 from watchtower.web.api.silences import is_active
-from watchtower.web.events import EventStream
 from watchtower.web.metrics.exposition import Family, Sample, labels
 from watchtower.web.routes import Counters
 

@@ -21,9 +21,9 @@ from watchtower.core.model import (
     State,
 )
 from watchtower.core.status import Snapshot
+from watchtower.web.api.events import EventStream
 from watchtower.web.auth import Scope
 from watchtower.web.caching import PolledBody
-from watchtower.web.events import EventStream
 from watchtower.web.metrics.exposition import CONTENT_TYPE, exposition
 from watchtower.web.metrics.families import (
     ALERTS,

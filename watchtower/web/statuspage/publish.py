@@ -24,7 +24,7 @@ from watchtower.core.statuspage import maintenance
 from watchtower.core.statuspage.recording import record_of
 from watchtower.core.statuspage.rows import Row, affected_rows, by_key, rows_of
 from watchtower.core.verdicts.quorum import is_current
-from watchtower.web.api.posts import latest_posts
+from watchtower.web.api.statuspage import latest_posts
 from watchtower.web.statuspage.document import (
     DAYS,
     STATUSES,

@@ -11,7 +11,7 @@ from watchtower.core.records.statuspage import AFFECTED_MAX, TITLE_MAX, Impact, 
 from watchtower.core.status import Snapshot
 from watchtower.core.statuspage.post_text import clean_line
 from watchtower.core.statuspage.rows import Row, affected_rows, by_key
-from watchtower.web.api.posts import NEW, PostBody, latest_posts, page_rows
+from watchtower.web.api.statuspage import NEW, PostBody, latest_posts, page_rows
 
 _IMPACTS: Final = {Level.DOWN: Impact.OUTAGE, Level.PARTIAL: Impact.PARTIAL}
 _WORST_FIRST: Final = tuple(Impact)

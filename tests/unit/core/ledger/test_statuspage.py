@@ -14,7 +14,7 @@ from watchtower.core.model import NoticeKind, Outcome
 from watchtower.core.records.statuspage import POSTS_SINCE
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.verdicts import selfcheck
-from watchtower.notify.mail_body import mail_parts
+from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.render import render
 
 SETTINGS = settings(

@@ -23,12 +23,12 @@ from watchtower.core.model import (
     drilled,
     proven,
 )
+from watchtower.web.api.events import state_changes
 from watchtower.web.api.notifications import channel_docs, drill_doc, notification_detail, notification_docs
 from watchtower.web.api.status import SHOWN_MAX, alarms, status_doc
-from watchtower.web.events import state_changes
 from watchtower.web.metrics.exposition import exposition
 from watchtower.web.metrics.families import ALERTS
-from watchtower.web.overview import muted_summary
+from watchtower.web.pages.overview import muted_summary
 
 DEAD = (Attempt(number=1, peer="b", outcome=Outcome.DEAD, detail="404 no_service", at_wall=NOW),)
 

@@ -1,6 +1,7 @@
 """A name with DNS failover or several active sides: the target and its keys.
 
-The probe is in probe.py, because it needs dnspython and libcurl. The verdict table is core/probing/route53.py.
+The probe is in probe.py, because it needs dnspython and libcurl. The verdict table is
+core/probing/route53.py.
 """
 
 from __future__ import annotations

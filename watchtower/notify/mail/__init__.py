@@ -1,0 +1,1 @@
+"""Mail by SMTP and through Microsoft Graph. Start at channel.py."""

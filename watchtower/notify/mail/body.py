@@ -1,0 +1,87 @@
+"""A Message as the text and the HTML of a mail. body.html says what mail clients demand of the markup."""
+
+from __future__ import annotations
+
+from importlib.resources import files
+from typing import Final, NamedTuple
+
+from jinja2 import Environment, StrictUndefined
+from markupsafe import Markup, escape
+from msgspec import Struct
+
+from watchtower.core.formatting import utc
+from watchtower.core.schema.statuspage import colour_on
+from watchtower.notify.layout import layout_of, post_layout
+from watchtower.notify.message import Message, Tone, with_at_signs
+from watchtower.notify.text_formats import around_links, defused, plain
+
+
+class _Colour(NamedTuple):
+    """For text on a light and on a dark card, as on the status page."""
+
+    light: str
+    dark: str
+
+
+_COLOURS: Final = {
+    Tone.FAILURE: _Colour("#bb2030", "#ff8791"),
+    Tone.WARNING: _Colour("#ab4700", "#ffa262"),
+    Tone.SUCCESS: _Colour("#11733f", "#56d397"),
+    Tone.INFO: _Colour("#1d5cc6", "#8ab4ff"),
+}
+_POST_COLOURS: Final = {"IDENTIFIED": _Colour("#855c00", "#f2c744"), "MONITORING": _COLOURS[Tone.INFO]}
+LOGO_ID: Final = "logo@status.invalid"
+_LOGO_SUBTYPES: Final = {"logo.png": "png", "logo.jpg": "jpeg"}
+"""Not every mail client shows SVG or WebP."""
+
+_ENVIRONMENT: Final = Environment(
+    autoescape=True, trim_blocks=True, lstrip_blocks=True, undefined=StrictUndefined
+)
+_ENVIRONMENT.filters |= {"defused": defused, "colour_on": colour_on, "utc": utc}
+# Read now: when an alert is due, the disk may be what has failed.
+_MAIL: Final = _ENVIRONMENT.from_string(files(__package__).joinpath("body.html").read_text("utf-8"))
+
+
+class MailParts(Struct, frozen=True, kw_only=True):
+    """Subject, plain text and HTML of one mail. The HTML shows `logo` by LOGO_ID, so it must be attached."""
+
+    subject: str
+    text: str
+    html: str
+    logo: bytes = b""
+    logo_subtype: str = ""
+
+
+def mail_parts(message: Message, *, with_logo: bool = True) -> MailParts:
+    """Both parts of a mail. The HTML loads nothing from the network."""
+    layout = post_layout(message, message.page) if message.page else layout_of(message)
+    colour = _POST_COLOURS.get(message.state, _COLOURS[message.tone])
+    logo = message.page.logo if message.page and with_logo else None
+    subtype = _LOGO_SUBTYPES.get(logo.file, "") if logo else ""
+    html = _MAIL.render(
+        logo_id=subtype and LOGO_ID,
+        message=message,
+        page=message.page,
+        layout=layout,
+        colour=colour,
+        linked=lambda text: _linked(text, message),
+    )
+    subject, text = message.subject, plain(message)
+    if message.page:  # a post is no text from outside, so customers read it as it was written
+        paragraphs = (message.body or message.summary, *message.notes, message.footer)
+        subject, text = with_at_signs(subject), with_at_signs("\n\n".join(paragraphs))
+    return MailParts(
+        subject=subject,
+        text=text + "\n",
+        html=html,
+        logo=logo.content if logo and subtype else b"",
+        logo_subtype=subtype,
+    )
+
+
+def _linked(text: str, message: Message) -> Markup:
+    """`text` with its line breaks, in which only the links of `message` are links."""
+    anchor = Markup('<a href="{0}" style="color:inherit">{0}</a>')
+    shown = with_at_signs if message.page else defused
+    html = around_links(text, message, lambda piece: escape(shown(piece)), anchor.format)
+    return Markup(html.replace("\n", "<br>\n"))  # noqa: S704 - escaped piece by piece

@@ -1,0 +1,1 @@
+"""Slack, by webhook or as a bot. Start at channel.py."""

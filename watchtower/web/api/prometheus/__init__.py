@@ -1,0 +1,1 @@
+"""Alertmanager's API v2, to which Prometheus sends its alerts."""

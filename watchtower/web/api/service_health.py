@@ -1,0 +1,153 @@
+"""One URL whose HTTP status says whether some services work, for scripts and load balancers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import islice
+from typing import Final, Literal
+
+from aiohttp import web
+from msgspec import Struct
+
+from watchtower.core.alerting.service_health import ServiceHealth
+from watchtower.core.formatting import listed, plural, shown_key, suggestion
+from watchtower.core.model import Level, MuteReason
+from watchtower.core.rules.filters import Filter
+from watchtower.core.settings import PEER_PREFIX
+from watchtower.core.status import Snapshot
+from watchtower.web.api.status import MATCH, REBUILD_S, StatusCache
+from watchtower.web.auth import Scope
+from watchtower.web.routes import BadQuery, NotFound, Param, error_response, json_response, route
+
+HEALTH_PATH: Final = "/api/v1/health"
+PROBLEMS_MAX: Final = 10
+REUSE_FROM: Final = 500
+"""The answer about so many services is reused for REBUILD_S, however many programs ask."""
+_WORST_FIRST: Final = (Level.DOWN, Level.UNKNOWN, Level.PARTIAL, Level.DEGRADED, Level.UP)
+_QUERY: Final = (
+    Param("service", "Any of these services.", list[str], ["shop"]),
+    Param("group", "Any of these groups.", list[str]),
+    MATCH,
+    Param("unknown", "The HTTP status if the answer is not known; by default 503.", Literal["200", "503"]),
+)
+
+
+class ProblemDoc(Struct, frozen=True, kw_only=True):
+    """A service that is not up. `muted`: why its incident alerts nobody."""
+
+    service: str
+    status: Level
+    reason: str
+    incident: int | None
+    muted: MuteReason | None
+
+
+class HealthDoc(Struct, frozen=True, kw_only=True):
+    """The worst `status` of some services. `counts`: by status, and `paused`. `problems`: the worst ten."""
+
+    status: Level
+    reason: str
+    counts: dict[str, int] = {}
+    problems: list[ProblemDoc] = []
+
+
+class HealthApi:
+    """Answers from the snapshot, without building the status document."""
+
+    def __init__(self, snapshot: Callable[[], Snapshot], cache: StatusCache) -> None:
+        self._snapshot = snapshot
+        self._cache = cache
+        self._recent: dict[Filter, HealthDoc] = {}
+        self._recent_boot = float("-inf")
+
+    # It has priority because "too busy" is a 503 too.
+    @route(
+        "GET", HEALTH_PATH, Scope.READ, HealthDoc, query=_QUERY, also=(503,), errors=(404,), is_priority=True
+    )
+    async def health(self, request: web.Request) -> web.Response:
+        """[200 or 503](../guide/status-url.md) for a service, a group or any filter.
+
+        404 if the filter names something that no service has, or matches nothing.
+        """
+        snap = self._snapshot()
+        wanted = self._cache.filter(_matchers(request), snap.settings)
+        if len(wanted.names) < REUSE_FROM:
+            return _response(request, _health_doc(snap, wanted))
+        if snap.now.boot - self._recent_boot >= REBUILD_S:
+            self._recent, self._recent_boot = {}, snap.now.boot
+        doc = self._recent.get(wanted) or self._recent.setdefault(wanted, _health_doc(snap, wanted))
+        return _response(request, doc)
+
+
+def unknown_health(request: web.Request, reason: str) -> web.Response:
+    """The answer of a peer that does not even know yet who may ask, nor which services there are."""
+    try:
+        _matchers(request)
+    except BadQuery as error:
+        return error_response(error.status, error.error, error.detail)
+    return _response(request, HealthDoc(status=Level.UNKNOWN, reason=reason))
+
+
+def _response(request: web.Request, doc: HealthDoc) -> web.Response:
+    statuses = {Level.DOWN: 503, Level.UNKNOWN: 200 if request.query.get("unknown") == "200" else 503}
+    return json_response(doc, status=statuses.get(doc.status, 200))
+
+
+def _matchers(request: web.Request) -> list[str]:
+    """Raises BadQuery. Ignoring a mistyped parameter would answer another question than was asked."""
+    query, known = request.query, [one.name for one in _QUERY]
+    for key in query:
+        if key not in known:
+            raise BadQuery(f"`{shown_key(key)}` is no parameter here; {suggestion(key, known)}")
+    if query.getall("unknown", []) not in ([], ["200"], ["503"]):
+        raise BadQuery("unknown is either 200 or 503")
+    short = [f"{key}=" + "\n".join(query.getall(key)) for key in ("service", "group") if key in query]
+    return [*short, *query.getall("match", [])]
+
+
+def _health_doc(snap: Snapshot, wanted: Filter) -> HealthDoc:
+    health, has_peers = ServiceHealth(snap), wanted.names_peers
+    found: dict[Level, list[str]] = {level: [] for level in _WORST_FIRST}
+    paused = []
+    for name in wanted.names:
+        if name not in snap.settings.services:
+            paused.append(name)
+        elif has_peers or not name.startswith(PEER_PREFIX):
+            found[health.of(name)[0]].append(name)
+    if paused and not any(found.values()) and not wanted.hint:
+        reason = f"paused: {listed(paused, 3)}"
+        return HealthDoc(status=Level.UNKNOWN, reason=reason, counts={"paused": len(paused)})
+    # A service whose status is unknown may have any level.
+    found = {key: names for key, names in found.items() if names and key in (*wanted.levels, Level.UNKNOWN)}
+    if not found or (wanted.hint and Level.DOWN not in found):
+        raise NotFound(wanted.hint or "no service matches this filter")
+    status, worst = next(iter(found.items()))
+    failing = (name for level, names in found.items() if level is not Level.UP for name in names)
+    counts = {level.value: len(names) for level, names in found.items()}
+    return HealthDoc(
+        status=status,
+        reason="; ".join(filter(None, (_reason(health, worst), wanted.hint))),
+        counts=counts | ({"paused": len(paused)} if paused else {}),
+        problems=[_problem(health, name) for name in islice(failing, PROBLEMS_MAX)],
+    )
+
+
+def _reason(health: ServiceHealth, worst: list[str]) -> str:
+    status, reason = health.of(worst[0])
+    if health.why_unknown and status is Level.UNKNOWN:
+        return reason
+    if len(worst) == 1:
+        return f"{worst[0]} is {status}: {reason}"
+    return f"{plural(len(worst), 'service')} are {status}: {listed(worst, 3)}"
+
+
+def _problem(health: ServiceHealth, name: str) -> ProblemDoc:
+    status, reason = health.of(name)
+    incident = health.snap.state.open_incident(name)
+    return ProblemDoc(
+        service=name,
+        status=status,
+        reason=reason,
+        incident=incident.number if incident else None,
+        muted=incident.muted.why if incident and incident.muted else None,
+    )

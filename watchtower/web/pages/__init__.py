@@ -1,0 +1,1 @@
+"""The HTML pages for operators. views.py has what they share."""

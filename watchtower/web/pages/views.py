@@ -1,0 +1,648 @@
+"""The HTML pages with their forms, the login, and the action links in messages.
+
+Everything works without JavaScript. Untrusted text reaches a page only through Jinja's autoescaping.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from datetime import datetime
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import quote
+
+import jinja2
+from aiohttp import web
+from markupsafe import Markup
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from watchtower.core.alerting import announce
+from watchtower.core.alerting.context import Context
+from watchtower.core.dependencies import risk
+from watchtower.core.formatting import (
+    duration,
+    lifetime,
+    listed,
+    span,
+    stage_called,
+    stage_word,
+    to_datetime,
+    utc,
+    vote_text,
+)
+from watchtower.core.ledger import outbox
+from watchtower.core.ledger.incidents import NOTE_CHARS_MAX
+from watchtower.core.model import DRILL_PREFIX, Incident, Matcher, SilenceKind
+from watchtower.core.rules import action_links
+from watchtower.core.rules.access import NO_LEDGER
+from watchtower.core.status import Snapshot
+from watchtower.web.api.incidents import (
+    FILTERS,
+    IncidentsApi,
+    incident_detail,
+    incident_docs,
+    incident_list,
+)
+from watchtower.web.api.notifications import (
+    channel_docs,
+    notification_detail,
+    notification_docs,
+    notification_page,
+)
+from watchtower.web.api.silences import (
+    PreviewDoc,
+    SilenceBody,
+    SilencesApi,
+    is_active,
+    parse_silence,
+    preview_doc,
+    silence_doc,
+    silence_docs,
+    silence_from_form,
+    timed_silence,
+    window_docs,
+)
+from watchtower.web.api.status import StatusCache, freshness
+from watchtower.web.auth import FOREIGN_PAGE, PERSON, Access, Denied, Scope, author
+from watchtower.web.pages import trends
+from watchtower.web.pages.overview import cause, headline, is_disputed, overview
+from watchtower.web.pages.service_list import Filter
+from watchtower.web.pages.timeline import timeline
+from watchtower.web.pages.trends import WINDOWS
+from watchtower.web.routes import (
+    BadBody,
+    BadQuery,
+    HttpError,
+    LongText,
+    ShortText,
+    error_response,
+    json_body,
+    json_response,
+    large_response,
+    route,
+    whole_number,
+)
+
+HTML: Final = "text/html"
+REDIRECT: Final = "redirect"
+LATEST: Final = 5
+FRAGMENTS_MAX: Final = 16
+TOKEN_CHARS_MAX: Final = 1_024
+LINK_GRACE_S: Final = 86_400.0
+LINK_SILENCE_MAX_S: Final = 7 * 86_400.0
+BY_LINK: Final = "by link"
+_HERE: Final = Path(__file__).parent
+_STATIC: Final = {
+    "style.css": "text/css",
+    "posts.css": "text/css",
+    "live.js": "text/javascript",
+    "editor.js": "text/javascript",
+    "up.svg": "image/svg+xml",
+    "trouble.svg": "image/svg+xml",
+    "blind.svg": "image/svg+xml",
+}
+_ORIGIN: Final = re.compile(r"^https?://[^/]*")
+_OWN_PATH: Final = re.compile(
+    r"/(?:(?:cluster|config|experiments|incidents|map|notifications|oncall|silences|services|status-pages)"
+    r"[a-zA-Z0-9/._-]{0,200})?"
+    r"(?:\?[a-zA-Z0-9/._~%&=+:,;@!$'()*?-]{0,2000})?(?:#[a-zA-Z0-9._-]{1,200})?"
+)
+
+
+class Pages:
+    """Handlers of the pages. Forms are shown only to callers with scope write."""
+
+    def __init__(
+        self,
+        snapshot: Callable[[], Snapshot],
+        templates: Templates,
+        incidents: IncidentsApi,
+        silences: SilencesApi,
+    ) -> None:
+        self._snapshot = snapshot
+        self._templates = templates
+        self._incidents = incidents
+        self._silences = silences
+        self._rendered: tuple[object, int] = (None, 0)
+        self._fragments: dict[tuple[Filter, bool, bool], str] = {}
+        self._static = {name: (_HERE / "static" / name).read_bytes() for name in _STATIC}
+
+    @route("GET", "/", Scope.READ, HTML)
+    async def overview(self, request: web.Request) -> web.Response:
+        """The overview. It takes `?q=`, `?state=`, `?group=`, `?label=`, `?window=` and `?page=`."""
+        return self._templates.page("overview.html", request, fragment=self._overview_fragment(request))
+
+    @route("GET", "/fragment/overview", Scope.READ, HTML)
+    async def fragment(self, request: web.Request) -> web.Response:
+        """The part of the overview that changes."""
+        return _html(self._overview_fragment(request))
+
+    @route("GET", "/incidents", Scope.READ, HTML)
+    async def incidents(self, request: web.Request) -> web.Response:
+        """Incidents, open ones first, with the filters of `/api/v1/incidents`."""
+        try:
+            found = incident_list(self._snapshot(), request.query)
+        except BadQuery as error:
+            return self._templates.not_found(request, f"That page cannot be shown: {error}.")
+        wanted = {one.name: text for one in FILTERS if (text := request.query.get(one.name))}
+        return self._templates.page("incidents.html", request, found=found, wanted=wanted)
+
+    @route("GET", "/incidents/{number}", Scope.READ, HTML)
+    async def incident(
+        self, request: web.Request, *, status: int = 200, error: str = "", draft: str = ""
+    ) -> web.Response:
+        """One incident: its timeline with notifications and notes, probe results, and why it is muted."""
+        number, snap = whole_number(request.match_info["number"]), self._snapshot()
+        detail = None if number is None else incident_detail(snap, number)
+        if detail is None:
+            return self._templates.not_found(request, "Incident not found.")
+        context = Context(snap.state, snap.settings, snap.view, snap.now, {detail.service})
+        return self._templates.page(
+            "incident.html",
+            request,
+            status=status,
+            error=error,
+            incident=detail,
+            timeline=timeline(detail),
+            in_outbox=snap.state.notifications,
+            draft=draft,
+            note_chars_max=NOTE_CHARS_MAX,
+            configured=snap.settings.services.get(detail.service),
+            escalation=announce.next_step(context, snap.state.incidents[detail.number])
+            if detail.open
+            else None,
+            path=f"{self._templates.base}/incidents/{number}",
+        )
+
+    @route("POST", "/incidents/{number}/ack", Scope.WRITE, REDIRECT)
+    async def acknowledge(self, request: web.Request) -> web.Response:
+        """Set or remove the acknowledgement, and return to the incident or to the page in `next`."""
+        form, number = await form_fields(request), whole_number(request.match_info["number"])
+        if number is None:
+            return self._templates.not_found(request, "Incident not found.")
+        by, withdraw = author(request, form.get("by", "")), form.get("withdraw") == "yes"
+        try:
+            await self._incidents.acknowledge(number, by, form.get("note", ""), withdraw=withdraw)
+        except HttpError as error:
+            return await self.incident(request, status=error.status, error=f"Not done: {error}.")
+        return self._templates.redirect(_own_path(form.get("next") or f"/incidents/{number}"))
+
+    @route("POST", "/incidents/{number}/notes", Scope.WRITE, REDIRECT)
+    async def add_note(self, request: web.Request) -> web.Response:
+        """Add a note to the timeline."""
+        form, number = await form_fields(request), whole_number(request.match_info["number"])
+        if number is None:
+            return self._templates.not_found(request, "Incident not found.")
+        text = form.get("text", "").replace("\r\n", "\n")
+        try:
+            await self._incidents.add_note(number, author(request, form.get("by", "")), text)
+        except HttpError as error:
+            return await self.incident(request, status=error.status, error=f"Not added: {error}.", draft=text)
+        return self._templates.redirect(f"/incidents/{number}")
+
+    @route("GET", "/notifications", Scope.READ, HTML)
+    async def notifications(self, request: web.Request) -> web.Response:
+        """Notifications, filtered by `?stage=` and `?channel=`, and the health of each channel."""
+        snap, query = self._snapshot(), request.query
+        stage, channel, cursor = (query.get(key, "") for key in ("stage", "channel", "cursor"))
+        try:
+            page, following = notification_page(snap.state, stage=stage, channel=channel, cursor=cursor)
+        except BadQuery as error:
+            return self._templates.not_found(request, f"That page cannot be shown: {error}.")
+        return self._templates.page(
+            "notifications.html",
+            request,
+            items=notification_docs(snap, page),
+            channels=channel_docs(snap),
+            following=following,
+            stage=stage_called(stage),
+            channel=channel,
+        )
+
+    @route("GET", "/notifications/{id}", Scope.READ, HTML)
+    async def notification(self, request: web.Request) -> web.Response:
+        """One notification with every attempt; a digest with every service in it."""
+        detail = notification_detail(self._snapshot(), request.match_info["id"])
+        if detail is None:
+            return self._templates.not_found(request, "Notification not found.")
+        return self._templates.page("notification.html", request, item=detail)
+
+    @route("GET", "/silences", Scope.READ, HTML)
+    async def silences(self, request: web.Request) -> web.Response:
+        """Silences, maintenance, and the form for a new one, filled in with `?matchers=` and `?kind=`."""
+        return self._silences_page(
+            request, {key: request.query.get(key, "")[:500] for key in ("matchers", "kind")}
+        )
+
+    @route("POST", "/silences", Scope.WRITE, HTML)
+    async def set_silence(self, request: web.Request) -> web.Response:
+        """Show what a new silence would match, and create it after a confirmation."""
+        form, snap = await form_fields(request), self._snapshot()
+        if "back" in form:
+            return self._silences_page(request, form)
+        try:
+            body = silence_from_form(form)
+            silence = parse_silence(body, _silence_kind(form), author(request, body.author), snap)
+            if form.get("confirmed") == "yes":
+                await self._silences.save(silence)
+                return self._templates.redirect("/silences")
+        except HttpError as error:
+            return self._silences_page(request, form, status=error.status, error=f"Not set: {error}.")
+        hits = preview_doc(snap, silence.matchers)
+        return self._silences_page(request, form, hits=hits, draft=silence_doc(snap, silence))
+
+    @route("POST", "/silences/{id}/end", Scope.WRITE, REDIRECT)
+    async def end_silence(self, request: web.Request) -> web.Response:
+        """End a silence or maintenance."""
+        kind = _silence_kind(await form_fields(request))
+        try:
+            await self._silences.end(request.match_info["id"], kind, author(request))
+        except HttpError as error:
+            return self._silences_page(request, {}, status=error.status, error=f"Not ended: {error}.")
+        return self._templates.redirect("/silences")
+
+    @route("GET", "/static/{file}", None, "file")
+    async def static(self, request: web.Request) -> web.Response:
+        """Style, script and icons. Nothing is loaded from other servers."""
+        name = request.match_info["file"]
+        if name not in self._static:
+            raise web.HTTPNotFound
+        return large_response(
+            self._static[name],
+            f"{_STATIC[name]}; charset=utf-8",
+            {"Cache-Control": "max-age=300", "Vary": "Accept-Encoding"},
+        )
+
+    def _overview_fragment(self, request: web.Request) -> str:
+        """Rendered once for each status, query, scope and second, however many clients ask."""
+        snap = self._templates.cache.refresh()
+        doc, wanted = self._templates.cache.doc, Filter.of(request.query)
+        second = int(snap.now.boot)
+        if self._rendered[0] is not doc or self._rendered[1] != second:
+            self._rendered, self._fragments = (doc, second), {}
+        may_write, is_admin = (self._templates.allows(request, one) for one in (Scope.WRITE, Scope.ADMIN))
+        key = (wanted, may_write, is_admin)
+        if key in self._fragments:
+            return self._fragments[key]
+        fresh = freshness(snap)
+        page, _ = notification_page(snap.state, limit=LATEST)
+        view = overview(doc, fresh.knowledge_age_s, snap.settings.graph, wanted)
+        fitting = trends.fitting_window(snap.uptime, snap.settings.services)
+        window = WINDOWS.get(wanted.window, fitting)
+        text = self._templates.render(
+            "_overview.html",
+            status=doc,
+            fresh=fresh,
+            now=fresh.at,
+            view=view,
+            threats=risk.threats_of(snap.state, snap.settings),
+            other_peers=_other_peers(snap),
+            who=may_write,
+            is_admin=is_admin,
+            here=f"/?{wanted.query(wanted.page)}".removesuffix("?"),
+            wanted=wanted,
+            window=window,
+            fitting=fitting,
+            trends={name: trends.trend(snap, name, window) for name in view.names},
+            has_sample=snap.uptime.sample_until_wall > 0,
+            latest=notification_docs(snap, page),
+        )
+        if len(self._fragments) < FRAGMENTS_MAX:
+            self._fragments[key] = text
+        return text
+
+    def _silences_page(
+        self, request: web.Request, form: Mapping[str, str], hits: PreviewDoc | None = None, **values: Any
+    ) -> web.Response:
+        snap = self._snapshot()
+        if request.method == "POST":
+            values["path"] = f"{self._templates.base}/silences"
+        return self._templates.page(
+            "silences.html",
+            request,
+            form=form,
+            hits=hits,
+            silences=silence_docs(snap, SilenceKind.SILENCE),
+            maintenance=silence_docs(snap, SilenceKind.MAINTENANCE),
+            windows=window_docs(snap),
+            **values,
+        )
+
+
+class Login:
+    """Handlers that set and delete the session cookie."""
+
+    def __init__(self, templates: Templates, access: Access) -> None:
+        self._templates = templates
+        self._access = access
+
+    @route("GET", "/login", None, HTML)
+    async def login_form(self, request: web.Request) -> web.Response:
+        """The form for a token. `?next=` is the page to return to."""
+        next_path = _own_path(request.query.get("next", ""))
+        return self._templates.page("login.html", request, refused=False, next_path=next_path)
+
+    @route("POST", "/login", None, REDIRECT)
+    async def log_in(self, request: web.Request) -> web.Response:
+        """Exchange a token for the session cookie."""
+        form = await request.post()
+        presented, next_path = form.get("token", ""), _own_path(form.get("next", ""))
+        cookie = None
+        if isinstance(presented, str) and len(presented) <= TOKEN_CHARS_MAX:
+            await self._access.prepare(request, presented.strip())
+            cookie = self._access.log_in(presented.strip())
+        if cookie is None:
+            why = (
+                "Unknown token."
+                if self._access.has_ledger
+                else NO_LEDGER.capitalize().replace("`", '"') + "."
+            )
+            return self._templates.page("login.html", request, status=401, refused=why, next_path=next_path)
+        response = self._templates.redirect(next_path)
+        self._access.set_cookie(request, response, cookie)
+        return response
+
+    @route("POST", "/logout", None, REDIRECT)
+    async def log_out(self, _request: web.Request) -> web.Response:
+        """Delete the session cookie."""
+        response = self._templates.redirect("/login")
+        self._access.clear_cookie(response)
+        return response
+
+    def denied(self, request: web.Request, denied: Denied) -> web.Response | None:
+        """The login form for an unauthenticated browser; None where the error should be JSON."""
+        wants_page = "text/html" in request.headers.get("Accept", "")
+        is_lacking = denied.status == 403 and bool(request.get(PERSON)) and denied.detail != FOREIGN_PAGE
+        needs_login = denied.status == 401 or is_lacking
+        if not needs_login or not wants_page or request.path.startswith(f"{self._templates.base}/api/"):
+            return None
+        # A form of an expired session leads back to its page.
+        referrer = _ORIGIN.sub("", request.headers.get("Referer", ""))
+        here = (str(request.rel_url) if request.method == "GET" else referrer).removeprefix(
+            self._templates.base
+        )
+        return self._templates.page(
+            "login.html",
+            request,
+            status=denied.status,
+            refused=is_lacking and f"Not allowed: {denied.detail}.",
+            next_path=_own_path(here),
+        )
+
+
+class LinkBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """What a webhook receiver posts to an action link. `act` is acknowledge or silence."""
+
+    act: str = "acknowledge"
+    by: ShortText = ""
+    note: LongText = ""
+    for_: ShortText = field(name="for", default="")
+
+
+class ActionLinks:
+    """The link in a message, which needs no login (docs/internals/alerting.md).
+
+    Its holder may acknowledge that one incident and silence its service, until a day after it is resolved.
+    """
+
+    def __init__(
+        self,
+        snapshot: Callable[[], Snapshot],
+        templates: Templates,
+        access: Access,
+        incidents: IncidentsApi,
+        silences: SilencesApi,
+    ) -> None:
+        self._snapshot = snapshot
+        self._templates = templates
+        self._access = access
+        self._incidents = incidents
+        self._silences = silences
+
+    @route("GET", "/a/{number}/{code}", None, HTML)
+    async def show(self, request: web.Request) -> web.Response:
+        """The incident, with forms to acknowledge it and to silence its service.
+
+        Changes nothing, because mail scanners follow links.
+        """
+        incident = self._incident(request)
+        if incident is None:
+            return self._templates.page("act_gone.html", request, status=404)
+        return self._page(request, incident)
+
+    @route("POST", "/a/{number}/{code}", None, "redirect or application/json")
+    async def act(self, request: web.Request) -> web.Response:
+        """Submit one of the forms, or the same as JSON.
+
+        `{"act": "acknowledge", "by": "Jane", "note": "on it"}` or `{"act": "silence", "for": "4h"}`.
+        """
+        incident, is_form = self._incident(request), request.content_type != "application/json"
+        if incident is None:
+            gone = error_response(404, "not found", "this link is invalid or has expired")
+            return self._templates.page("act_gone.html", request, status=404) if is_form else gone
+        try:
+            self._check_origin(request)
+            return await (
+                self._act_on_form(request, incident) if is_form else self._act_on_json(request, incident)
+            )
+        except HttpError as error:
+            if not is_form:
+                raise
+            return self._page(request, incident, status=error.status, error=f"Not done: {error}.")
+
+    def _check_origin(self, request: web.Request) -> None:
+        if not self._access.is_same_origin(request):
+            raise HttpError(403, "not allowed", FOREIGN_PAGE)
+
+    async def _act_on_form(self, request: web.Request, incident: Incident) -> web.Response:
+        form = await form_fields(request)
+        by = author(request, form.get("by", ""), BY_LINK)
+        if form.get("act") == "silence":
+            await self._silence(incident, by, silence_from_form({**form, "matchers": "", "starts": ""}))
+        else:
+            await self._incidents.acknowledge(incident.number, by, form.get("note", ""), by_link=True)
+        return self._templates.redirect(f"/a/{incident.number}/{request.match_info['code']}")
+
+    async def _act_on_json(self, request: web.Request, incident: Incident) -> web.Response:
+        body = await json_body(request, LinkBody)
+        by = author(request, body.by, BY_LINK)
+        if body.act == "silence":
+            await self._silence(incident, by, SilenceBody(matchers=[], for_=body.for_, reason=body.note))
+        elif body.act == "acknowledge":
+            incident = await self._incidents.acknowledge(incident.number, by, body.note, by_link=True)
+        else:
+            raise BadBody("act is acknowledge (the default) or silence")
+        return json_response({"done": body.act, "incident": incident.number, "by": by})
+
+    async def _silence(self, incident: Incident, by: str, body: SilenceBody) -> None:
+        if not action_links.may_silence(incident.service):
+            raise HttpError(409, "not set", f"{incident.service} can be acknowledged, not silenced")
+        snap = self._snapshot()
+        only = (Matcher(label="service", patterns=(incident.service,)),)
+        silence = timed_silence(body, only, SilenceKind.SILENCE, by, snap)
+        if silence.ends_wall - silence.starts_wall > LINK_SILENCE_MAX_S:
+            raise BadBody("a silence set by a link lasts at most 7 days: log in for more")
+        # A link always replaces its own silence, so that its holder cannot fill the ledger.
+        await self._silences.save(replace(silence, id=f"link-{incident.number}"))
+
+    def _incident(self, request: web.Request) -> Incident | None:
+        """The link's incident; None if the link is invalid or has expired."""
+        number, snap = whole_number(request.match_info["number"]), self._snapshot()
+        if number is None:
+            return None
+        state, incident = snap.state, snap.archive.incident(snap.state, number)
+        if number not in state.incidents and (record := snap.archive.get(number)):
+            state = replace(state, notifications={item.id: item for item in record.notifications})
+        mark = outbox.mark_of(state, number)
+        is_code = action_links.is_code(snap.settings, number, mark, request.match_info["code"])
+        if incident is None or not is_code:
+            return None
+        return incident if incident.is_open or snap.now.wall < incident.closed_wall + LINK_GRACE_S else None
+
+    def _page(
+        self, request: web.Request, incident: Incident, *, status: int = 200, error: str = ""
+    ) -> web.Response:
+        snap = self._snapshot()
+        silences = [
+            silence_doc(snap, one)
+            for one in snap.state.silences.values()
+            if is_active(one, snap.now.wall)
+            and one.matchers == (Matcher(label="service", patterns=(incident.service,)),)
+        ]
+        return self._templates.page(
+            "act.html",
+            request,
+            status=status,
+            error=error,
+            incident=incident_docs(snap, [incident])[0],
+            is_drill=incident.service.startswith(DRILL_PREFIX),
+            may_be_silenced=action_links.may_silence(incident.service),
+            silences=silences,
+        )
+
+
+class Templates:
+    """Renders templates with the values that every page needs."""
+
+    def __init__(self, cache: StatusCache, access: Access, base_path: str) -> None:
+        self.cache = cache
+        self.base = base_path
+        self._access = access
+        self._jinja = jinja2.Environment(
+            loader=jinja2.FileSystemLoader(_HERE / "templates"),
+            autoescape=True,
+            undefined=jinja2.StrictUndefined,
+            trim_blocks=True,
+            lstrip_blocks=True,
+            auto_reload=False,
+        )
+        self._jinja.globals.update(
+            base=base_path,
+            duration=duration,
+            vote_text=vote_text,
+            stage_word=stage_word,
+            service_path=self._service_path,
+            cause=cause,
+            is_disputed=is_disputed,
+            exposed=risk.exposed,
+            listed=listed,
+            lifetime=lifetime,
+            span=span,
+            to_datetime=to_datetime,
+            period_text=trends.period_text,
+            windows=WINDOWS,
+        )
+        self._jinja.filters.update(
+            utc=lambda at: utc(at.timestamp()), local=_local, latency=trends.latency_text
+        )
+        self._jinja.tests["web_link"] = _is_web_link
+
+    def render(self, template: str, **values: Any) -> str:
+        """Render a template with `values` only."""
+        return self._jinja.get_template(template).render(**values)
+
+    def page(self, template: str, request: web.Request, *, status: int = 200, **values: Any) -> web.Response:
+        """A complete page. `who` is the name of the caller's token if it may write, else ""."""
+        snap = self.cache.refresh()
+        fresh = freshness(snap)
+        context = {
+            "status": self.cache.doc,
+            "fresh": fresh,
+            "now": fresh.at,
+            "headline": headline(self.cache.doc, fresh.knowledge_age_s),
+            # Includes the query, so that a filter survives a refresh.
+            "path": str(request.rel_url) if request.method == "GET" else request.path,
+            "who": self._access.caller_with(request, Scope.WRITE),
+            "is_admin": bool(self._access.caller_with(request, Scope.ADMIN)),
+            "person": self._access.person(request),
+            "proxy_user": self._access.proxy_user(request),
+            "proxy_groups": snap.settings.http.groups,
+            "has_rotations": bool(snap.settings.rotations),
+            "has_status_pages": bool(snap.settings.status_pages),
+            "has_experiments": bool(snap.settings.chaos or snap.state.runs),
+            "section": request.path.removeprefix(self.base).split("/")[1],
+            "anonymous_read": snap.settings.http.anonymous_read,
+            "other_peers": _other_peers(snap),
+            "error": "",
+            **values,
+        }
+        here = _own_path(context["path"].removeprefix(self.base))
+        return _html(self.render(template, here=here, **context), status)
+
+    def allows(self, request: web.Request, scope: Scope) -> bool:
+        """True if the caller has `scope`."""
+        return self._access.allows(request, scope)
+
+    def not_found(self, request: web.Request, text: str) -> web.Response:
+        """A 404 page."""
+        return self.page("nothing.html", request, status=404, text=text)
+
+    def redirect(self, path: str) -> web.Response:
+        """The redirect after a successful form."""
+        return web.Response(status=303, headers={"Location": self.base + path})
+
+    def _service_path(self, name: str) -> str:
+        """The page of a service; the slash of a peer's name stays a slash."""
+        return f"{self.base}/services/{quote(name, safe='/')}"
+
+
+async def form_fields(request: web.Request) -> dict[str, str]:
+    """The text fields of a form, without uploaded files."""
+    return {key: value for key, value in (await request.post()).items() if isinstance(value, str)}
+
+
+def _silence_kind(form: Mapping[str, str]) -> SilenceKind:
+    return SilenceKind.MAINTENANCE if form.get("kind") == "maintenance" else SilenceKind.SILENCE
+
+
+def _own_path(wanted: object) -> str:
+    """`wanted` if it is one of these pages, else the overview. Prevents an open redirect."""
+    is_path = isinstance(wanted, str) and _OWN_PATH.fullmatch(wanted)
+    return str(wanted) if is_path else "/"
+
+
+def _html(text: str, status: int = 200) -> web.Response:
+    answer = large_response(text.encode(), "text/html; charset=utf-8")
+    answer.set_status(status)
+    return answer
+
+
+def _other_peers(snap: Snapshot) -> dict[str, str]:
+    """Their addresses by name, without the base path."""
+    peers = snap.settings.cluster.peers
+    return {
+        one.name: one.http_url.rstrip("/") for one in peers if one.http_url and one.name != snap.settings.me
+    }
+
+
+def _local(at: datetime, pattern: str = "%Y-%m-%d %H:%M:%S") -> Markup:
+    """A time in UTC, which the script shows in the browser's zone."""
+    element = Markup('<time datetime="{}" data-local="{}">{}</time>')
+    return element.format(at.isoformat(timespec="seconds"), pattern, utc(at.timestamp(), pattern))
+
+
+def _is_web_link(url: str) -> bool:
+    """True if `url` is safe as a link, which a `javascript:` URL from the configuration is not."""
+    return url.startswith(("https://", "http://"))
