@@ -56,6 +56,9 @@ from watchtower.core.settings import Settings
 from watchtower.core.status import Content
 from watchtower.core.verdicts import evaluate, quorum, selfcheck
 from watchtower.core.verdicts import selfcheck as rules
+from watchtower.core.versions import (
+    PAGE_OPENERS_SINCE,
+)
 from watchtower.notify import claims, digests, watchdog
 from watchtower.notify.claims import Claims, Timers
 from watchtower.notify.dispatcher import Dispatcher
@@ -951,7 +954,7 @@ def _(patch):
 @fault("digest-has-no-page", PlanFile("page-of-a-digest"))
 def _(patch):
     """A digest pages under the key of its first member."""
-    patch(digest_rules, "PAGES_SINCE", math.inf)
+    patch(digest_rules, "DIGEST_PAGES_SINCE", math.inf)
 
 
 @fault("first-recovery-closes", PlanFile("page-of-a-digest"))
@@ -1278,7 +1281,7 @@ def _(patch):
 def _(patch):
     """The key of a page is lost with the reminder that has opened it."""
     outdated = pruning._outdated
-    patch(pruning, "_outdated", lambda state: outdated(replace(state, gate=pruning.OPENERS_SINCE - 1)))
+    patch(pruning, "_outdated", lambda state: outdated(replace(state, gate=PAGE_OPENERS_SINCE - 1)))
 
 
 @fault("reminds-of-what-is-seen-up", Scenario("escalation/reminders_need_a_failure"))
@@ -1339,7 +1342,7 @@ def _(patch):
 @fault("keeps-a-future-ping", PlanFile("pinged-at-a-clock-ahead"))
 def _(patch):
     """A ping that a wrong clock has dated hides the job's pings for an hour."""
-    patch(peers, "REDATES_SINCE", math.inf)
+    patch(peers, "MISDATED_PINGS_SINCE", math.inf)
 
 
 @fault(

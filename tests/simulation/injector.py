@@ -33,10 +33,10 @@ from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Acknowledgement, Matcher, Silence, SilenceKind
 from watchtower.core.records.chaos import Run
 from watchtower.core.records.oncall import Swap
-from watchtower.core.records.prometheus import AS_SENT_SINCE
 from watchtower.core.records.revisions import base_of
 from watchtower.core.records.statuspage import Impact, Post, PostStatus
 from watchtower.core.schema import label_matchers
+from watchtower.core.versions import ORIGINAL_LABELS_SINCE
 
 if TYPE_CHECKING:
     from simulation.world import World
@@ -396,7 +396,7 @@ class Injector:
             return "nobody is there to take it"
         now_wall, for_s = process.host.clock.now().wall, min(fault.for_s, world.faults_s - world.time.now)
         matcher = Matcher(label="pod" if who[0] in PODS else "service", patterns=who)
-        if who[0] in PODS and process.state.gate >= AS_SENT_SINCE:
+        if who[0] in PODS and process.state.gate >= ORIGINAL_LABELS_SINCE:
             matcher = label_matchers.make("pod", "=~", "|".join(who))
         wanted = Silence(
             id=f"{fault.kind}-{who[0]}-{fault.at}",

@@ -13,10 +13,11 @@ from watchtower.core.commands import SendAudit
 from watchtower.core.dependencies import risk
 from watchtower.core.formatting import clean, listed, utc, with_more
 from watchtower.core.model import State, unless_ahead
-from watchtower.core.records.audit import AUDITS_SINCE, NOT_CHECKED, SentAudit
+from watchtower.core.records.audit import NOT_CHECKED, SentAudit
 from watchtower.core.rules import oncall, schedules
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot, Submit
+from watchtower.core.versions import AUDITS_SINCE
 
 CHECK_EVERY_S: Final = 10.0
 RETRY_S: Final = 3_600.0

@@ -26,9 +26,10 @@ from watchtower.core.addresses import parse_dns_name
 from watchtower.core.commands import SetReadings
 from watchtower.core.formatting import clean
 from watchtower.core.keys import InvalidValue
-from watchtower.core.model import FALLBACKS_SINCE, FINDINGS_SINCE, Layout, Reading, Side, State
+from watchtower.core.model import Layout, Reading, Side, State
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Clock, Submit
+from watchtower.core.versions import FINDINGS_SINCE, ROUTE53_FALLBACKS_SINCE
 from watchtower.supervision import TaskSupervisor
 
 log = logging.getLogger(__name__)
@@ -262,7 +263,7 @@ class Poller:
     async def _round(self, services: Sequence[Service], max_age_s: float) -> bool:
         before = self._state().readings or {}
         readings = await self._reader.read(services, before, max_age_s) if services else {}
-        if self._state().gate < FALLBACKS_SINCE:
+        if self._state().gate < ROUTE53_FALLBACKS_SINCE:
             readings = {key: _without_fallbacks(one) for key, one in readings.items()}
         for error in {one.error for one in readings.values()} - {"", *(one.error for one in before.values())}:
             log.warning("cannot read from AWS: %s", error)

@@ -16,7 +16,6 @@ from watchtower.core.commands import AbortRun, InterruptRun
 from watchtower.core.formatting import clean, listed
 from watchtower.core.ledger.chaos import TEXT_MAX
 from watchtower.core.records.chaos import (
-    CHAOS_SINCE,
     RESTORE_TRIES,
     SILENT_MAX_S,
     Restored,
@@ -30,6 +29,7 @@ from watchtower.core.schema.chaos import BUILT_IN, AwsAction, Experiment
 from watchtower.core.status import Snapshot, Submit
 from watchtower.core.verdicts.chaos import due_wall, may_start
 from watchtower.core.verdicts.selfcheck import BY_SCHEDULE
+from watchtower.core.versions import CHAOS_SINCE
 
 log = logging.getLogger(__name__)
 

@@ -14,8 +14,9 @@ from watchtower.core.chaos.builtin import BuiltinPlan, Progress
 from watchtower.core.chaos.restores import Match, hashes_of
 from watchtower.core.chaos.snapshot import ClusterSnapshot
 from watchtower.core.formatting import clean
-from watchtower.core.records.chaos import HASHES_SINCE, Run, RunUpdate
+from watchtower.core.records.chaos import Run, RunUpdate
 from watchtower.core.schema.chaos import Experiment
+from watchtower.core.versions import CHAOS_HASHES_SINCE
 
 CHAOS: Final = "/api/v1/chaos"
 _FINAL_STATUSES: Final = (400, 401, 403, 409)
@@ -87,7 +88,7 @@ class HttpLedger:
         return (await self._ask(_RunList, f"{CHAOS}/runs")).runs
 
     async def _is_older(self) -> bool:
-        return (await self.observe()).gate < HASHES_SINCE
+        return (await self.observe()).gate < CHAOS_HASHES_SINCE
 
     async def _ask(self, kind: type[_Answer], path: str, body: object = None) -> _Answer:
         reasons = []

@@ -39,8 +39,6 @@ from watchtower.core.records.statuspage import Impact, Post, PostStatus
 from watchtower.core.records.statuspage_rows import Announcement
 
 ENTRY_BYTES_MAX: Final = 65_536
-BATCHES_SINCE: Final = 9
-"""The first command version with batches."""
 _encoder = msgspec.json.Encoder(order="deterministic")
 
 

@@ -25,15 +25,7 @@ from watchtower.core.alerting.flushes import flushes
 from watchtower.core.alerting.incidents import orphans, transitions
 from watchtower.core.alerting.missed import missed_summaries
 from watchtower.core.alerting.muting import expired_silences
-from watchtower.core.commands import (
-    BATCHES_SINCE,
-    Activate,
-    Command,
-    Forget,
-    Gate,
-    Gone,
-    SweepAlerts,
-)
+from watchtower.core.commands import Activate, Command, Forget, Gate, Gone, SweepAlerts
 from watchtower.core.ledger import peers, prometheus
 from watchtower.core.model import Instant, Level, State, distrusts_probes, service_of
 from watchtower.core.records.prometheus import ALERT_PREFIX
@@ -44,6 +36,7 @@ from watchtower.core.statuspage.recording import page_records
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import quorum, selfcheck
 from watchtower.core.verdicts.evaluate import is_given_up
+from watchtower.core.versions import BATCHES_SINCE
 from watchtower.core.view import HeldVerdict, View, last_unclaimed_boot
 
 COMMANDS_MAX: Final = 800

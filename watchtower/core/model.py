@@ -19,17 +19,12 @@ from msgspec.structs import replace
 from watchtower.core.records.audit import SentAudit
 from watchtower.core.records.chaos import Run
 from watchtower.core.records.oncall import Swaps
-from watchtower.core.records.prometheus import AS_SENT_SINCE, Alert
+from watchtower.core.records.prometheus import Alert
 from watchtower.core.records.revisions import Revision
 from watchtower.core.records.statuspage import Post
 from watchtower.core.records.statuspage_rows import PageRecord
+from watchtower.core.versions import ORIGINAL_LABELS_SINCE
 
-RUNS_SINCE: Final = 3
-"""The first command version that tracks the runs of a job separately."""
-FINDINGS_SINCE: Final = 4
-"""The first command version with findings in votes, and with readings from AWS."""
-FALLBACKS_SINCE: Final = 12
-"""The first command version in which the sides of a reading have `fallbacks`."""
 _RUN: Final = "/"
 """Cannot occur in a service name."""
 SILENCES_MAX: Final = 500
@@ -286,7 +281,7 @@ class Silence(Struct, frozen=True, kw_only=True):
     def needs_version(self) -> int:
         """The first command version that can store it."""
         is_new = self.details or any(one.syntax for one in self.matchers)
-        return AS_SENT_SINCE if is_new else 1
+        return ORIGINAL_LABELS_SINCE if is_new else 1
 
 
 class Acknowledgement(Struct, frozen=True, kw_only=True):

@@ -20,11 +20,11 @@ from yarl import URL
 from watchtower import __version__
 from watchtower.breaker import Breakers, Purpose
 from watchtower.clock import next_tick
-from watchtower.core.records.revisions import REVISIONS_SINCE
 from watchtower.core.secret import Secret
 from watchtower.core.status import Clock, Snapshot, WatchdogStats
 from watchtower.core.verdicts import selfcheck
 from watchtower.core.verdicts.selfcheck import nobody_reached
+from watchtower.core.versions import REVISIONS_SINCE
 from watchtower.outbound import files
 from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.failures import NO_ANSWER, at_last_known, network_phrase, proxy_phrase

@@ -22,19 +22,11 @@ from msgspec.structs import replace
 
 from watchtower.core.changes import changed
 from watchtower.core.commands import Report
-from watchtower.core.model import (
-    EVIDENCE_TEXT_MAX,
-    FINDINGS_SINCE,
-    Instant,
-    Opinion,
-    Result,
-    ResultKind,
-    State,
-    Vote,
-)
+from watchtower.core.model import EVIDENCE_TEXT_MAX, Instant, Opinion, Result, ResultKind, State, Vote
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import OwnVotes, Recheck, Trouble
 from watchtower.core.targets import PeerTarget
+from watchtower.core.versions import FINDINGS_SINCE
 from watchtower.core.view import REPORT_EVERY_S
 from watchtower.probes.health import Cause, Health, Reach
 from watchtower.probes.others import SUSPECTS_PER_S, Others, is_plainly_up

@@ -27,7 +27,6 @@ from watchtower.core.ledger.revisions import proposal_refusal
 from watchtower.core.model import Result
 from watchtower.core.records.revisions import (
     LACKS_MAX,
-    REVISIONS_SINCE,
     SUMMARY_MAX,
     Handovers,
     Revision,
@@ -43,6 +42,7 @@ from watchtower.core.settings import (
     waits_for_start,
 )
 from watchtower.core.status import Clock
+from watchtower.core.versions import REVISIONS_SINCE
 from watchtower.errors import ConfigError
 from watchtower.probes.permissions import missing_programs, unreadable_files
 from watchtower.revisions.changes import changes

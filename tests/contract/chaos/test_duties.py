@@ -15,10 +15,11 @@ from support.web.world import World
 from watchtower.chaos.duties import Duties
 from watchtower.core.chaos.restores import hashes_of, keyed
 from watchtower.core.commands import Answer, Command
-from watchtower.core.records.chaos import HASHES_SINCE, Restored, RunOutcome
+from watchtower.core.records.chaos import Restored, RunOutcome
 from watchtower.core.schema.chaos import Experiment, HttpCall
 from watchtower.core.secret import Secret
 from watchtower.core.status import Snapshot
+from watchtower.core.versions import CHAOS_HASHES_SINCE
 
 
 class _Alerter(RunBook):
@@ -26,7 +27,7 @@ class _Alerter(RunBook):
 
     def __init__(self, sink: HttpSink) -> None:
         super().__init__()
-        self.state = replace(self.state, gate=HASHES_SINCE)
+        self.state = replace(self.state, gate=CHAOS_HASHES_SINCE)
         on, off = (HttpCall(method="POST", url=Secret(f"{sink.url}/{to}"), text=to) for to in ("on", "off"))
         self.settings = settings(
             service("web"), chaos={"flag": Experiment(name="flag", action=on, restore=off)}

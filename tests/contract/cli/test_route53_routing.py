@@ -23,8 +23,9 @@ from watchtower.aws.partitions import PARTITIONS
 from watchtower.aws.readings import Poller
 from watchtower.chaos.calls import Route53Inversion
 from watchtower.clock import SystemClock
-from watchtower.core.model import FALLBACKS_SINCE, State
+from watchtower.core.model import State
 from watchtower.core.settings import Service
+from watchtower.core.versions import ROUTE53_FALLBACKS_SINCE
 from watchtower.probes.kinds.route53 import Route53Target
 from watchtower.probes.kinds.route53.delegation import find_delegations
 
@@ -200,7 +201,9 @@ def test_the_probe_knows_who_takes_over(aws: Canned, root: str, records: list, e
     assert expected in probed(aws, root)
 
 
-@pytest.mark.parametrize(("gate", "expected"), [(FALLBACKS_SINCE - 1, None), (FALLBACKS_SINCE, (1,))])
+@pytest.mark.parametrize(
+    ("gate", "expected"), [(ROUTE53_FALLBACKS_SINCE - 1, None), (ROUTE53_FALLBACKS_SINCE, (1,))]
+)
 def test_fallbacks_wait_for_the_gate(
     aws: Canned, gate: int, expected, monkeypatch: pytest.MonkeyPatch
 ) -> None:

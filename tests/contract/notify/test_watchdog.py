@@ -18,10 +18,10 @@ from support.web.world import eventually, world
 
 from watchtower.breaker import Breakers, Purpose
 from watchtower.clock import SystemClock
-from watchtower.core.records.revisions import REVISIONS_SINCE
 from watchtower.core.secret import Secret
 from watchtower.core.settings import BreakerSettings, WatchdogSettings
 from watchtower.core.status import Snapshot
+from watchtower.core.versions import REVISIONS_SINCE
 from watchtower.notify.watchdog import Watchdog
 
 DEADLINE_S = 30.0

@@ -13,6 +13,7 @@ from support.web.world import PING_KEY, eventually, serving, world
 from watchtower.core.commands import Answer, Ping
 from watchtower.core.ledger import peers
 from watchtower.core.model import Heartbeat, Signal, State
+from watchtower.core.versions import LATE_PINGS_SINCE
 from watchtower.web.api.heartbeat import MESSAGE_MAX
 
 PATH = f"/ping/{PING_KEY}/nightly"
@@ -69,7 +70,7 @@ def test_a_refused_ping_is_recorded_when_the_log_is_back(path: str, again: int) 
 
     async def main() -> None:
         made = world()
-        made.turn(state=replace(made.snap.state, gate=peers.LATE_PINGS_SINCE))
+        made.turn(state=replace(made.snap.state, gate=LATE_PINGS_SINCE))
         made.answer = None
         async with serving(made) as (server, http), http.post(PATH + path) as response:
             assert response.status == 503

@@ -12,14 +12,14 @@ from support.web.world import NOW, READ, WRITE, World, bearer, serving, world
 
 from watchtower.core.alerting import muting
 from watchtower.core.formatting import rfc3339
-from watchtower.core.records.prometheus import AS_SENT_SINCE
 from watchtower.core.schema.label_matchers import parse
 from watchtower.core.schema.prometheus import PrometheusSettings
 from watchtower.core.schema.routes import Inhibition, Route
+from watchtower.core.versions import ORIGINAL_LABELS_SINCE
 from watchtower.web.api.silences import silence_from_form
 
 
-def _world(*labels: dict[str, str], gate: int = AS_SENT_SINCE, **http: Any) -> World:
+def _world(*labels: dict[str, str], gate: int = ORIGINAL_LABELS_SINCE, **http: Any) -> World:
     made = world(applies=True, **http)
     name, channel = next(iter(made.snap.settings.channels.items()))
     settings = replace(
@@ -140,7 +140,7 @@ def test_a_silence_that_only_excludes_spares_the_services() -> None:
 
 def test_older_peers_get_only_globs() -> None:
     """They would take an expression for one."""
-    made = _world(gate=AS_SENT_SINCE - 1)
+    made = _world(gate=ORIGINAL_LABELS_SINCE - 1)
     assert _silence(made, ("n", "=~", "a+"))[0] == 400
     assert _call(made, "POST", "v1/silences", json={"matchers": ["n=~a+"], "for": "1h"})[0] == 409
     assert _silence(made, ("n", "=~", "a|b.*"))[0] == 200

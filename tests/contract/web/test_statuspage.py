@@ -16,8 +16,9 @@ from support.web.world import NOW, READ, WRITE, World, ask, bearer
 from watchtower.core.history.spans import DAY_S
 from watchtower.core.history.uptime import Status, Uptime, sample_spans
 from watchtower.core.model import Level, Matcher, Silence, SilenceKind
-from watchtower.core.records.statuspage import POSTS_SINCE, TEXT_MAX, TITLE_MAX
+from watchtower.core.records.statuspage import TEXT_MAX, TITLE_MAX
 from watchtower.core.schema.statuspage import Logo
+from watchtower.core.versions import POSTS_SINCE
 
 PAGE = "/status/customers"
 BEGAN = int(NOW) - 2 * DAY_S

@@ -13,8 +13,8 @@ from support.web.status_pages import published
 from support.web.world import WRITE, World, ask, bearer
 
 from watchtower.core.model import Level
-from watchtower.core.records.statuspage import EDITS_SINCE
 from watchtower.core.schema.parts import Need
+from watchtower.core.versions import POST_EDITS_SINCE
 
 PAGE, POSTS = "/status/customers", "/api/v1/status-pages/customers/posts"
 
@@ -97,7 +97,7 @@ def test_a_wrong_edit_is_refused(body: dict[str, Any]) -> None:
 def test_nothing_new_is_written_during_an_upgrade() -> None:
     """An older peer would stop at an edit, and drop a mark."""
     made = published()
-    made.turn(state=replace(made.snap.state, gate=EDITS_SINCE - 1))
+    made.turn(state=replace(made.snap.state, gate=POST_EDITS_SINCE - 1))
     first = _post(made, "Slow", affected=[], impact="outage")
     assert (_send(made, first, text="x")[0], _send(made, text="x", affected=["API"])[0]) == (409, 409)
     assert not re.search(

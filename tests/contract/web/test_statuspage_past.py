@@ -25,9 +25,9 @@ from watchtower.core.history.uptime import Status, Uptime, sample_spans
 from watchtower.core.ledger.batches import BATCH_BYTES_MAX
 from watchtower.core.ledger.statuspage import record_page
 from watchtower.core.model import ConfigInForce, Silence, SilenceKind
-from watchtower.core.records.statuspage_rows import PAGE_RECORDS_SINCE
 from watchtower.core.rules.matching import read_text
 from watchtower.core.statuspage.recording import page_records
+from watchtower.core.versions import STATUSPAGE_ROWS_SINCE
 from watchtower.errors import ConfigError
 from watchtower.web.statuspage import render
 from watchtower.web.statuspage.document import PublicPage
@@ -41,7 +41,7 @@ DOWN = (Status.DOWN, -900, -600)
 class Site(World):
     """A page whose record is kept as the alerter keeps it. Times are seconds from NOW."""
 
-    def __init__(self, folder: Path, gate: int = PAGE_RECORDS_SINCE) -> None:
+    def __init__(self, folder: Path, gate: int = STATUSPAGE_ROWS_SINCE) -> None:
         super().__init__(settings(*map(http_service, ("eu", "us", "europe"))))
         self._file, self._spans = folder / "watchtower.yaml", sample_spans({}, 0, 0)
         self.turn(state=replace(self.snap.state, gate=gate))
@@ -146,7 +146,7 @@ def test_a_badge_keeps_its_row(site: Site, before: Any, after: Any, labels: dict
     assert {id_: one if one == 404 else one["label"] for id_, one in badges.items()} == labels
 
 
-@pytest.mark.parametrize("gate", [PAGE_RECORDS_SINCE - 1, PAGE_RECORDS_SINCE])
+@pytest.mark.parametrize("gate", [STATUSPAGE_ROWS_SINCE - 1, STATUSPAGE_ROWS_SINCE])
 def test_the_ids_of_earlier_releases_stay(tmp_path: Path, gate: int) -> None:
     """During an upgrade, after it, and in an export from an older peer."""
     site = Site(tmp_path, gate)
@@ -154,7 +154,7 @@ def test_the_ids_of_earlier_releases_stay(tmp_path: Path, gate: int) -> None:
     site.configure(work=(600, 900))
     names = ("api-1789999100", "Planned maintenance: APIFrom 2026-09-21 14:23 UTC to 2026-09-21 14:28 UTC.")
     assert set(site.feed()) == {uuid.uuid5(uuid.NAMESPACE_URL, f"Shop/pub/{name}").urn for name in names}
-    assert bool(site.snap.state.page_records) is (gate == PAGE_RECORDS_SINCE)
+    assert bool(site.snap.state.page_records) is (gate == STATUSPAGE_ROWS_SINCE)
     older = replace(site.doc(), announcements=(), feed_base="")
     assert render.file(older, render.FEED) == render.file(site.doc(), render.FEED)
     site.plan(DAY_S, 1)

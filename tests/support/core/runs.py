@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from support.core.builders import WALL, Book
 
 from watchtower.core import commands as c
-from watchtower.core.records.chaos import CHAOS_SINCE, Restored, Run, RunOutcome, RunUpdate
+from watchtower.core.records.chaos import Restored, Run, RunOutcome, RunUpdate
+from watchtower.core.versions import CHAOS_SINCE
 
 
 def starting(run_id: str, experiment: str = "redis-down", **fields: Any) -> c.StartRun:

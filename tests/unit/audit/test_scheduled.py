@@ -14,9 +14,9 @@ from support.web.shop import shop
 from watchtower.audit.report import audit
 from watchtower.audit.scheduled import audit_command, is_due
 from watchtower.core.alerting.muting import unwanted
-from watchtower.core.records.audit import AUDITS_SINCE
 from watchtower.core.schema.parts import AuditSettings, Part
 from watchtower.core.settings import Settings
+from watchtower.core.versions import AUDITS_SINCE
 from watchtower.notify.pagers import event_of
 from watchtower.notify.render import render
 

@@ -10,7 +10,6 @@ from support.probes.vantage import DEGRADED, DOWN, Watch, result
 
 from watchtower.core import commands as c
 from watchtower.core.model import (
-    FINDINGS_SINCE,
     Acknowledgement,
     Level,
     Matcher,
@@ -20,6 +19,7 @@ from watchtower.core.model import (
     SilenceKind,
     Vote,
 )
+from watchtower.core.versions import FINDINGS_SINCE
 from watchtower.probes.kinds.route53 import Route53Target
 
 CONFIG = settings(service("api", Route53Target(name="api.example.com")))

@@ -17,6 +17,7 @@ from watchtower.core.model import COMMAND_VERSION, NoticeKind, Outcome, Severity
 from watchtower.core.schema.parts import Need
 from watchtower.core.settings import EscalationStep, Rate, Settings
 from watchtower.core.verdicts import evaluate
+from watchtower.core.versions import BATCHES_SINCE
 
 USUAL_S = 1.25
 """From the votes to the message: the verdict stands, then one step each to decide, claim and send."""
@@ -40,7 +41,7 @@ def many(count: int, *, shop: str = "other", **fields: Any) -> Settings:
     )
 
 
-@pytest.mark.parametrize("gate", [c.BATCHES_SINCE - 1, COMMAND_VERSION])
+@pytest.mark.parametrize("gate", [BATCHES_SINCE - 1, COMMAND_VERSION])
 @pytest.mark.parametrize(
     ("severity", "channel"),
     [(Severity.WARNING, "other"), (Severity.CRITICAL, "other"), (Severity.WARNING, "chat")],

@@ -36,6 +36,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.rules import oncall
 from watchtower.core.settings import Channel, Rate, Settings
+from watchtower.core.versions import HOURLY_SLOWDOWN_SINCE
 
 BACKOFF_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0, 30.0)
 UNREACHED: Final = "HTTP 502"
@@ -63,8 +64,6 @@ FALLBACK_AFTER_S: Final = {Severity.CRITICAL: 55.0, Severity.WARNING: 300.0, Sev
 """Leaves the fallback a few seconds to deliver a critical alert within a minute."""
 SLOWED_S: Final = {Severity.CRITICAL: 45.0, Severity.WARNING: 290.0, Severity.INFO: 290.0}
 """The pause between messages beyond the hourly limit; shorter than FALLBACK_AFTER_S."""
-SLOWS_SINCE: Final = 2
-"""The command version of the first release that slows down. Older senders stop until the next hour."""
 
 
 class NextAttempt(Struct, frozen=True, kw_only=True):
@@ -401,7 +400,7 @@ def channel_states(
         closed = {peer: why for peer in turns if (why := state.row(peer).paths.get(name, ""))}
         if channel and not channel.rate.is_hard and _limit_reason(row, channel.rate, now_wall):
             # Other peers that run an older release, which sends nothing beyond the hourly limit.
-            older = (peer for peer in turns[1:] if state.row(peer).command_version < SLOWS_SINCE)
+            older = (peer for peer in turns[1:] if state.row(peer).command_version < HOURLY_SLOWDOWN_SINCE)
             closed = {**dict.fromkeys(older, "its release sends nothing more in this hour"), **closed}
         alone = channel_state(channel, name, row, turns=turns, closed=closed, now_wall=now_wall)
         other = settings.channels.get(fallbacks.get(name, ""))

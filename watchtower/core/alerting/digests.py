@@ -27,7 +27,7 @@ from watchtower.core.commands import Coalesce, Command, Draft, Split
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.digests import MEMBERS_MAX, SPLIT, can_split, is_part, lanes
 from watchtower.core.ledger.outbox import DIGEST_SUBJECT
-from watchtower.core.ledger.pagers import PAGES_SINCE, Pages, is_shared
+from watchtower.core.ledger.pagers import Pages, is_shared
 from watchtower.core.model import (
     DRILL_PREFIX,
     HOUR_S,
@@ -39,6 +39,7 @@ from watchtower.core.model import (
     Stage,
     State,
 )
+from watchtower.core.versions import DIGEST_PAGES_SINCE
 
 WAITING_MAX: Final = 3
 """More queued alerts than this become a digest; on a slowed channel, more than one."""
@@ -121,7 +122,7 @@ def new_digest(context: Context, channel: ChannelState, members: list[Notificati
 
 
 def _draft(state: State, channel: ChannelState, identifier: str, notice: Notice, page: str) -> Draft:
-    if channel.is_pager and state.gate >= PAGES_SINCE:
+    if channel.is_pager and state.gate >= DIGEST_PAGES_SINCE:
         notice = replace(notice, page=page or outbox.digest_page(identifier))
     return Draft(
         id=identifier, channel=channel.name, kind=NoticeKind.DIGEST, sender=channel.turns[0], notice=notice
@@ -177,7 +178,7 @@ def _by_page(
         return [("", joining)] if joining else []
     mine = outbox.narrowed(narrowed(context), {item.service for item in joining})
     ahead = {item.lane for item in mine.notifications.values() if _is_ahead(state, item, known)}
-    pages = Pages(mine) if state.gate >= PAGES_SINCE else None
+    pages = Pages(mine) if state.gate >= DIGEST_PAGES_SINCE else None
     found: dict[str, list[Notification]] = {"": []}
     for item in joining:
         if item.lane in ahead or item.kind is NoticeKind.RESOLVED:

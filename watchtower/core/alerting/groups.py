@@ -18,13 +18,14 @@ from msgspec.structs import replace
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import Context, notifications_of, per_pass
 from watchtower.core.ledger import incidents, outbox
-from watchtower.core.ledger.groups import GROUPS_SINCE, flushed_wall, row_of
+from watchtower.core.ledger.groups import flushed_wall, row_of
 from watchtower.core.model import Incident, Notice, NoticeKind, Notification, State, unless_ahead
 from watchtower.core.rules import matching
 from watchtower.core.rules.matching import Facts
 from watchtower.core.schema.routes import ALL_LABELS, Route
 from watchtower.core.settings import Settings
 from watchtower.core.verdicts.prometheus import KEPT_WRITTEN_S
+from watchtower.core.versions import GROUPS_SINCE
 
 GATHER_S: Final = 1.0
 GATHER_MAX_S: Final = 10.0

@@ -15,13 +15,13 @@ from watchtower.core.alerting import announce, groups, routing
 from watchtower.core.alerting.context import Context, agreed_finding, notice, notifications_of, open_incidents
 from watchtower.core.commands import Close, Command, Draft, Open, Shift
 from watchtower.core.ledger import incidents, outbox, peers
-from watchtower.core.ledger.groups import GROUPS_SINCE
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import Incident, Instant, Level, Notice, NoticeKind, finding_of
 from watchtower.core.rules.chaos_builtin import is_catching_up
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts import evaluate, quorum
+from watchtower.core.versions import GROUPS_SINCE
 from watchtower.core.view import HeldVerdict
 
 STANDS_S: Final = 0.5

@@ -26,9 +26,8 @@ from watchtower.core.model import (
 )
 from watchtower.core.rules.channels import read_by_people
 from watchtower.core.settings import Settings
+from watchtower.core.versions import MISSED_SUMMARIES_SINCE
 
-NOTED_SINCE: Final = 3
-"""The first command version with summaries of missed alerts."""
 MISSED_MAX: Final = 500
 """Alerts in one summary, so that it fits into an entry. Further ones go into the next."""
 WAITED_S: Final = 5.0
@@ -51,7 +50,7 @@ def missed_summaries(context: Context) -> Iterator[Command]:
     It is retried like any notification, and replaced by a longer one for as long as it waits.
     """
     state = context.state
-    if state.gate < NOTED_SINCE:
+    if state.gate < MISSED_SUMMARIES_SINCE:
         return
     for (name, group), missed in _missed(context).items():
         if is_full(context, name):

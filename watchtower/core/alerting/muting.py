@@ -29,7 +29,6 @@ from watchtower.core.dependencies import causes as dependencies
 from watchtower.core.dependencies.causes import Causes
 from watchtower.core.formatting import utc
 from watchtower.core.ledger import incidents, outbox, statuspage
-from watchtower.core.ledger.groups import GROUPS_SINCE
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import (
     DRILL_PREFIX,
@@ -55,6 +54,7 @@ from watchtower.core.rules.matching import Index
 from watchtower.core.schema.parts import Need
 from watchtower.core.settings import Service, Settings
 from watchtower.core.verdicts import evaluate, quorum
+from watchtower.core.versions import GROUPING_PAUSES_SINCE, GROUPS_SINCE
 
 DAY_S: Final = 86_400.0
 SWEPT_MAX: Final = 200
@@ -62,8 +62,6 @@ SWEPT_MAX: Final = 200
 _LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL)
 EARLY_S: Final = 1.0
 """By then every peer has probed the dependencies; if all are up, the hold ends early."""
-PAUSES_SINCE: Final = 5
-"""The first command version that counts for how long the limit of grouping has paused."""
 AWAITED_S: Final = 30.0
 """After a start, a cause with an open incident explains for so long without a verdict."""
 REPROBED_MAX_S: Final = 60.0
@@ -386,7 +384,7 @@ def _by_planned_work(
     if not number:
         return None
     work = _planned_work(context, context.state.incidents[number].service, kinds)
-    is_paused = True if context.state.gate >= PAUSES_SINCE else UNSET
+    is_paused = True if context.state.gate >= GROUPING_PAUSES_SINCE else UNSET
     return Muted(
         why=why, text=text, until_wall=work.until_wall if work else 0.0, root=number, is_paused=is_paused
     )

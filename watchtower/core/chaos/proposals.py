@@ -9,14 +9,17 @@ from watchtower.core.chaos.restores import keyed
 from watchtower.core.commands import SetRestored, StartRun, UpdateRun
 from watchtower.core.formatting import clean
 from watchtower.core.ledger.chaos import TEXT_MAX, cleaned
-from watchtower.core.records.chaos import HASHES_SINCE, Restored, Run, RunUpdate, in_version
+from watchtower.core.records.chaos import Restored, Run, RunUpdate, in_version
 from watchtower.core.schema.chaos_masking import masked_progress, masked_run, without_output
 from watchtower.core.status import Snapshot
+from watchtower.core.versions import CHAOS_HASHES_SINCE
 
 
 def start(run: Run, snap: Snapshot) -> StartRun:
     """Begin the run now."""
-    hashes = keyed(run.hashes[0], snap.settings) if run.hashes and snap.state.gate >= HASHES_SINCE else UNSET
+    hashes = (
+        keyed(run.hashes[0], snap.settings) if run.hashes and snap.state.gate >= CHAOS_HASHES_SINCE else UNSET
+    )
     return StartRun(run=masked_run(cleaned(replace(run, started_wall=snap.now.wall, hashes=hashes))))
 
 
@@ -32,5 +35,7 @@ def set_restored(run_id: str, restored: Restored, detail: str, snap: Snapshot) -
         id=run_id,
         is_restored=restored.is_done,
         detail=without_output(clean(detail, TEXT_MAX)),
-        is_checked=False if restored is Restored.UNCHECKED and snap.state.gate >= HASHES_SINCE else UNSET,
+        is_checked=False
+        if restored is Restored.UNCHECKED and snap.state.gate >= CHAOS_HASHES_SINCE
+        else UNSET,
     )

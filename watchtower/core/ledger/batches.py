@@ -11,7 +11,8 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from watchtower.core.commands import BATCHES_SINCE, ENTRY_BYTES_MAX, Batch, Batched, Command, Transition
+from watchtower.core.commands import ENTRY_BYTES_MAX, Batch, Batched, Command, Transition
+from watchtower.core.versions import BATCHES_SINCE
 
 BATCH_BYTES_MAX: Final = ENTRY_BYTES_MAX - 2_048
 """Leaves room for the fields of the entry."""

@@ -11,8 +11,6 @@ from watchtower.core.formatting import clean
 from watchtower.core.ledger.peers import DONE, Applied, refuse
 from watchtower.core.model import State
 from watchtower.core.records.chaos import (
-    CHAOS_SINCE,
-    HASHES_SINCE,
     Restored,
     Run,
     RunCheck,
@@ -23,6 +21,7 @@ from watchtower.core.records.chaos import (
     conclusive_runs,
 )
 from watchtower.core.records.revisions import pending
+from watchtower.core.versions import CHAOS_HASHES_SINCE, CHAOS_SINCE
 
 RECENT_KEPT: Final = 30
 """Of older runs only each experiment's latest and its latest result are kept, without their timelines."""
@@ -65,7 +64,7 @@ def start_refusal(state: State, run: Run) -> str:
     if run.outcome is not RunOutcome.RUNNING or run.restored is not Restored.PENDING:
         return "a new run has no result yet"
     # The peers may have accepted it already, and it may change this experiment.
-    if state.gate >= HASHES_SINCE and (revision := pending(state.revisions)):
+    if state.gate >= CHAOS_HASHES_SINCE and (revision := pending(state.revisions)):
         return f"revision {revision.number} by {revision.by} is being applied: wait for it, then try again"
     other = active_run(state.runs or ())
     if other is None:
@@ -130,7 +129,7 @@ def set_restored(state: State, command: c.SetRestored) -> Applied:
     if run.outcome is RunOutcome.RUNNING:
         return state, refuse("it is still running: abort it")
     restored = Restored.YES if command.is_restored else Restored.FAILED
-    if command.is_restored and command.is_checked is False and state.gate >= HASHES_SINCE:
+    if command.is_restored and command.is_checked is False and state.gate >= CHAOS_HASHES_SINCE:
         restored = Restored.UNCHECKED
     if run.restored is restored:
         return state, refuse("it is so already")

@@ -6,11 +6,12 @@ Each is checked against the state that those before it have left. Cancelling and
 from __future__ import annotations
 
 from watchtower.core import commands as c
-from watchtower.core.commands import BATCHES_SINCE, Entry
+from watchtower.core.commands import Entry
 from watchtower.core.ledger import groups, incidents, outbox, pruning
 from watchtower.core.ledger.peers import DONE, POLICY_CHANGED, Applied, lease_refusal, refuse
 from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import NoticeKind, State, finding_of
+from watchtower.core.versions import BATCHES_SINCE
 
 
 def apply(state: State, entry: Entry, command: c.Batch | c.Batched) -> Applied:

@@ -13,12 +13,9 @@ from watchtower.core import commands as c
 from watchtower.core.ledger.outbox import DIGEST_SUBJECT, enqueue, is_waiting, worth_sending
 from watchtower.core.ledger.peers import DONE, Applied, refuse
 from watchtower.core.model import NoticeKind, Notification, Stage, State
+from watchtower.core.versions import DIGEST_SPLITS_SINCE, PARTIAL_DIGESTS_SINCE
 
 MEMBERS_MAX: Final = 1_000
-SPLITS_SINCE: Final = 8
-"""The first command version in which a digest can be split."""
-LEAVES_OUT_SINCE: Final = 9
-"""The first command version in which a digest is made without the lanes whose message has left meanwhile."""
 SPLIT: Final = "grouped, and sent in parts because the channel refused a message"
 """The reason in the notice of a part. `apply` compares it, so another text needs a command version."""
 
@@ -27,7 +24,7 @@ def coalesce(state: State, command: c.Coalesce) -> Applied:
     """Move waiting notifications into a new or still unsent digest, keeping the order of their lanes."""
     draft, known = command.draft, state.notifications.get(command.draft.id)
     members = [state.notifications[name] for name in command.members if name in state.notifications]
-    if state.gate >= LEAVES_OUT_SINCE:
+    if state.gate >= PARTIAL_DIGESTS_SINCE:
         # A fast channel claims its next message before this is applied, every time.
         begun = {item.lane for item in members if not is_waiting(item)}
         members = [item for item in members if item.lane not in begun]
@@ -95,7 +92,9 @@ def lanes(state: State, digest: Notification) -> set[str]:
 
 def can_split(state: State, item: Notification) -> bool:
     """True for a digest about several services, which can be split between two attempts."""
-    return state.gate >= SPLITS_SINCE and item.kind is NoticeKind.DIGEST and len(lanes(state, item)) > 1
+    return (
+        state.gate >= DIGEST_SPLITS_SINCE and item.kind is NoticeKind.DIGEST and len(lanes(state, item)) > 1
+    )
 
 
 def is_part(digest: Notification) -> bool:

@@ -5,8 +5,6 @@ A notification is dated anew by its flush, so a wait that was asked for never co
 
 from __future__ import annotations
 
-from typing import Final
-
 from msgspec import UNSET
 from msgspec.structs import replace
 
@@ -14,9 +12,6 @@ from watchtower.core.commands import Flush
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import NoticeKind, Notification, Stage, State, unless_ahead
-
-GROUPS_SINCE: Final = 13
-"""The first command version with groups, inhibition, and channels that decline ends."""
 
 
 def row_of(item: Notification) -> str:

@@ -31,23 +31,16 @@ from watchtower.core.model import (
     Worst,
     finding_of,
 )
+from watchtower.core.versions import ARCHIVE_NOTES_SINCE, LATER_ACKS_SINCE, NOTES_SINCE, WORST_LEVEL_SINCE
 
 TIMELINE_KEPT: Final = 50
 TURNS_KEPT: Final = 60
 ALTERNATIONS: Final = 3
 ALTERNATIONS_WITHIN_S: Final = 6 * 3_600.0
 """An incident that changes to the same finding so often within this time alternates."""
-NOTES_SINCE: Final = 4
-"""The first command version with notes."""
-ARCHIVE_NOTES_SINCE: Final = 10
-"""The first command version with notes on incidents that have left the ledger."""
 NOTE_CHARS_MAX: Final = 1_000
 ALL_NOTES_CHARS_MAX: Final = 500_000
 """Of all incidents in the ledger: the state is hashed, so it must stay small."""
-WORST_SINCE: Final = 5
-"""The first command version in which a resolved incident keeps its worst level."""
-LATER_ACKS_SINCE: Final = 6
-"""The first command version in which an acknowledgement can outlast a retraction."""
 SEEN_UP_ALONE: Final = "one peer reported it as recovered while there was no quorum"
 _MUTED: Final = "not told: "
 _UNMUTED: Final = "told from now on"
@@ -126,7 +119,7 @@ def shifted(transaction: Transaction, incident: Incident, command: Shift) -> Non
         severity=command.severity,
         is_flapping=command.is_flapping,
     )
-    if state.gate >= WORST_SINCE:
+    if state.gate >= WORST_LEVEL_SINCE:
         changed = _with_worst(changed, worst_of(incident))
     changed = noted(changed, command.at_wall, command.reason, finding if is_other else "")
     # An acknowledgement does not cover a worse level, or a new problem at the same level.

@@ -9,9 +9,8 @@ from msgspec.structs import replace
 from watchtower.core import commands as c
 from watchtower.core.ledger.peers import DONE, Applied, refuse
 from watchtower.core.model import AUTHOR_MAX, REASON_MAX, State
+from watchtower.core.versions import SWAPS_SINCE
 
-SWAPS_SINCE: Final = 4
-"""The first command version with swaps."""
 SWAPS_MAX: Final = 300
 
 

@@ -36,18 +36,21 @@ from watchtower.core.model import (
     Stage,
     State,
 )
+from watchtower.core.versions import (
+    ATTEMPT_DURATIONS_SINCE,
+    MARKED_IDS_SINCE,
+    RESERVED_PLACES_SINCE,
+    STORMS_SINCE,
+)
 
 UNFINISHED_MAX: Final = 2_000
 RESERVED: Final = 50
 """Places that each channel has even in a full outbox, so that the backlog of another cannot shut it out."""
-RESERVED_SINCE: Final = 9
 REPEATED: Final = frozenset((NoticeKind.REMINDER, NoticeKind.WORSENED, NoticeKind.CHANGED))
 _WITHDRAWN: Final = frozenset((Stage.CANCELLED, Stage.SUPERSEDED))
 _NEVER_SHED: Final = (NoticeKind.RESOLVED, NoticeKind.DIGEST, NoticeKind.TEST, NoticeKind.POST)
 TransitionKey = tuple[int, NoticeKind, float | Level, str]
 ATTEMPTS_KEPT: Final = 10
-DURATIONS_SINCE: Final = 6
-"""The first command version in which an attempt records how long it took."""
 _STAGE_AFTER: Final = {
     Outcome.NOT_SENT: Stage.PENDING,
     Outcome.REJECTED: Stage.PENDING,
@@ -55,17 +58,10 @@ _STAGE_AFTER: Final = {
     Outcome.DEAD: Stage.DEAD,
     Outcome.SUPERSEDED: Stage.SUPERSEDED,
 }
-MARKED_SINCE: Final = 3
-"""The first command version with a mark in ids. Older incidents keep unmarked ids until they end."""
 _MARK_CHARS: Final = 8
 _PLAIN_CHARS: Final = 16
 DIGEST_SUBJECT: Final = "*"
 """The subject of digests; not a valid service name."""
-RETRACTS_SINCE: Final = 5
-"""The first command version in which alerts can be retracted."""
-STORMS_SINCE: Final = 5
-"""The first command version in which digests overtake each other, missed alerts are kept for their summary,
-and a delivery does not end a Retry-After."""
 MISSED_KEPT_S: Final = 86_400.0
 """How long an alert that ended unsent may wait for a summary to be made."""
 TESTS_MAX: Final = 200
@@ -223,7 +219,7 @@ def _recorded(state: State, item: Notification, entry: Entry, command: c.Settle)
         outcome=command.outcome,
         detail=command.detail[:200],
         at_wall=command.at_wall,
-        took_s=command.took_s if state.gate >= DURATIONS_SINCE else UNSET,
+        took_s=command.took_s if state.gate >= ATTEMPT_DURATIONS_SINCE else UNSET,
     )
     failed = command.outcome not in (Outcome.ACCEPTED, Outcome.SUPERSEDED)
     return replace(
@@ -326,7 +322,7 @@ def narrowed(state: State, subjects: Container[str]) -> State:
 
 def is_full(queued: Counter[str], channel: str, gate: int) -> bool:
     """True if further alerts for the channel are shed, given the `queue_lengths` and the command version."""
-    has_room = gate >= RESERVED_SINCE and queued[channel] < RESERVED
+    has_room = gate >= RESERVED_PLACES_SINCE and queued[channel] < RESERVED
     return not has_room and queued.total() >= UNFINISHED_MAX
 
 
@@ -563,7 +559,7 @@ def _mark(state: State) -> str:
     Incident numbers start at 1 in every ledger. Without the mark, a mail client, a pager or an old link would
     confuse incidents of two installations, or from before and after a loss of data.
     """
-    if state.gate < MARKED_SINCE:
+    if state.gate < MARKED_IDS_SINCE:
         return ""
     founding = f"{state.cluster}\x1f{state.founded_wall!r}"
     return hashlib.sha256(founding.encode()).hexdigest()[:_MARK_CHARS]

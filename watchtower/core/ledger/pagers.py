@@ -8,14 +8,10 @@ several incidents share is closed by the recovery of the last one.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import Notification, State
-
-PAGES_SINCE: Final = 5
-"""The first command version in which a digest has a page of its own."""
 
 
 class Pages:

@@ -24,9 +24,9 @@ from watchtower.core.model import (
     State,
     Watch,
 )
-from watchtower.core.records.chaos import HASHES_SINCE
 from watchtower.core.schema.chaos_masking import masked_run
 from watchtower.core.settings import ClusterSettings
+from watchtower.core.versions import CHAOS_HASHES_SINCE, LATE_PINGS_SINCE, MISDATED_PINGS_SINCE
 from watchtower.core.view import STILL_S
 
 Applied = tuple[State, Answer]
@@ -38,12 +38,8 @@ HEARTBEATS_MAX_AT_FIRST: Final = 5_000
 """The limit of command version 1, which applies until all peers are upgraded."""
 PATHS_MAX: Final = 100
 BLIND_GAP_S: Final = 30.0
-REDATES_SINCE: Final = 6
-"""The first command version in which a ping replaces one from the future."""
 MISDATED_S: Final = 60.0
 """A ping that is less far ahead is soon overtaken."""
-LATE_PINGS_SINCE: Final = 5
-"""The first command version in which a refused ping can be recorded later."""
 
 
 # Guards
@@ -208,7 +204,7 @@ def gate(state: State, command: c.Gate) -> Applied:
     """Raise the command version."""
     if not state.gate < command.version <= version_of_all(state):
         return state, refuse(f"version {command.version} is in force already, or not every member knows it")
-    if state.runs and state.gate < HASHES_SINCE <= command.version:
+    if state.runs and state.gate < CHAOS_HASHES_SINCE <= command.version:
         state = replace(state, runs=tuple(map(masked_run, state.runs)))
     return replace(state, gate=command.version), DONE
 
@@ -332,7 +328,7 @@ def _is_misdated(state: State, last: Heartbeat, command: c.Ping) -> bool:
     ping proves nothing: it is old by right, and so are the reports just after a loss of the quorum.
     """
     is_new = command.signal is Signal.SUCCESS and not command.is_late
-    if state.gate < REDATES_SINCE or not is_new or last.at_wall <= command.at_wall + MISDATED_S:
+    if state.gate < MISDATED_PINGS_SINCE or not is_new or last.at_wall <= command.at_wall + MISDATED_S:
         return False
     reported = (state.row(name).reported_wall for name in state.members)
     agreeing = sum(abs(at_wall - command.at_wall) < MISDATED_S / 2 for at_wall in reported)

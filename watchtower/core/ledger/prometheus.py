@@ -11,20 +11,11 @@ from msgspec.structs import replace
 from watchtower.core.commands import Answer, PutAlerts, SweepAlerts
 from watchtower.core.ledger.peers import DONE, Applied, refuse
 from watchtower.core.model import Level, State
-from watchtower.core.records.prometheus import (
-    ALERTS_SINCE,
-    AS_SENT_SINCE,
-    SHORT_MAX,
-    Alert,
-    is_misdated,
-    merged,
-    shortened,
-)
+from watchtower.core.records.prometheus import SHORT_MAX, Alert, is_misdated, merged, shortened
+from watchtower.core.versions import MISDATED_ALERTS_SINCE, ORIGINAL_LABELS_SINCE, PROMETHEUS_SINCE
 
 ALERTS_MAX: Final = 5_000
 ALL_ALERTS_BYTES_MAX: Final = 6 * 2**20
-MISDATED_SINCE: Final = 5
-"""The first command version in which a resend corrects the end that a wrong clock has seen."""
 _BATCH_BYTES: Final = 60_000
 """Leaves room for the rest of the log entry."""
 NOT_YET: Final = "alerts are accepted once every peer runs this release"
@@ -33,15 +24,15 @@ FULL: Final = f"the limit is {ALERTS_MAX} firing alerts of {ALL_ALERTS_BYTES_MAX
 
 def put(state: State, command: PutAlerts) -> Applied:
     """Store what is new. The answer's reason is FULL if some found no room; known ones always do."""
-    if state.gate < ALERTS_SINCE:
+    if state.gate < PROMETHEUS_SINCE:
         return state, refuse(NOT_YET)
-    known, with_texts = state.alerts or {}, state.gate >= AS_SENT_SINCE
+    known, with_texts = state.alerts or {}, state.gate >= ORIGINAL_LABELS_SINCE
     pairs = (
         (name, merged(known.get(name), sent, with_texts=with_texts))
         for name, sent in sorted(command.alerts.items())
     )
     news = {name: alert for name, alert in pairs if alert}
-    if state.gate < MISDATED_SINCE:
+    if state.gate < MISDATED_ALERTS_SINCE:
         news = {
             name: one for name, one in news.items() if not is_misdated(known.get(name), command.alerts[name])
         }
@@ -69,7 +60,7 @@ def _with_short_texts(alerts: dict[str, Alert]) -> dict[str, Alert]:
 def _with_latest_texts(state: State, subjects: Iterable[str]) -> State:
     """An open incident has the latest texts of its alert, and the times of the copy that opened it."""
     changed = {}
-    for subject in subjects if state.gate >= AS_SENT_SINCE else ():
+    for subject in subjects if state.gate >= ORIGINAL_LABELS_SINCE else ():
         incident, latest = state.open_incident(subject), (state.alerts or {})[subject]
         if incident is None or not incident.alert or (latest.is_resolved and not latest.annotations):
             continue

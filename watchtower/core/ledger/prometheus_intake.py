@@ -11,16 +11,10 @@ from msgspec.structs import replace
 from watchtower.core.formatting import clean, redact
 from watchtower.core.ledger.peers import version_of_all
 from watchtower.core.model import State
-from watchtower.core.records.prometheus import (
-    AS_SENT_SINCE,
-    SHORT_MAX,
-    Alert,
-    alert_subject,
-    fingerprint,
-    shortened,
-)
+from watchtower.core.records.prometheus import SHORT_MAX, Alert, alert_subject, fingerprint, shortened
 from watchtower.core.schema import passwords
 from watchtower.core.schema.prometheus import alert_summary, shown_labels
+from watchtower.core.versions import ORIGINAL_LABELS_SINCE
 
 LABELS_MAX: Final = 100
 ALERT_BYTES_MAX: Final = 32_768
@@ -43,7 +37,7 @@ class Reception:
         # Releases before command version 13 hash the password too, and their alerts may still be firing.
         named = {name: _in_subject(sent.labels[name]) for name in ("alertname", "instance") if name in labels}
         unkeyed = alert_subject(replace(sent, labels=named), fingerprint(sent.labels))
-        if self._gate < AS_SENT_SINCE:
+        if self._gate < ORIGINAL_LABELS_SINCE:
             return unkeyed, _fitted(replace(sent, labels=_cleaned(labels), annotations=_cleaned(annotations)))
         if replace(alert, annotations={}).size_bytes > ALERT_BYTES_MAX - SHORT_MAX:
             alert = replace(alert, labels=shortened(labels, SHORT_MAX))

@@ -20,20 +20,17 @@ from watchtower.core.model import (
     Stage,
     State,
 )
+from watchtower.core.versions import LAZY_PRUNING_SINCE, PAGE_OPENERS_SINCE, STORMS_SINCE
 
 FINISHED_KEPT: Final = 300
 CLOSED_KEPT: Final = 200
-OPENERS_SINCE: Final = 7
-"""The first command version that keeps what has opened a page, and the copies of what it keeps."""
-WAITS_SINCE: Final = 9
-"""The first command version in which not every delivery prunes a large outbox."""
 LARGE: Final = 1_000
 DELIVERIES_PER_PRUNING: Final = 16
 
 
 def can_wait(state: State) -> bool:
     """True after most deliveries from a large outbox, but not the last. Many channels make many a second."""
-    if state.gate < WAITS_SINCE or len(state.notifications) < LARGE:
+    if state.gate < LAZY_PRUNING_SINCE or len(state.notifications) < LARGE:
         return False
     sent = sum(row.hour_sent for row in state.channels.values())
     return sent % DELIVERIES_PER_PRUNING > 0 and bool(state.queued())
@@ -92,7 +89,7 @@ def _pruned(state: State) -> State:
     drop = {item.id for item in finished[:old] if item.incident not in kept} - set(ceilings.values())
     # A digest is kept as long as any of its members.
     drop -= {item.digest for item in state.notifications.values() if item.id not in drop}
-    if state.gate >= outbox.STORMS_SINCE:  # and so is a summary, or they would be summarized again
+    if state.gate >= STORMS_SINCE:  # and so is a summary, or they would be summarized again
         summaries = (item for item in general if item.kind is NoticeKind.MISSED and not item.dropped)
         drop -= {item.id for item in summaries if (state.notifications.keys() & item.members) - drop}
     return groups.without_old(_without(state, drop)) if drop else state
@@ -123,7 +120,7 @@ def _outdated(state: State) -> set[str]:
         state,
         (one for one in items if outbox.message_of(state, one).notice.page != outbox.digest_page(one.digest)),
     )
-    if not outdated or state.gate < OPENERS_SINCE:
+    if not outdated or state.gate < PAGE_OPENERS_SINCE:
         return outdated
     outdated -= {one.id for one in outbox.openers(state)}
     kept: set[outbox.TransitionKey] = set()

@@ -11,10 +11,8 @@ from watchtower.core.ledger import outbox
 from watchtower.core.ledger.peers import DONE, Applied, majority, refuse
 from watchtower.core.model import AUTHOR_MAX, Level, Notice, NoticeKind, Notification, Severity, Stage, State
 from watchtower.core.records.revisions import (
-    DIFFERENCES_SINCE,
     LACKS_MAX,
     NOTIFIED_MAX,
-    REVISIONS_SINCE,
     SUMMARY_MAX,
     Handovers,
     Revision,
@@ -26,6 +24,7 @@ from watchtower.core.records.revisions import (
     to_answer,
     with_newcomers,
 )
+from watchtower.core.versions import REVISION_DETAILS_SINCE, REVISIONS_SINCE
 
 APPLIED_KEPT: Final = 50
 REFUSED_KEPT: Final = 10
@@ -65,7 +64,7 @@ def propose(state: State, entry: c.Entry, command: c.ProposeRevision) -> Applied
         summary=command.summary[:SUMMARY_MAX],
         at_wall=command.at_wall,
     )
-    if state.gate >= DIFFERENCES_SINCE:
+    if state.gate >= REVISION_DETAILS_SINCE:
         given = command.handovers
         revision = replace(
             revision,

@@ -41,7 +41,6 @@ from watchtower.core.ledger.transaction import queue_lengths
 from watchtower.core.model import (
     AUTHOR_MAX,
     DRILL_PREFIX,
-    FINDINGS_SINCE,
     MATCHERS_MAX,
     POSTED_MATCHERS_MAX,
     REASON_MAX,
@@ -56,7 +55,7 @@ from watchtower.core.model import (
     State,
     proven,
 )
-from watchtower.core.records.audit import AUDITS_SINCE
+from watchtower.core.versions import AUDITS_SINCE, FINDINGS_SINCE, RETRACTIONS_SINCE
 
 ONLY_BY_LINK: Final = "a fire drill is acknowledged by the link in its message, which proves that it arrived"
 _Effect = Callable[[State, Entry, Any], Applied]
@@ -213,8 +212,8 @@ def retract(state: State, command: c.Retract) -> Applied:
 
     What is being sent may arrive last, and stays.
     """
-    if state.gate < outbox.RETRACTS_SINCE:
-        return state, refuse(f"command version {outbox.RETRACTS_SINCE} is not in force")
+    if state.gate < RETRACTIONS_SINCE:
+        return state, refuse(f"command version {RETRACTIONS_SINCE} is not in force")
     known = filter(None, map(state.notifications.get, command.ids))
     items = {one.id: replace(one, is_retracted=True) for one in known if outbox.can_retract(state, one)}
     if not items:

@@ -13,15 +13,14 @@ from watchtower.core.ledger.peers import DONE, Applied, refuse
 from watchtower.core.model import AUTHOR_MAX, Level, Notice, NoticeKind, Notification, Severity, State
 from watchtower.core.records.statuspage import (
     AFFECTED_MAX,
-    EDITS_SINCE,
     PAGE_PREFIX,
-    POSTS_SINCE,
     TEXT_MAX,
     TITLE_MAX,
     Post,
     by_incident,
 )
-from watchtower.core.records.statuspage_rows import PAGE_RECORDS_SINCE, PageRecord
+from watchtower.core.records.statuspage_rows import PageRecord
+from watchtower.core.versions import POST_EDITS_SINCE, POSTS_SINCE, STATUSPAGE_ROWS_SINCE
 
 PAGE_POSTS_MAX: Final = 100
 POSTS_MAX: Final = 300
@@ -73,7 +72,7 @@ def post_refusal(state: State, command: c.AddPost) -> str:
     """Why the post cannot be added, or ""."""
     if state.gate < POSTS_SINCE:
         return "posts need this release on all peers: finish the upgrade"
-    if command.post.affected and state.gate < EDITS_SINCE:
+    if command.post.affected and state.gate < POST_EDITS_SINCE:
         return "marking rows needs this release on all peers: finish the upgrade"
     if any(one.id == command.post.id for one in state.posts or ()):
         return "this is posted already"
@@ -103,7 +102,7 @@ def edit_post(state: State, command: c.EditPost) -> Applied:
 
 def edit_refusal(state: State, command: c.EditPost) -> str:
     """Why the post cannot be edited, or ""."""
-    if state.gate < EDITS_SINCE:
+    if state.gate < POST_EDITS_SINCE:
         return "editing a post needs this release on all peers: finish the upgrade"
     return "" if any(one.id == command.id for one in state.posts or ()) else "no such post"
 
@@ -141,8 +140,8 @@ def _reason(post: Post) -> str:
 
 def record_page(state: State, command: c.RecordPage) -> Applied:
     """Change the record of a page."""
-    if state.gate < PAGE_RECORDS_SINCE:
-        return state, refuse(f"command version {PAGE_RECORDS_SINCE} is not in force")
+    if state.gate < STATUSPAGE_ROWS_SINCE:
+        return state, refuse(f"command version {STATUSPAGE_ROWS_SINCE} is not in force")
     if command.gen != state.config.gen:
         return state, refuse("the config in force has changed")
     records = {name: one for name, one in (state.page_records or {}).items() if name not in command.forgotten}

@@ -28,6 +28,7 @@ from watchtower.core.schema.prometheus import alert_level
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
 from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes
 from watchtower.core.verdicts.prometheus import EXPIRED
+from watchtower.core.versions import RETRACTIONS_SINCE
 
 
 def with_posted(own: OwnVotes, verdicts: Mapping[str, Verdict]) -> OwnVotes:
@@ -189,7 +190,7 @@ class Situation(Struct, frozen=True, kw_only=True):
     def ended_in_ledger(self, me: str, new_id: Callable[[], str]) -> Iterator[Alert]:
         """Records that take over the end of the ledger's alerts whose subjects `me` has seen recover."""
         state, settings, reported = self.context.state, self.settings, self.reported
-        if state.gate < outbox.RETRACTS_SINCE or not reported:
+        if state.gate < RETRACTIONS_SINCE or not reported:
             return
         pages: dict[tuple[str, str, bool], list[Notification]] = {}
         for channel, page, items in self.ledger.unended():

@@ -9,11 +9,11 @@ from collections.abc import Iterable
 from collections.abc import Set as AbstractSet
 from typing import Final
 
-from watchtower.core.ledger import outbox
 from watchtower.core.model import Instant, State
 from watchtower.core.quorum_loss import retraction
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import Content, Outgoing, Recovery
+from watchtower.core.versions import RETRACTIONS_SINCE
 
 JUMP_S: Final = 1.0
 """A greater change of the wall clock against the boot clock, between two steps, is no drift."""
@@ -64,7 +64,7 @@ class LastWords:
         # The ledger's next alert follows the recovery, even if a clock that was ahead says otherwise.
         for pair in retraction.done(state, known):
             self.recovered_wall.pop(pair, None)
-        if is_final or state.gate < outbox.RETRACTS_SINCE:
+        if is_final or state.gate < RETRACTIONS_SINCE:
             self.recovered_wall.clear()
         return found
 

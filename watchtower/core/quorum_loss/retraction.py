@@ -25,6 +25,7 @@ from watchtower.core.model import (
     State,
 )
 from watchtower.core.status import Alert
+from watchtower.core.versions import RETRACTIONS_SINCE
 
 RETRACTED_MAX: Final = 500
 """Ids in one command, so that it fits into an entry."""
@@ -59,7 +60,7 @@ def pending(state: State, alerts: Iterable[Alert]) -> dict[str, float]:
 
 def remaining(state: State, alert: Alert) -> Alert:
     """Without the ids that the ledger has retracted, no longer has, or has sent after their end."""
-    if state.gate < outbox.RETRACTS_SINCE:
+    if state.gate < RETRACTIONS_SINCE:
         return replace(alert, replaces=())
     items = filter(None, map(state.notifications.get, alert.replaces))
     ended_wall = alert.at_wall if alert.may_cross and not alert.subjects else math.inf

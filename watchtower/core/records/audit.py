@@ -6,8 +6,6 @@ from typing import Final
 
 from msgspec import Struct
 
-AUDITS_SINCE: Final = 4
-"""The first command version with scheduled audits."""
 NOT_CHECKED: Final = ". Not checked:\n"
 
 

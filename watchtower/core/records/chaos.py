@@ -13,10 +13,8 @@ from typing import Final, TypeVar
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
-CHAOS_SINCE: Final = 4
-"""The first command version with experiments."""
-HASHES_SINCE: Final = 10
-"""The first in which a run has hashes, can be `inconclusive` or `unchecked`, and waits for a revision."""
+from watchtower.core.versions import CHAOS_HASHES_SINCE
+
 RENEW_EVERY_S: Final = 3.0
 SILENT_MAX_S: Final = 15.0
 """A run whose runner has written nothing for this long is interrupted."""
@@ -158,7 +156,7 @@ _Record = TypeVar("_Record", Run, RunUpdate)
 
 def in_version(record: _Record, version: int) -> _Record:
     """The record with the nearest results that a release of this command version can read."""
-    if version >= HASHES_SINCE:
+    if version >= CHAOS_HASHES_SINCE:
         return record
     if record.outcome is RunOutcome.INCONCLUSIVE:
         record = replace(record, outcome=RunOutcome.ABORTED)

@@ -14,10 +14,6 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-ALERTS_SINCE: Final = 4
-"""The first command version with alerts."""
-AS_SENT_SINCE: Final = 13
-"""The first command version with labels as sent, the latest annotations and Alertmanager's silences."""
 SHORT_MAX: Final = 2_000
 """What is left of a label or an annotation where there is no room for all of it."""
 ALERT_PREFIX: Final = "alert/"

@@ -12,10 +12,6 @@ from typing import Final
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
-REVISIONS_SINCE: Final = 4
-"""The first command version with revisions."""
-DIFFERENCES_SINCE: Final = 10
-"""The first with `local_hash` and `handovers`."""
 SUMMARY_MAX: Final = 500
 LACKS_MAX: Final = 500
 NOTIFIED_MAX: Final = 100

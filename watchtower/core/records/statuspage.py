@@ -8,10 +8,6 @@ from typing import Final
 
 from msgspec import UNSET, Struct, UnsetType
 
-POSTS_SINCE: Final = 4
-"""The first command version with posts."""
-EDITS_SINCE: Final = 11
-"""The first command version in which posts can be edited and can mark rows."""
 AFFECTED_MAX: Final = 200
 TEXT_MAX: Final = 2_000
 TITLE_MAX: Final = 120

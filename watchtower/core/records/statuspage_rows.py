@@ -4,12 +4,8 @@ from __future__ import annotations
 
 import uuid
 from enum import StrEnum
-from typing import Final
 
 from msgspec import Struct
-
-PAGE_RECORDS_SINCE: Final = 10
-"""The first command version with these records."""
 
 
 class AnnouncementKind(StrEnum):

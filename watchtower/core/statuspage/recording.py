@@ -11,10 +11,11 @@ import msgspec
 from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Command, RecordPage
 from watchtower.core.model import State
-from watchtower.core.records.statuspage_rows import PAGE_RECORDS_SINCE, PageRecord
+from watchtower.core.records.statuspage_rows import PageRecord
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.statuspage.maintenance import announcements, plans_of, works_of
 from watchtower.core.statuspage.rows import remembered_ids, rows_of
+from watchtower.core.versions import STATUSPAGE_ROWS_SINCE
 
 REMOVED_MAX: Final = 10
 """Pages that have left the configuration, and get their ids back if they return."""
@@ -33,7 +34,7 @@ def record_of(state: State, page: StatusPage) -> PageRecord:
 def page_records(context: Context) -> Iterator[Command]:
     """The changes to the first outdated record. One page is enough work for a pass that also has to alert."""
     state, settings, now_wall = context.state, context.settings, context.now.wall
-    if state.gate < PAGE_RECORDS_SINCE or not settings.status_pages:
+    if state.gate < STATUSPAGE_ROWS_SINCE or not settings.status_pages:
         return
     works = works_of(state, settings, now_wall)
     basis = hashlib.sha256(msgspec.json.encode((state.config.hash, works))).hexdigest()[:16]

@@ -10,8 +10,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.formatting import coarse_duration, listed
-from watchtower.core.model import FINDINGS_SINCE, Level, Reading, State, Verdict
+from watchtower.core.model import Level, Reading, State, Verdict
 from watchtower.core.settings import Service, Settings
+from watchtower.core.versions import FINDINGS_SINCE
 
 NOT_FOUND: Final = "not found in Route53"
 """Begins the error of a reading if AWS has answered, and does not have the name."""

@@ -14,10 +14,11 @@ from watchtower.core.chaos import builtin, proposals, restores
 from watchtower.core.chaos.snapshot import ClusterSnapshot, snapshot_of
 from watchtower.core.commands import AbortRun, Command
 from watchtower.core.ledger import chaos as runs
-from watchtower.core.records.chaos import CHAOS_SINCE, Restored, Run, RunUpdate, StepHashes, in_version
+from watchtower.core.records.chaos import Restored, Run, RunUpdate, StepHashes, in_version
 from watchtower.core.schema.chaos import BUILT_IN
 from watchtower.core.schema.chaos_masking import masked_run
 from watchtower.core.status import Snapshot
+from watchtower.core.versions import CHAOS_SINCE
 from watchtower.web.auth import Scope, author
 from watchtower.web.routes import (
     BadBody,

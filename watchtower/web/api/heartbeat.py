@@ -18,11 +18,12 @@ from aiohttp import web
 from watchtower.core.commands import Answer, Ping
 from watchtower.core.formatting import HIDDEN, clean
 from watchtower.core.ledger.peers import ping_refusal
-from watchtower.core.model import RUNS_SINCE, Heartbeat, Signal, run_name
+from watchtower.core.model import Heartbeat, Signal, run_name
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot, Submit
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts.quorum import clock_error_s, is_clock_off
+from watchtower.core.versions import JOB_RUNS_SINCE
 from watchtower.web.api.refused_pings import RefusedPings
 from watchtower.web.auth import Access
 from watchtower.web.routes import NAME, NotFound, Param, error_response, reading_body, route
@@ -96,7 +97,7 @@ class Heartbeats:
         me, view = snap.view.me, snap.view
         at_wall = snap.now.wall - (clock_error_s(me, view) if is_clock_off(me, view) else 0.0)
         ping = Ping(service=service, at_wall=at_wall, signal=signal, exit=code, text=text)
-        if not run or signal is Signal.LOG or snap.state.gate < RUNS_SINCE:
+        if not run or signal is Signal.LOG or snap.state.gate < JOB_RUNS_SINCE:
             return (ping,)
         if signal is Signal.START:
             return (Ping(service=run_name(service, run), at_wall=at_wall, signal=signal),)

@@ -10,9 +10,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.commands import Ping
-from watchtower.core.ledger.peers import HEARTBEATS_MAX, LATE_PINGS_SINCE
+from watchtower.core.ledger.peers import HEARTBEATS_MAX
 from watchtower.core.model import Signal, State
 from watchtower.core.status import Submit
+from watchtower.core.versions import LATE_PINGS_SINCE
 from watchtower.supervision import TaskSupervisor
 
 KEPT_MAX: Final = 2 * HEARTBEATS_MAX

@@ -19,10 +19,10 @@ from watchtower.core.formatting import clean, duration_text
 from watchtower.core.history.uptime import WINDOW_MAX_S
 from watchtower.core.keys import InvalidValue
 from watchtower.core.ledger.peers import version_of_all
-from watchtower.core.records.statuspage_rows import PAGE_RECORDS_SINCE
 from watchtower.core.settings import Settings
 from watchtower.core.status import Snapshot
 from watchtower.core.values import duration
+from watchtower.core.versions import STATUSPAGE_ROWS_SINCE
 from watchtower.web.auth import Scope
 from watchtower.web.routes import JSON, BadQuery, NotFound, Param, route
 from watchtower.web.statuspage import badges, render
@@ -182,7 +182,9 @@ def _is_being_recorded(snap: Snapshot, name: str) -> bool:
     if name in (state.page_records or ()) or name not in snap.settings.status_pages:
         return False
     return (
-        snap.cluster.has_quorum and bool(state.lease.holder) and version_of_all(state) >= PAGE_RECORDS_SINCE
+        snap.cluster.has_quorum
+        and bool(state.lease.holder)
+        and version_of_all(state) >= STATUSPAGE_ROWS_SINCE
     )
 
 

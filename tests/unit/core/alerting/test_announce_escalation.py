@@ -16,13 +16,12 @@ from watchtower.core import commands as r
 from watchtower.core.alerting import announce, assignment
 from watchtower.core.alerting.announce import reminder_at, reminders_due
 from watchtower.core.alerting.context import Context
-from watchtower.core.ledger.incidents import LATER_ACKS_SINCE
-from watchtower.core.ledger.outbox import MARKED_SINCE
 from watchtower.core.model import Acknowledgement, Level, Notice, NoticeKind, Notification, Outcome, Stage
 from watchtower.core.records.oncall import Rotation
 from watchtower.core.schema.hours import Hours
 from watchtower.core.schema.routes import Route
 from watchtower.core.settings import Alerting, EscalationStep, Settings
+from watchtower.core.versions import LATER_ACKS_SINCE, MARKED_IDS_SINCE
 
 MINUTE_S, HOUR_S = 60.0, 3_600.0
 CHANNELS = {"chat": "", "pager": "", "boss": ""}
@@ -341,7 +340,7 @@ def test_no_step_is_sent_again_under_another_id() -> None:
     """Ids change when the last peer is upgraded and when a backup is restored: who was called sleeps on."""
     story = Story(config(Route(notify=("oncall",), repeat_s=0.0)))
     story.at(OPENED_S + 1_200)
-    story.book.state = replace(story.book.state, gate=MARKED_SINCE)
+    story.book.state = replace(story.book.state, gate=MARKED_IDS_SINCE)
     assert story.at(OPENED_S + 1_300) == []
     story.book.state = replace(story.book.state, founded_wall=WALL)
     assert story.at(OPENED_S + 1_400) == []

@@ -8,14 +8,14 @@ from msgspec.structs import replace
 from support.core.builders import PEERS, WALL, Book, service, settings
 
 from watchtower.core import commands as c
-from watchtower.core.ledger.incidents import WORST_SINCE
 from watchtower.core.model import Incident, Level, NoticeKind, Opinion, Outcome, Severity, Vote
+from watchtower.core.versions import WORST_LEVEL_SINCE
 from watchtower.notify.render import render
 
 CONFIG = settings(service("web"))
 
 
-def outage(*steps: str, gate: int = WORST_SINCE) -> Book:
+def outage(*steps: str, gate: int = WORST_LEVEL_SINCE) -> Book:
     """The ledger after each step, which has the votes of a, b and c. Steps are five minutes apart."""
     book = Book()
     book.state = replace(book.state, gate=gate)
@@ -83,8 +83,8 @@ def test_a_flapping_incident_is_not_remembered_as_up() -> None:
 
 def test_older_peers_compute_the_same_state() -> None:
     """Before its command version the worst is not stored, and an incident ends as it was last."""
-    assert b"worst" not in msgspec.json.encode(outage(DOWN, SLOW, gate=WORST_SINCE - 1).state)
-    incident = outage(DOWN, SLOW, UP, gate=WORST_SINCE - 1).state.incidents[1]
+    assert b"worst" not in msgspec.json.encode(outage(DOWN, SLOW, gate=WORST_LEVEL_SINCE - 1).state)
+    incident = outage(DOWN, SLOW, UP, gate=WORST_LEVEL_SINCE - 1).state.incidents[1]
     assert summary(incident)[::3] == (Level.DEGRADED, "degraded in step 2")
 
 

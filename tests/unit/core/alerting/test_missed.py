@@ -10,10 +10,10 @@ from support.core.alerter import Alerter
 from support.core.builders import WALL, Book, instant, service, settings, view
 
 from watchtower.core.alerting.context import Context
-from watchtower.core.alerting.missed import DID_NOT_WORK, MISSED_MAX, NOTED_SINCE, WAS_BUSY, missed_summaries
-from watchtower.core.ledger.outbox import STORMS_SINCE
+from watchtower.core.alerting.missed import DID_NOT_WORK, MISSED_MAX, WAS_BUSY, missed_summaries
 from watchtower.core.model import NoticeKind, Notification, Outcome, Stage
 from watchtower.core.settings import Settings
+from watchtower.core.versions import MISSED_SUMMARIES_SINCE, STORMS_SINCE
 
 SETTINGS = settings(service("web"))
 
@@ -46,7 +46,7 @@ def outage(book: Book, outcome: Outcome | None, number: int = 0) -> None:
 def test_hundreds_of_outages_of_a_dead_channel_are_one_note() -> None:
     """More than the ledger keeps of what is finished: the oldest are counted, and nothing fails."""
     book = Book()
-    book.state = replace(book.state, gate=NOTED_SINCE)
+    book.state = replace(book.state, gate=MISSED_SUMMARIES_SINCE)
     for number in range(350):
         outage(book, Outcome.NOT_SENT, number)
         (note,) = noted(book, number)
@@ -59,7 +59,7 @@ def test_hundreds_of_outages_of_a_dead_channel_are_one_note() -> None:
 def test_the_summary_says_why(outcome: Outcome | None, reason: str) -> None:
     """A channel that was only slowed down has worked."""
     book = Book()
-    book.state = replace(book.state, gate=NOTED_SINCE)
+    book.state = replace(book.state, gate=MISSED_SUMMARIES_SINCE)
     outage(book, outcome)
     assert [note.notice.reason for note in noted(book)] == [reason]
 
@@ -105,7 +105,7 @@ def test_what_a_pager_or_phone_has_missed_goes_where_people_read(
         config, channels={name: replace(one, schema=schemas[name]) for name, one in config.channels.items()}
     )
     book = Book()
-    book.state = replace(book.state, gate=NOTED_SINCE)
+    book.state = replace(book.state, gate=MISSED_SUMMARIES_SINCE)
     outage(book, None)
     assert [note.channel for note in noted(book, 0, config)] == channels
 
@@ -123,7 +123,7 @@ def test_an_older_release_would_not_know_what_a_note_is() -> None:
 def test_an_attempt_that_fails_after_the_outage_counts_as_missed(minutes: int, notes_: int) -> None:
     """The next message may have arrived before there is a note: the channel missed this all the same."""
     book = Book()
-    book.state = replace(book.state, gate=NOTED_SINCE)
+    book.state = replace(book.state, gate=MISSED_SUMMARIES_SINCE)
     book.fails()
     book.must("a", book.opening())
     (missed,) = book.items(1)

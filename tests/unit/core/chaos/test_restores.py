@@ -15,9 +15,10 @@ from watchtower.chaos.runner import new_run
 from watchtower.core.chaos import proposals
 from watchtower.core.chaos.restores import compare, hashes_of, matching_experiment, revision_refusal
 from watchtower.core.model import State
-from watchtower.core.records.chaos import HASHES_SINCE, Restored, Run, RunOutcome, RunUpdate
+from watchtower.core.records.chaos import Restored, Run, RunOutcome, RunUpdate
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Settings
+from watchtower.core.versions import CHAOS_HASHES_SINCE
 
 FLAG = {"action": "POST http://f.test/redis/off", "restore": "POST http://f.test/redis/on"}
 OTHER = "POST http://f.test/payments"
@@ -28,7 +29,7 @@ def _settings(folder: Path, secrets: str = "old", **keys: Any) -> Settings:
     return replace(made, cluster=replace(made.cluster, secrets=tuple(map(Secret, secrets.split()))))
 
 
-def _started(settings: Settings, gate: int = HASHES_SINCE) -> Run:
+def _started(settings: Settings, gate: int = CHAOS_HASHES_SINCE) -> Run:
     snap = replace(world().snap, settings=settings, state=State(gate=gate))
     return proposals.start(new_run(settings.chaos["trial"], settings, "jane"), snap).run
 
@@ -64,7 +65,7 @@ def test_a_run_outlasts_a_rotation(tmp_path: Path, then: str, now: str, *, match
 
 def test_older_peers_get_nothing_that_they_cannot_read(tmp_path: Path) -> None:
     """Without a hash nothing matches."""
-    settings, snap = _settings(tmp_path), replace(world().snap, state=State(gate=HASHES_SINCE - 1))
+    settings, snap = _settings(tmp_path), replace(world().snap, state=State(gate=CHAOS_HASHES_SINCE - 1))
     run = _started(settings, snap.state.gate)
     assert (run.hashes, matching_experiment(run, settings)) == (UNSET, None)
     result = RunUpdate(rev=1, outcome=RunOutcome.INCONCLUSIVE, restored=Restored.UNCHECKED)

@@ -14,8 +14,8 @@ from watchtower.core import commands as c
 from watchtower.core.history.archive import INCIDENTS_MAX, NOISE_MAX, Archive, Record, changed_records
 from watchtower.core.history.spans import DAY_S, Cursor
 from watchtower.core.ledger import pruning
-from watchtower.core.ledger.incidents import ARCHIVE_NOTES_SINCE
 from watchtower.core.model import Incident, Muted, MuteReason, Note, Outcome, Severity, Stage
+from watchtower.core.versions import ARCHIVE_NOTES_SINCE, BATCHES_SINCE
 from watchtower.history.files import pages_of
 
 NOTE = Note(by="jane", text="rolled back", at_wall=NOON)
@@ -37,7 +37,7 @@ def holding(*incidents: Incident) -> Archive:
 def test_a_storm_that_ends_in_one_entry_is_kept() -> None:
     """Most of it is never in any state as resolved."""
     book, archive = Book(), Archive()
-    book.state = replace(book.state, gate=c.BATCHES_SINCE)
+    book.state = replace(book.state, gate=BATCHES_SINCE)
     names = [f"s{n}" for n in range(450)]
     for name in names:
         book.opened(name, channels=())

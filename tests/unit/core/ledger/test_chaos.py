@@ -9,14 +9,8 @@ from support.core.runs import RunBook, starting
 
 from watchtower.core import commands as c
 from watchtower.core.ledger.chaos import ITEMS_MAX, RECENT_KEPT, RUNS_MAX, TEXT_MAX, cleaned
-from watchtower.core.records.chaos import (
-    HASHES_SINCE,
-    Restored,
-    RunEvent,
-    RunOutcome,
-    RunUpdate,
-    conclusive_runs,
-)
+from watchtower.core.records.chaos import Restored, RunEvent, RunOutcome, RunUpdate, conclusive_runs
+from watchtower.core.versions import CHAOS_HASHES_SINCE
 
 
 def _interrupt(book: Book, rev: int) -> c.InterruptRun:
@@ -88,7 +82,7 @@ def test_texts_are_cleaned_and_a_long_timeline_keeps_both_ends() -> None:
 def test_no_run_starts_while_a_revision_is_being_applied() -> None:
     """The peers have checked the revision without this run."""
     book = RunBook()
-    book.state = replace(book.state, gate=HASHES_SINCE)
+    book.state = replace(book.state, gate=CHAOS_HASHES_SINCE)
     book.must("a", c.ProposeRevision(id="r", base=0, text_hash="h", by="jane", summary="", at_wall=0.0))
     assert "revision 1 by jane is being applied" in book.do("b", starting("1")).reason
 

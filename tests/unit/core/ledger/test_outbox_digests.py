@@ -12,6 +12,7 @@ from watchtower.core import commands as c
 from watchtower.core.alerting import muting
 from watchtower.core.ledger import digests, outbox, pruning
 from watchtower.core.model import Muted, MuteReason, NoticeKind, Notification, Outcome, Stage
+from watchtower.core.versions import DIGEST_SPLITS_SINCE
 
 NAMES = ("web", "api", "db", "job")
 
@@ -177,7 +178,7 @@ def test_a_digest_is_kept_for_as_long_as_its_members() -> None:
 def halving() -> tuple[Book, list[Notification], c.Split]:
     """A digest of the first three of four alerts, and the command that splits it."""
     book, items = waiting(*NAMES)
-    book.state = replace(book.state, gate=digests.SPLITS_SINCE)
+    book.state = replace(book.state, gate=DIGEST_SPLITS_SINCE)
     gather(book, items[:3])
     parts = []
     for number, some in (("1.0", items[:1]), ("1.1", items[1:3])):
@@ -204,7 +205,7 @@ def test_the_parts_of_a_digest_take_its_place() -> None:
         lambda book, _items: book.claim(digest_of(book)),
         lambda book, _items: book.closed("api"),
         lambda book, items: gather(book, items[3:]),
-        lambda book, _items: setattr(book, "state", replace(book.state, gate=digests.SPLITS_SINCE - 1)),
+        lambda book, _items: setattr(book, "state", replace(book.state, gate=DIGEST_SPLITS_SINCE - 1)),
     ],
     ids=["claimed", "a member left", "a member joined", "an older peer"],
 )

@@ -9,10 +9,10 @@ from support.core.builders import PEERS, WALL, Book, instant, service, settings
 from watchtower.core import commands as c
 from watchtower.core.commands import TryChannels
 from watchtower.core.ledger import outbox, pruning
-from watchtower.core.ledger.outbox import MARKED_SINCE
 from watchtower.core.model import HOUR_S, Level, NoticeKind, Notification, Outcome, Stage
 from watchtower.core.settings import Rate
 from watchtower.core.verdicts.selfcheck import channel_verdicts
+from watchtower.core.versions import MARKED_IDS_SINCE
 
 BASE_S = HOUR_S - WALL % HOUR_S
 """When an hour begins."""
@@ -136,7 +136,7 @@ def test_that_the_hour_is_used_up_is_said_once_whatever_is_pruned(monkeypatch: p
             notified(book, [book.state.notifications[command.draft.id]])
         (other,) = book.opened(f"other{turn}", ("mail",))
         notified(book, [other])
-        book.state = replace(book.state, gate=MARKED_SINCE)  # the last peer was upgraded: ids change
+        book.state = replace(book.state, gate=MARKED_IDS_SINCE)  # the last peer was upgraded: ids change
 
 
 def test_an_incident_that_worsens_for_ever_has_few_rows() -> None:

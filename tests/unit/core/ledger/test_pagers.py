@@ -12,9 +12,8 @@ from support.core.builders import WALL, Book, instant, notice, service, settings
 from watchtower.core import commands as c
 from watchtower.core.alerting import announce, assignment, delivery, digests, queue
 from watchtower.core.alerting.context import Context
-from watchtower.core.ledger import outbox, pruning
-from watchtower.core.ledger.pagers import PAGES_SINCE
 from watchtower.core.model import Acknowledgement, Level, NoticeKind, Notification, Outcome, Stage
+from watchtower.core.versions import DIGEST_PAGES_SINCE, PAGE_OPENERS_SINCE, RETRACTIONS_SINCE, STORMS_SINCE
 from watchtower.notify.render import render
 
 NAMES = ("s1", "s2", "s3", "s4")
@@ -41,7 +40,7 @@ def group(book: Book) -> list[Notification]:
     return [one for one in queue.sendable(book.state, settings()) if one.kind is NoticeKind.DIGEST]
 
 
-def paged(gate: int = PAGES_SINCE) -> tuple[Book, str]:
+def paged(gate: int = DIGEST_PAGES_SINCE) -> tuple[Book, str]:
     """Four incidents that one digest has paged, and its key."""
     book = Book()
     book.state = replace(book.state, gate=gate)
@@ -70,7 +69,7 @@ def test_only_the_last_recovery_closes_the_page_of_a_digest(order: tuple[str, ..
 
 def test_before_all_peers_know_pages_a_digest_has_the_key_of_a_member() -> None:
     """An older sender would close no other."""
-    book, key = paged(PAGES_SINCE - 1)
+    book, key = paged(DIGEST_PAGES_SINCE - 1)
     assert key in {deliver(book, book.closed(name)[-1]) for name in NAMES}
 
 
@@ -91,7 +90,7 @@ def test_reminders_join_the_open_page_and_new_alerts_open_their_own() -> None:
 def test_recoveries_are_single_requests_behind_new_alerts() -> None:
     """So what was closed stays closed. One with a new alert of its service behind it does not wait."""
     book = Book()
-    book.state = replace(book.state, gate=PAGES_SINCE)
+    book.state = replace(book.state, gate=DIGEST_PAGES_SINCE)
     for name in NAMES:
         deliver(book, book.opened(name)[0])
     for name in NAMES:
@@ -102,7 +101,7 @@ def test_recoveries_are_single_requests_behind_new_alerts() -> None:
     assert [one.service for one in queue.sendable(book.state, settings())] == ["s3", "n1", "s1", "s2", "s4"]
 
 
-@pytest.mark.parametrize(("gate", "is_free"), [(PAGES_SINCE - 1, False), (PAGES_SINCE, True)])
+@pytest.mark.parametrize(("gate", "is_free"), [(DIGEST_PAGES_SINCE - 1, False), (DIGEST_PAGES_SINCE, True)])
 def test_a_digest_does_not_wait_for_that_of_other_services(gate: int, *, is_free: bool) -> None:
     """The sender of the older one may have died, and its claim lasts."""
     book = Book()
@@ -133,7 +132,7 @@ def test_a_page_is_not_closed_while_another_peer_may_open_it_again() -> None:
 def test_a_retracted_alert_gets_no_recovery_and_its_key_is_not_used_again() -> None:
     """The peer that has reported its end closes that page, whenever the pager answers."""
     book = Book()
-    book.state = replace(book.state, gate=outbox.RETRACTS_SINCE)
+    book.state = replace(book.state, gate=RETRACTIONS_SINCE)
     (alert,) = book.opened("s1")
     key = deliver(book, alert)
     book.must("b", c.Retract(ids=(alert.id,), at_wall=WALL))
@@ -171,7 +170,7 @@ def test_a_page_that_a_reminder_has_opened_again_is_closed_after_that_reminder_i
 ) -> None:
     """Older ledgers prune it. It is sent before the retraction, waits during it, or is queued after it."""
     book = Book()
-    book.state = replace(book.state, gate=outbox.RETRACTS_SINCE)
+    book.state = replace(book.state, gate=RETRACTIONS_SINCE)
     (alert,) = book.opened("s1")
     deliver(book, alert)
     waiting = [] if first == "queued after" else [follow_up(book, NoticeKind.REMINDER, "1")]
@@ -188,7 +187,7 @@ def test_a_page_that_a_reminder_has_opened_again_is_closed_after_that_reminder_i
 def reopened() -> tuple[Book, Notification]:
     """An incident whose alert was retracted, and the reminder that is going to open its page again."""
     book = Book()
-    book.state = replace(book.state, gate=pruning.OPENERS_SINCE)
+    book.state = replace(book.state, gate=PAGE_OPENERS_SINCE)
     (alert,) = book.opened("s1")
     deliver(book, alert)
     book.must("b", c.Retract(ids=(alert.id,), at_wall=WALL))
@@ -257,7 +256,7 @@ def test_a_reminder_of_an_acknowledged_incident_gets_no_copy() -> None:
 def test_the_copy_of_a_reminder_is_kept_as_long_as_the_reminder(fallbacks: tuple[str, ...]) -> None:
     """Otherwise two reminders that a channel does not take are copied in turns, without end."""
     book = Book()
-    book.state = replace(book.state, gate=pruning.OPENERS_SINCE)
+    book.state = replace(book.state, gate=PAGE_OPENERS_SINCE)
     book.opened("s1", ("chat", *fallbacks))
     for alert in book.items(1):
         deliver(book, alert)
@@ -316,7 +315,7 @@ def test_the_recovery_of_another_channel_does_not_close_a_shared_page(*, has_fal
 def test_a_late_acceptance_does_not_end_a_retry_after(accepted_s: float, rest_s: float) -> None:
     """The former alerter may settle after the channel has asked the new one to wait."""
     book = Book()
-    book.state = replace(book.state, gate=outbox.STORMS_SINCE)
+    book.state = replace(book.state, gate=STORMS_SINCE)
     (late,), (refused,) = book.opened("s1"), book.opened("s2")
     book.claim(late)
     book.claim(refused)

@@ -9,11 +9,12 @@ from watchtower.core.commands import PutAlerts
 from watchtower.core.ledger import prometheus as ledger
 from watchtower.core.ledger.prometheus_intake import ALERT_BYTES_MAX, Reception
 from watchtower.core.model import State
-from watchtower.core.records.prometheus import AS_SENT_SINCE, Alert, alert_title, fingerprint
+from watchtower.core.records.prometheus import Alert, alert_title, fingerprint
 from watchtower.core.schema.passwords import masked
 from watchtower.core.schema.prometheus import shown_labels
+from watchtower.core.versions import ORIGINAL_LABELS_SINCE
 
-EMPTY = State(gate=AS_SENT_SINCE)
+EMPTY = State(gate=ORIGINAL_LABELS_SINCE)
 
 
 def _alert(instance: str, **annotations: str) -> Alert:
@@ -49,13 +50,13 @@ def test_only_passwords_are_masked(text: str) -> None:
     assert masked(text.format("p@ss")) == text.format("***")
 
 
-@pytest.mark.parametrize("gate", [AS_SENT_SINCE - 1, AS_SENT_SINCE])
+@pytest.mark.parametrize("gate", [ORIGINAL_LABELS_SINCE - 1, ORIGINAL_LABELS_SINCE])
 @pytest.mark.parametrize("keys", [[b"old"], [b"new", b"old"], [b"new"]])
 def test_subjects_outlast_an_upgrade_and_a_new_secret(gate: int, keys: list[bytes]) -> None:
     """Alerts that differ only in a password stay apart, and a new fingerprint does not help to guess it."""
     sent = _alert("pg://u:hunter1@db"), _alert("pg://u:hunter2@db"), _alert("api:1@sha256:0a  b")
     before = _put(State(gate=gate), [b"old"], *sent)
-    after = _put(replace(before, gate=AS_SENT_SINCE), keys, *sent)
+    after = _put(replace(before, gate=ORIGINAL_LABELS_SINCE), keys, *sent)
     assert len(before.alerts) == 3
     assert after.alerts.keys() == before.alerts.keys()
     assert {one.labels["instance"] for one in after.alerts.values()} == {
@@ -63,11 +64,11 @@ def test_subjects_outlast_an_upgrade_and_a_new_secret(gate: int, keys: list[byte
         "api:1@sha256:0a  b",
     }
     assert "hunter" not in repr((before, after))
-    assert (fingerprint(sent[0].labels) in repr(after)) is (gate < AS_SENT_SINCE)
-    assert any(one.keyed_hashes for one in before.alerts.values()) is (gate == AS_SENT_SINCE)
+    assert (fingerprint(sent[0].labels) in repr(after)) is (gate < ORIGINAL_LABELS_SINCE)
+    assert any(one.keyed_hashes for one in before.alerts.values()) is (gate == ORIGINAL_LABELS_SINCE)
 
 
-@pytest.mark.parametrize(("gate", "text"), [(AS_SENT_SINCE - 1, "81"), (AS_SENT_SINCE, "99")])
+@pytest.mark.parametrize(("gate", "text"), [(ORIGINAL_LABELS_SINCE - 1, "81"), (ORIGINAL_LABELS_SINCE, "99")])
 def test_new_annotations_are_written_once(gate: int, text: str) -> None:
     """A copy that comes late, or from another replica, changes nothing."""
     first, later = _alert("a", used="81"), replace(_alert("a", used="99"), received_wall=2)
@@ -107,11 +108,11 @@ def test_an_image_is_shown_and_keeps_its_released_subject() -> None:
 def test_the_receiving_peer_cleans_the_reason() -> None:
     """Only once every peer knows the field."""
     sent = _alert("a", summary="full\x1b.")
-    states = EMPTY, State(gate=AS_SENT_SINCE - 1)
+    states = EMPTY, State(gate=ORIGINAL_LABELS_SINCE - 1)
     assert [Reception(one, [b"k"]).stored(sent)[1].reason for one in states] == ["full", ""]
 
 
-@pytest.mark.parametrize(("gate", "last"), [(AS_SENT_SINCE - 1, 10), (AS_SENT_SINCE, 30)])
+@pytest.mark.parametrize(("gate", "last"), [(ORIGINAL_LABELS_SINCE - 1, 10), (ORIGINAL_LABELS_SINCE, 30)])
 def test_a_later_end_brings_the_last_texts(gate: int, last: int) -> None:
     """But only soon after the first."""
     state = _put(State(gate=gate), [b"k"], _alert("a"))

@@ -10,14 +10,8 @@ from support.core.builders import PEERS, WALL, Book
 from watchtower.core import commands as c
 from watchtower.core.ledger.revisions import APPLIED_KEPT, REFUSED_KEPT, running_on
 from watchtower.core.model import Outcome
-from watchtower.core.records.revisions import (
-    DIFFERENCES_SINCE,
-    REVISIONS_SINCE,
-    Handovers,
-    PeerAnswer,
-    base_of,
-    in_force,
-)
+from watchtower.core.records.revisions import Handovers, PeerAnswer, base_of, in_force
+from watchtower.core.versions import REVISION_DETAILS_SINCE, REVISIONS_SINCE
 
 PROPOSAL = c.ProposeRevision(id="1", base=0, text_hash="t", by="jane", summary="+ shop", at_wall=WALL)
 ACCEPT = c.AcceptRevision(epoch=2, number=1, away=(), channels=(), at_wall=WALL)
@@ -119,10 +113,10 @@ def test_refusals_do_not_displace_applied_revisions(book: Book) -> None:
     assert kept == [*range(61 - APPLIED_KEPT, 61), *range(121 - REFUSED_KEPT, 122)]
 
 
-@pytest.mark.parametrize("version", [DIFFERENCES_SINCE - 1, DIFFERENCES_SINCE])
+@pytest.mark.parametrize("version", [REVISION_DETAILS_SINCE - 1, REVISION_DETAILS_SINCE])
 def test_a_new_channel_is_told_once_after_the_switch(version: int) -> None:
     """Before its command version, the state has no trace of that."""
-    book, is_known = Book(), version == DIFFERENCES_SINCE
+    book, is_known = Book(), version == REVISION_DETAILS_SINCE
     for peer in PEERS:
         book.must(peer, c.Join(boot_id="new", version="2", command_version=version, at_wall=WALL))
     book.lease("a")

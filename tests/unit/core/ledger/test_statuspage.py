@@ -11,9 +11,9 @@ from watchtower.core import commands as c
 from watchtower.core.alerting import muting, routing
 from watchtower.core.ledger.statuspage import PAGE_POSTS_MAX, POSTS_MAX, WAITING_MAX
 from watchtower.core.model import NoticeKind, Outcome
-from watchtower.core.records.statuspage import POSTS_SINCE
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.verdicts import selfcheck
+from watchtower.core.versions import POSTS_SINCE
 from watchtower.notify.mail.body import mail_parts
 from watchtower.notify.render import render
 

@@ -12,7 +12,7 @@ from support.walks.quorum_loss import Partitions
 
 from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Enqueue, Retract
-from watchtower.core.ledger.outbox import DURATIONS_SINCE, RETRACTS_SINCE, incident_key
+from watchtower.core.ledger.outbox import incident_key
 from watchtower.core.model import (
     Arrival,
     Level,
@@ -43,6 +43,7 @@ from watchtower.core.status import (
     Recovery,
     Stall,
 )
+from watchtower.core.versions import ATTEMPT_DURATIONS_SINCE, RETRACTIONS_SINCE
 from watchtower.core.view import HeldVerdict
 from watchtower.peer.quorum_loss import SavedAlerts, kept
 
@@ -422,7 +423,7 @@ def test_an_alert_that_another_peer_has_claimed_is_marked_as_a_possible_repeat()
 def announced(wanted: Settings, *names: str) -> tuple[Peer, Book]:
     """A peer with a quorum, whose ledger has alerted chat of these services."""
     book = Book()
-    book.state = replace(book.state, gate=RETRACTS_SINCE)
+    book.state = replace(book.state, gate=RETRACTIONS_SINCE)
     for name in names:
         (item,) = book.opened(name)
         book.claim(item)
@@ -460,7 +461,7 @@ def test_an_alert_that_another_peer_may_have_ended_stands_for_no_new_outage() ->
 def test_an_alert_that_the_majority_sends_after_its_end_is_not_retracted() -> None:
     """It is the last word then, and needs the ledger's recovery."""
     book = Book()
-    book.state = replace(book.state, gate=RETRACTS_SINCE)
+    book.state = replace(book.state, gate=RETRACTIONS_SINCE)
     (item,) = book.opened("web")
     book.claim(item)
     peer = Peer(config(), book.state)
@@ -550,7 +551,7 @@ def test_an_unknown_alert_that_a_recovery_may_have_followed_is_retracted_and_end
 ) -> None:
     """Either may be the channel's last word, and the outage ends before a new alert is sent."""
     book = Book()
-    book.state = replace(book.state, gate=DURATIONS_SINCE)
+    book.state = replace(book.state, gate=ATTEMPT_DURATIONS_SINCE)
     (item,) = book.opened("web")
     book.claim(item)
     book.settle(item, Outcome.ACCEPTED, at_wall=WALL + settled_s, took_s=took_s)
@@ -573,7 +574,7 @@ def crossing_on_a_pager() -> tuple[Peer, Book]:
     wanted = config(channels={"chat": "", "pager": ""})
     pager = replace(wanted.channels["pager"], schema="pagerduty")
     book = Book()
-    book.state = replace(book.state, gate=DURATIONS_SINCE)
+    book.state = replace(book.state, gate=ATTEMPT_DURATIONS_SINCE)
     book.opened("db")
     (item,) = book.opened("web", ("pager",))
     book.claim(item)
@@ -621,7 +622,7 @@ def test_a_page_that_the_majority_has_gone_on_with_is_not_closed_again() -> None
 def crossing_two_alerts() -> tuple[Peer, Book, tuple[Notification, ...]]:
     """One recovery has crossed the alerts for web and db, which are still being sent."""
     book = Book()
-    book.state = replace(book.state, gate=DURATIONS_SINCE)
+    book.state = replace(book.state, gate=ATTEMPT_DURATIONS_SINCE)
     items = (*book.opened("web"), *book.opened("db"))
     for item in items:
         book.claim(item)
@@ -672,7 +673,7 @@ def test_who_retracts_an_alert_that_followed_an_end_in_flight_ends_it_again(has_
 def test_an_alert_that_is_delivered_while_its_retraction_is_under_way_is_ended_again() -> None:
     """It was still waiting when the peer looked."""
     book = Book()
-    book.state = replace(book.state, gate=DURATIONS_SINCE)
+    book.state = replace(book.state, gate=ATTEMPT_DURATIONS_SINCE)
     book.opened("db")
     (web,) = book.opened("web")
     peer = Peer(config(), book.state)
@@ -1029,7 +1030,7 @@ def test_an_alert_of_another_peer_is_in_doubt_if_a_recovery_from_here_has_follow
     peer = Peer(config())
     peer.loss = QuorumLoss("a", peer._new_id, recoveries=[Recovery("web", "chat", WALL + after_s)])
     alert = Alert(id="b1", by="b", channel="chat", taken_by="chat", subjects=("web",), at_wall=WALL)
-    peer.state = State(gate=DURATIONS_SINCE)
+    peer.state = State(gate=ATTEMPT_DURATIONS_SINCE)
     peer.answers = {"b": PeerAnswer(has_quorum=True, alerts=(alert,))}
     peer.live(3, WELL, "web")
     assert peer.loss.notified.keys() == expected

@@ -11,12 +11,13 @@ from msgspec.structs import replace
 
 from watchtower.config.loader import load
 from watchtower.core.commands import AddSwap, EndSwap
-from watchtower.core.ledger.oncall import SWAPS_MAX, SWAPS_SINCE, add_swap, end_swap
+from watchtower.core.ledger.oncall import SWAPS_MAX, add_swap, end_swap
 from watchtower.core.model import State
 from watchtower.core.records.oncall import Swap
 from watchtower.core.revisions.rerouting import channels_to_notify
 from watchtower.core.rules import oncall
 from watchtower.core.settings import Settings
+from watchtower.core.versions import SWAPS_SINCE
 from watchtower.errors import ConfigError
 
 WEEKLY = "people: [ann, bob], every: monday 09:00"

@@ -7,8 +7,9 @@ from msgspec.structs import replace
 from support.core.runs import RunBook, starting
 
 from watchtower.core.commands import Gate
-from watchtower.core.records.chaos import HASHES_SINCE, RunEvent
+from watchtower.core.records.chaos import RunEvent
 from watchtower.core.schema.chaos_masking import masked_output, masked_run
+from watchtower.core.versions import CHAOS_HASHES_SINCE
 
 
 @pytest.mark.parametrize(
@@ -42,9 +43,9 @@ def test_the_upgrade_masks_what_older_releases_have_stored() -> None:
     book.must("b", starting("1", on="local", action=command, restore="PW=hunter2 undo"))
     events = tuple(RunEvent(at_s=0, kind="", text=text) for text in (f"fault: {command}", error))
     book.update(summary=f"The action failed: {error}", restore_detail=error, events=events)
-    rows = {name: replace(row, command_version=HASHES_SINCE) for name, row in book.state.peers.items()}
+    rows = {name: replace(row, command_version=CHAOS_HASHES_SINCE) for name, row in book.state.peers.items()}
     book.state = replace(book.state, peers=rows)
-    book.must("a", Gate(epoch=book.state.lease.epoch, version=HASHES_SINCE))
+    book.must("a", Gate(epoch=book.state.lease.epoch, version=CHAOS_HASHES_SINCE))
     run = book.last
     assert (run.action, run.restore, run.restore_detail) == ("login ***", "***", "exit code 1")
     assert run.summary == "The action failed: exit code 1"

@@ -15,14 +15,10 @@ from watchtower.core.commands import PutAlerts
 from watchtower.core.formatting import clean, plural, shown_key
 from watchtower.core.ledger import prometheus as ledger
 from watchtower.core.ledger.prometheus_intake import ALERT_BYTES_MAX, LABELS_MAX, Reception
-from watchtower.core.records.prometheus import (
-    ALERTS_SINCE,
-    SHORT_MAX,
-    Alert,
-    merged,
-)
+from watchtower.core.records.prometheus import SHORT_MAX, Alert, merged
 from watchtower.core.rules.action_links import signing_keys
 from watchtower.core.verdicts.quorum import is_clock_off
+from watchtower.core.versions import PROMETHEUS_SINCE
 from watchtower.web.auth import Scope
 from watchtower.web.routes import (
     BadBody,
@@ -108,7 +104,7 @@ class AlertmanagerApi(Resource):
     async def _write(self, sent: dict[str, Alert]) -> int:
         """Write what would change the ledger, so that neither resends nor a full ledger fill the log."""
         await self._require_writable()
-        if self._snapshot().state.gate < ALERTS_SINCE:
+        if self._snapshot().state.gate < PROMETHEUS_SINCE:
             raise HttpError(409, "not accepted", ledger.NOT_YET)
         state = self._snapshot().state
         after, answer = ledger.put(state, PutAlerts(alerts=sent))
