@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 from support.web.world import BOOT, NOW, http_service, world
 
-from watchtower.core.history.spans import DAY_S, Cursor, Row, Spans
+from watchtower.core.history.spans import DAY_S, Cursor, SpanRow, Spans
 from watchtower.core.history.uptime import Status, Uptime, sample_spans
 from watchtower.core.model import Instant, Level, Opinion
 from watchtower.history.recording import Recorder
@@ -62,7 +62,7 @@ def reading(outages: int) -> None:
         wiped, cursor = Spans(), Cursor()
         while cursor.since != spans.version:
             rows, cursor = spans.page(cursor)
-            wiped.merge(msgspec.json.decode(msgspec.json.encode(rows), type=list[Row]))
+            wiped.merge(msgspec.json.decode(msgspec.json.encode(rows), type=list[SpanRow]))
 
 
 def main(arguments: list[str]) -> int:

@@ -1012,7 +1012,7 @@ def _(patch):
 @fault("retries-at-a-wrong-time", Scenario("channels/clock_ahead_as_it_fails"))
 def _(patch):
     """A retry waits for a time written by a clock that was ahead."""
-    patch(delivery, "unless_ahead", lambda wall, _now_wall: wall)
+    patch(delivery, "zero_if_future", lambda wall, _now_wall: wall)
 
 
 @fault(

@@ -24,7 +24,7 @@ from watchtower.config.loader import load
 from watchtower.core import commands as c
 from watchtower.core.agenda import Agenda
 from watchtower.core.commands import Answer, Command, Entry
-from watchtower.core.decide import may_claim
+from watchtower.core.decide import lease_refusal
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import (
     HOUR_S,
@@ -306,7 +306,7 @@ class World:
             for command in process.agenda.decide(process.state, process.settings, process.view, now):
                 self.submit(process, command)
         doubt = self.unhealthy.get(process.name, "")
-        refusal = absence or may_claim(
+        refusal = absence or lease_refusal(
             process.state, process.settings, process.view, now, unhealthy_reason=doubt
         )
         self.step_lease(process, now, holds=holds, refusal=refusal)

@@ -9,7 +9,7 @@ from watchtower.audit.evidence import NAMES_MAX, Evidence
 from watchtower.audit.findings import Failed, Finding, Gap, Outcome, Outcomes, Passed
 from watchtower.core.formatting import listed, plural
 from watchtower.core.model import Severity
-from watchtower.core.probing.redundancy import Loss
+from watchtower.core.probing.redundancy import RedundancyLoss
 from watchtower.core.schema.parts import Need, Part
 
 REPLICATED_PROBES: Final = ("redis", "postgres", "mysql", "amqp", "rds", "elasticache", "nat")
@@ -45,7 +45,7 @@ def redundancy(evidence: Evidence) -> Outcomes:
 
 
 def _missing(evidence: Evidence, part: Part) -> str:
-    if evidence.fact(part, "finding") in tuple(Loss):
+    if evidence.fact(part, "finding") in tuple(RedundancyLoss):
         return evidence.results[part.name].text
     if evidence.fact(part, "replicas") == 0 and (part.replicas or _NAMES_REPLICAS.search(part.mitigation)):
         return "0 replicas"

@@ -12,7 +12,7 @@ from msgspec import Struct
 from watchtower.core.commands import SendAudit
 from watchtower.core.dependencies import risk
 from watchtower.core.formatting import clean, listed, utc, with_more
-from watchtower.core.model import State, unless_ahead
+from watchtower.core.model import State, zero_if_future
 from watchtower.core.records.audit import NOT_CHECKED, SentAudit
 from watchtower.core.rules import oncall, schedules
 from watchtower.core.settings import Settings
@@ -47,7 +47,7 @@ def is_due(state: State, settings: Settings, now_wall: float) -> bool:
         or settings.reported_hash(state.gate) != state.config.hash
     ):
         return False
-    last_wall = unless_ahead(state.audit.at_wall, now_wall) if state.audit else 0.0
+    last_wall = zero_if_future(state.audit.at_wall, now_wall) if state.audit else 0.0
     return not last_wall or now_wall >= schedules.next_of(wanted.cron, wanted.timezone, last_wall)
 
 

@@ -117,18 +117,18 @@ class Lease:
             self._pending = None
 
     def step(
-        self, state: State, session: int, now: Instant, *, may_claim: str, new_id: Callable[[], str]
+        self, state: State, session: int, now: Instant, *, refusal: str, new_id: Callable[[], str]
     ) -> Proposal | None:
         """What to propose now, if anything.
 
         `session` is this process's (0 before its join is applied), and `now` must precede the proposal.
-        `may_claim` is "" or why this peer must not alert; a holder then stops at once and proposes a release.
+        `refusal` is "" or why this peer must not alert; a holder then stops at once and proposes a release.
         """
         self.observe(state, now)
-        self._barred = bool(may_claim)
+        self._barred = bool(refusal)
         holds = session > 0 and (self._row.holder, self._row.session) == (self._me, session)
         holds = holds and not self._row.released
-        if holds and may_claim:
+        if holds and refusal:
             # Give up this epoch permanently, before another peer can see that the lease is free.
             self._ended_epoch = self._row.epoch
         if session == 0 or (self._pending is not None and now.boot < self._pending.until):
@@ -136,7 +136,7 @@ class Lease:
         if holds and self._row.epoch <= self._ended_epoch:
             self._wait_for_effect(now)
             return Release(epoch=self._row.epoch)
-        if may_claim:
+        if refusal:
             return None
         if holds:
             return self._renew(session, now, new_id)

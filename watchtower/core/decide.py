@@ -268,7 +268,9 @@ def is_as_before(before: State, after: State) -> bool:
 # Lease eligibility
 
 
-def may_claim(state: State, settings: Settings, view: View, now: Instant, *, unhealthy_reason: str) -> str:
+def lease_refusal(
+    state: State, settings: Settings, view: View, now: Instant, *, unhealthy_reason: str
+) -> str:
     """Why this peer should not be the alerter; "" if it may.
 
     This is a preference; the safety of the lease does not depend on it. If no other peer can take over, one

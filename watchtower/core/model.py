@@ -632,10 +632,10 @@ class ChannelRow(Struct, frozen=True, kw_only=True):
 def last_accepted_wall(rows: Mapping[str, ChannelRow], name: str, now_wall: float) -> float:
     """The channel's last delivery; 0.0 if there was none or its time is in the future."""
     row = rows.get(name)
-    return unless_ahead(row.accepted_wall, now_wall) if row else 0.0
+    return zero_if_future(row.accepted_wall, now_wall) if row else 0.0
 
 
-def unless_ahead(wall: float, now_wall: float) -> float:
+def zero_if_future(wall: float, now_wall: float) -> float:
     """`wall`, or 0.0 if it is further in the future than clock skew explains."""
     return wall if wall <= now_wall + CLOCKS_DIFFER_S else 0.0
 

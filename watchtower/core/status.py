@@ -160,7 +160,7 @@ class Sample(Struct, frozen=True):
     latency_ms: float
 
 
-class Transition(Struct, frozen=True):
+class ResultChange(Struct, frozen=True):
     """A probe result that differs from the previous one. `before` is "" for the first."""
 
     at_wall: float
@@ -229,7 +229,7 @@ class HistoryReader(Protocol):
         """The newest samples of a service, or those before a time that an earlier page gave."""
         ...
 
-    async def transitions(self, service: str, *, limit: int) -> tuple[Transition, ...]:
+    async def transitions(self, service: str, *, limit: int) -> tuple[ResultChange, ...]:
         """The latest transitions of a service, newest first."""
         ...
 
@@ -284,7 +284,7 @@ class OwnVotes(Struct, frozen=True, kw_only=True):
     probe_again: tuple[str, ...] = ()
 
 
-class Alert(Struct, frozen=True, kw_only=True):
+class UnconfirmedAlert(Struct, frozen=True, kw_only=True):
     """A message that may have been delivered without a quorum; saved in a file and shared over HTTP.
 
     `id`: its delivery id for all attempts, and the key and mail thread of its recovery.
@@ -393,7 +393,7 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     id: str
     content: Content
     channels: tuple[str, ...]
-    alerts: tuple[Alert, ...]
+    alerts: tuple[UnconfirmedAlert, ...]
     subjects: tuple[str, ...]
     may_repeat: bool = False
     seen: Mapping[str, Vote] = {}
@@ -411,7 +411,7 @@ class Outgoing(Struct, frozen=True, kw_only=True):
     is_apart: bool = False
 
     @property
-    def recorded(self) -> tuple[Alert, ...]:
+    def recorded(self) -> tuple[UnconfirmedAlert, ...]:
         """Its `alerts`, unless it is of a kind that no recovery follows."""
         return () if self.content in (Content.MISSED, Content.FEED) else self.alerts
 
@@ -441,7 +441,7 @@ class QuorumDoc(Struct, frozen=True, kw_only=True):
     foreign_data: str = ""
 
 
-class PeerAnswer(Struct, frozen=True, kw_only=True):
+class PeerState(Struct, frozen=True, kw_only=True):
     """Whether a peer has a quorum and can notify, and all alerts it knows from any sender.
 
     `is_reserve`: it is unhealthy, but has probe results that count; it notifies if no peer can.
@@ -453,7 +453,7 @@ class PeerAnswer(Struct, frozen=True, kw_only=True):
     has_quorum: bool
     can_notify: bool = False
     is_reserve: bool = False
-    alerts: tuple[Alert, ...] = ()
+    alerts: tuple[UnconfirmedAlert, ...] = ()
     sync_s: float = 0.0
     disk_error: str = ""
     loses_large_packets: bool = False

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from watchtower.core.commands import ForArchive
 from watchtower.core.history.archive import INCIDENTS_MAX, NOISE_MAX, Archive, Change
-from watchtower.core.history.spans import SPANS_MAX, Cursor, Row, Spans
+from watchtower.core.history.spans import SPANS_MAX, Cursor, SpanRow, Spans
 from watchtower.core.settings import Settings
 from watchtower.errors import ClusterError
 from watchtower.history.files import ArchiveFile, SpanFile, pages_of
@@ -27,7 +27,7 @@ PAGE_BYTES_MAX: Final = 4 * 2**20
 
 
 class _Page(Struct, frozen=True, omit_defaults=True):
-    spans: list[Row] = []
+    spans: list[SpanRow] = []
     incidents: list[Change] = []
 
 

@@ -17,7 +17,7 @@ from urllib.parse import quote
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from watchtower.core.status import Sample, SamplePage, Transition
+from watchtower.core.status import ResultChange, Sample, SamplePage
 from watchtower.history.rollups import (
     BUCKET_S,
     TICKS_MAX,
@@ -114,7 +114,7 @@ class Work(Struct):
     known: list[Known] = []
     chunks: list[Chunk] = []
     buckets: list[Bucket] = []
-    transitions: list[tuple[int, Transition]] = []
+    transitions: list[tuple[int, ResultChange]] = []
 
     def __bool__(self) -> bool:
         return bool(self.known or self.chunks or self.buckets or self.transitions)
@@ -389,13 +389,13 @@ def sample_page(
     return SamplePage(tuple(page), ticks(page[-1].at_wall) if rest else None)
 
 
-def transitions(db: sqlite3.Connection, service: int, *, limit: int) -> tuple[Transition, ...]:
+def transitions(db: sqlite3.Connection, service: int, *, limit: int) -> tuple[ResultChange, ...]:
     """The latest transitions, newest first."""
     rows = db.execute(
         "SELECT at, before, after, kind, text FROM transition WHERE service = ? ORDER BY id DESC LIMIT ?",
         (service, limit),
     )
-    return tuple(Transition(at / 1000, *texts) for at, *texts in rows)
+    return tuple(ResultChange(at / 1000, *texts) for at, *texts in rows)
 
 
 def window_start(now_wall: float, window_s: float) -> int:

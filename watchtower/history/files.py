@@ -21,7 +21,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 import msgspec
 
 from watchtower.core.history.archive import Archive, Change, Record
-from watchtower.core.history.spans import Cursor, Row, Spans
+from watchtower.core.history.spans import Cursor, SpanRow, Spans
 from watchtower.core.settings import Settings
 from watchtower.errors import HistoryError
 from watchtower.history.database import (
@@ -152,7 +152,7 @@ class TableFile(ABC, Generic[_Table, _Row]):
             raise HistoryError(describe(self.path, error)) from error
 
 
-class SpanFile(TableFile[Spans, Row]):
+class SpanFile(TableFile[Spans, SpanRow]):
     """The uptime."""
 
     def __init__(self, settings: Settings) -> None:
@@ -165,12 +165,12 @@ class SpanFile(TableFile[Spans, Row]):
         with self._opened() as db:
             for key, rows in groupby(db.execute("SELECT * FROM span ORDER BY 1, 2, 3"), itemgetter(0, 1)):
                 try:
-                    spans.merge([msgspec.convert((*key, [row[2:] for row in rows]), Row)])
+                    spans.merge([msgspec.convert((*key, [row[2:] for row in rows]), SpanRow)])
                 except msgspec.ValidationError as error:
                     raise Unusable("it has a row that is not a span") from error
         return spans
 
-    def write(self, rows: Sequence[Row], horizon: int = 0) -> None:
+    def write(self, rows: Sequence[SpanRow], horizon: int = 0) -> None:
         """Add spans in place of those they cover, and drop all before `horizon`. Raises HistoryError."""
         values = [(int(row.layer), row.name, *span) for row in rows for span in row.spans]
         with self._opened() as db, transaction(db):
@@ -193,7 +193,7 @@ class SpanFile(TableFile[Spans, Row]):
                 db.execute("DELETE FROM span WHERE start < ?", (horizon,))
         self._horizon = horizon
 
-    def _writing(self, rows: list[Row], table: Spans) -> Callable[[], None]:
+    def _writing(self, rows: list[SpanRow], table: Spans) -> Callable[[], None]:
         return partial(self.write, rows, table.horizon)
 
 

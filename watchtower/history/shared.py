@@ -24,7 +24,7 @@ from msgspec.structs import astuple, replace
 from watchtower.clock import until_tick
 from watchtower.core.commands import ForArchive
 from watchtower.core.history.archive import Archive, Change, changed_records
-from watchtower.core.history.spans import DAY_S, KEPT_S, PAGE_SPANS, Cursor, Row, Second, Spans
+from watchtower.core.history.spans import DAY_S, KEPT_S, PAGE_SPANS, Cursor, Second, SpanRow, Spans
 from watchtower.core.history.uptime import WINDOW_MAX_S, Uptime
 from watchtower.core.model import State
 from watchtower.core.settings import PeerSettings, Settings
@@ -101,7 +101,7 @@ class Reply(Struct, frozen=True, tag=True, omit_defaults=True):
     nonce: str
     process: str = ""
     cursor: Cursor = Cursor()
-    rows: Annotated[list[Row], Meta(max_length=PAGE_SPANS)] = []
+    rows: Annotated[list[SpanRow], Meta(max_length=PAGE_SPANS)] = []
     rollups: Annotated[list[Rollup], Meta(max_length=POINTS_MAX)] = []
     incident_cursor: Cursor = Cursor()
     incidents: list[Change] = []

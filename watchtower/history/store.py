@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from watchtower.core.model import Result
 from watchtower.core.settings import Service, Settings
-from watchtower.core.status import Clock, Figures, HistoryStats, SamplePage, Transition
+from watchtower.core.status import Clock, Figures, HistoryStats, ResultChange, SamplePage
 from watchtower.errors import HistoryError
 from watchtower.history import database
 from watchtower.history.database import BYTES_MAX, DAYS, HOURS, HistoryFile, Known, Unusable, Work
@@ -173,10 +173,10 @@ class History:
 
         return await self._read(read)
 
-    async def transitions(self, service: str, *, limit: int) -> tuple[Transition, ...]:
+    async def transitions(self, service: str, *, limit: int) -> tuple[ResultChange, ...]:
         """The latest transitions, newest first. Raises HistoryError."""
 
-        def read() -> tuple[Transition, ...]:
+        def read() -> tuple[ResultChange, ...]:
             db, number, _, _ = self._view(service)
             with closing(db):
                 return database.transitions(db, number, limit=limit)
@@ -335,7 +335,7 @@ class History:
         self._closed(*tally.add(seen.at_wall, seen.opinion, seen.kind, seen.latency_ms))
         self._stats.samples_total += 1
         if seen.opinion != known.opinion:
-            change = Transition(seen.at_wall, known.opinion, seen.opinion, seen.kind, seen.text)
+            change = ResultChange(seen.at_wall, known.opinion, seen.opinion, seen.kind, seen.text)
             self._pending.transitions.append((known.number, change))
             known = known._replace(opinion=seen.opinion)
             self._known[seen.service] = known
@@ -412,7 +412,7 @@ class NoHistory:
         """Raise HistoryError."""
         raise HistoryError(DISABLED)
 
-    async def transitions(self, service: str, *, limit: int) -> tuple[Transition, ...]:
+    async def transitions(self, service: str, *, limit: int) -> tuple[ResultChange, ...]:
         """Raise HistoryError."""
         raise HistoryError(DISABLED)
 

@@ -417,7 +417,7 @@ def _facts(it: _Context, around: list[Fact]) -> dict[str, str]:
 
 
 def _outline(
-    it: _Context, headline: str, remark: str, facts: dict[str, str], found: causes.Impact
+    it: _Context, headline: str, remark: str, facts: dict[str, str], found: causes.AffectedServices
 ) -> Outline:
     reason, acknowledged = _beyond_votes(facts["Why"]), facts["Acknowledged"]
     why = reason if it.cause in reason else it.cause

@@ -349,7 +349,7 @@ def root_cause(subject: str, level: Level, state: State, settings: Settings) -> 
 
 
 def impact(
-    found: dependencies.Impact, number: int, state: State, settings: Settings
+    found: dependencies.AffectedServices, number: int, state: State, settings: Settings
 ) -> tuple[list[Fact], tuple[Group, ...]]:
     """The affected dependents, and the incidents that are grouped under this one."""
     grouped = [
@@ -371,7 +371,7 @@ def impact(
     return facts, (Group(title=f"Affected ({found.count})", lines=and_more(lines, found.count)),)
 
 
-def affects(found: dependencies.Impact) -> tuple[str, str]:
+def affects(found: dependencies.AffectedServices) -> tuple[str, str]:
     """The affected services that fit above the button, and the others: `shop (failing), login and 3 more`."""
     names = []
     for row in found.rows[:NAMED_MAX]:

@@ -27,7 +27,7 @@ from watchtower.cluster.raft.node import Cluster
 from watchtower.cluster.storage.quorum_loss import AlertFile
 from watchtower.core.agenda import Agenda
 from watchtower.core.commands import Command, Found, Join, Leaving, Release, Report
-from watchtower.core.decide import is_as_before, is_idle, may_claim
+from watchtower.core.decide import is_as_before, is_idle, lease_refusal
 from watchtower.core.ledger import peers
 from watchtower.core.ledger.batches import rounds
 from watchtower.core.model import COMMAND_VERSION, Instant, Opinion, Result, ResultKind, State
@@ -556,14 +556,14 @@ class Peer:
 
     async def _step_lease(self, state: State, now: Instant) -> None:
         parts = self._parts
-        refusal = parts.cluster.progress.refusal or may_claim(
+        refusal = parts.cluster.progress.refusal or lease_refusal(
             state, self._settings, self._view, now, unhealthy_reason=parts.vantage.unhealthy_reason(now)
         )
         proposal = parts.lease.step(
             state,
             self._session(state),
             now,
-            may_claim=self._shutdown.phase or refusal,
+            refusal=self._shutdown.phase or refusal,
             new_id=parts.new_id,
         )
         # Between two slow syncs a renewal can still get out. It would come too late to let this peer alert,

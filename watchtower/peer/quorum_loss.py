@@ -42,14 +42,14 @@ from watchtower.core.settings import ClusterSettings, PeerSettings, Settings
 from watchtower.core.status import (
     EXCHANGE_PATH,
     PADDING_BYTES,
-    Alert,
     Clock,
     Content,
     Outgoing,
     OwnVotes,
-    PeerAnswer,
+    PeerState,
     QuorumDoc,
     Recovery,
+    UnconfirmedAlert,
     Unsent,
 )
 from watchtower.core.view import View
@@ -117,7 +117,7 @@ class QuorumLossNotices:
         self._file = file
         self._loss = QuorumLoss(settings().me, new_id)
         self._seal = Seal(settings().cluster)
-        self._answer = PeerAnswer(has_quorum=False)
+        self._answer = PeerState(has_quorum=False)
         self._saved = SavedAlerts(format=FORMAT, cluster=settings().cluster.name, alerts=())
         self._is_asking = self._is_retracting = self._is_writing = False
         self._only_small: frozenset[str] = frozenset()
@@ -280,9 +280,9 @@ class QuorumLossNotices:
         self._loss.on_slow_answer(peer.name, self._decode(doc) if doc and counts else None, took_s, now)
         self._publish()
 
-    def _decode(self, doc: QuorumDoc, *, loses_large: bool = False) -> PeerAnswer:
+    def _decode(self, doc: QuorumDoc, *, loses_large: bool = False) -> PeerState:
         posted = self._seal.decrypt_posted(doc.posted or "")
-        return PeerAnswer(
+        return PeerState(
             has_quorum=doc.status == "pass",
             can_notify=doc.can_notify,
             is_reserve=doc.is_reserve,
@@ -356,7 +356,7 @@ class QuorumLossNotices:
 class Posted(Struct, frozen=True, kw_only=True):
     """All about posted alerts. It is saved and shared apart, where older releases do not look."""
 
-    alerts: tuple[Alert, ...] = ()
+    alerts: tuple[UnconfirmedAlert, ...] = ()
     kept: dict[str, PostedAlert] = {}
     unsent: tuple[Unsent, ...] = ()
 
@@ -366,7 +366,7 @@ class SavedAlerts(Struct, frozen=True, kw_only=True):
 
     format: int
     cluster: str
-    alerts: tuple[Alert, ...]
+    alerts: tuple[UnconfirmedAlert, ...]
     current_wall: float = 0.0
     recoveries: tuple[Recovery, ...] = ()
     unsent: tuple[Unsent, ...] = ()
@@ -414,14 +414,14 @@ class Seal:
         except InvalidToken:
             return b""
 
-    def encrypt(self, alerts: tuple[Alert, ...]) -> str:
+    def encrypt(self, alerts: tuple[UnconfirmedAlert, ...]) -> str:
         """Return the alerts as a token; "" if there are none."""
         return self.seal(msgspec.json.encode(alerts)).decode() if alerts else ""
 
-    def decrypt(self, text: str) -> tuple[Alert, ...]:
+    def decrypt(self, text: str) -> tuple[UnconfirmedAlert, ...]:
         """Return the alerts in a token; none if it is not from a peer of this cluster."""
         try:
-            return msgspec.json.decode(self.unseal(text.encode()), type=tuple[Alert, ...])
+            return msgspec.json.decode(self.unseal(text.encode()), type=tuple[UnconfirmedAlert, ...])
         except _BAD_JSON:
             return ()
 

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from watchtower.core.keys import InvalidValue
 from watchtower.core.probing.conditions import Condition, shortened
-from watchtower.core.probing.redundancy import FIELDS, Loss, is_watched
+from watchtower.core.probing.redundancy import FIELDS, RedundancyLoss, is_watched
 from watchtower.probes.kind import Field
 from watchtower.probes.probe import ProbeRun, unmet
 
@@ -109,8 +109,8 @@ def kept_facts(conditions: Sequence[Condition], facts: Mapping[str, Any]) -> dic
     if not failed:
         return known
     if known.get("replicas") == 0:
-        return {**known, "finding": Loss.NO_REPLICA.value}
+        return {**known, "finding": RedundancyLoss.NO_REPLICA.value}
     # Promotion by hand is no loss where nothing else was asked for.
     too_little = ("none", "manual") if is_watched(failed, ("failover",)) else ("none",)
-    loss = Loss.NO_FAILOVER if known.get("failover") in too_little else Loss.REDUCED
+    loss = RedundancyLoss.NO_FAILOVER if known.get("failover") in too_little else RedundancyLoss.REDUCED
     return {**known, "finding": loss.value}

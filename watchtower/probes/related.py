@@ -52,9 +52,9 @@ class DependencyProbes:
         wanted: dict[str, None] = {}
         for name, is_failing in changed.items():
             if is_failing:
-                wanted.update(dict.fromkeys(causes.needed_by(settings, name)))
+                wanted.update(dict.fromkeys(causes.dependencies_of(settings, name)))
             else:
-                related = causes.dependents_of(settings, name) + causes.needed_by(settings, name)
+                related = causes.dependents_of(settings, name) + causes.dependencies_of(settings, name)
                 wanted.update((one, None) for one in related if _fails(results, one))
         due: dict[Priority, list[str]] = {}
         for name in self._not_repeated(wanted, now):

@@ -13,7 +13,7 @@ from support.servers.targets import Handler, HttpServer, hang, http
 from support.web.world import http_service, serving, settings, world
 
 from watchtower.core.settings import Settings
-from watchtower.core.status import Alert, QuorumDoc
+from watchtower.core.status import QuorumDoc, UnconfirmedAlert
 from watchtower.peer.quorum_loss import ANSWER_BYTES_MAX, OtherPeers, Seal
 
 PATH = "/quorum?alerts=1&posted=1"
@@ -35,7 +35,7 @@ def at(port: int) -> Settings:
 
 def test_a_peer_reports_its_quorum_and_its_alerts() -> None:
     """The sealed alerts are shown to who asks for them, and only a peer of the cluster reads them."""
-    alert = Alert(id="m1", by="b", channel="chat", subjects=("web",), at_wall=1.0, taken_by="chat")
+    alert = UnconfirmedAlert(id="m1", by="b", channel="chat", subjects=("web",), at_wall=1.0, taken_by="chat")
     made = world(anonymous_read=False)
     seal = Seal(made.snap.settings.cluster)
     made.turn(
@@ -123,7 +123,7 @@ def test_no_proxy_of_the_environment_is_asked(monkeypatch: pytest.MonkeyPatch) -
 def test_what_strangers_sealed_is_not_opened() -> None:
     """Of a cluster with another secret or name; both secrets count while they are exchanged."""
     cluster = settings().cluster
-    alert = Alert(id="m1", by="b", channel="chat", subjects=("web",), at_wall=1.0)
+    alert = UnconfirmedAlert(id="m1", by="b", channel="chat", subjects=("web",), at_wall=1.0)
     sealed = Seal(cluster).encrypt((alert,))
     (old,) = cluster.secrets
     new = type(old)("n" * 32)

@@ -34,7 +34,7 @@ from watchtower.core.schema.parts import Need
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.secret import Secret
 from watchtower.core.settings import Channel, Rate
-from watchtower.core.status import Alert, Content, Obstacles, Outgoing
+from watchtower.core.status import Content, Obstacles, Outgoing, UnconfirmedAlert
 from watchtower.notify import quorum_loss
 from watchtower.notify.message import Message
 from watchtower.notify.render import render
@@ -182,7 +182,9 @@ def _of_notification(name: str) -> Message:
 
 
 SHOP = Vote(opinion=Opinion.DOWN, text="HTTP 503", latency_ms=81, since_wall=made.BEGAN_WALL)
-ALERT = Alert(id="feedfeedfeedfeed", by="a", channel="chat", subjects=("shop",), at_wall=made.BEGAN_WALL)
+ALERT = UnconfirmedAlert(
+    id="feedfeedfeedfeed", by="a", channel="chat", subjects=("shop",), at_wall=made.BEGAN_WALL
+)
 
 
 def unconfirmed(content: Content, *subjects: str, **fields: Any) -> Outgoing:

@@ -94,7 +94,7 @@ class LeaseWalk(Walk):
             peer.state,
             peer.session if peer.state.row(peer.name).session == peer.session else 0,
             at(self.real * peer.rate),
-            may_claim="unwell" if self.random.random() < 0.05 else "",
+            refusal="unwell" if self.random.random() < 0.05 else "",
             new_id=lambda: f"id{next(self.numbers)}",
         )
         if command is not None:

@@ -32,7 +32,7 @@ from watchtower.core.quorum_loss.peer_answers import PRESENT_S
 from watchtower.core.quorum_loss.sender import QuorumLoss
 from watchtower.core.quorum_loss.turns import ASK_EVERY_S, AWAY_S, HANDOVER_S, LOST_S
 from watchtower.core.settings import CLUSTER_SUBJECT, WithoutQuorum
-from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes
+from watchtower.core.status import ClusterStatus, Content, Outgoing, OwnVotes, UnconfirmedAlert
 from watchtower.core.view import HeldVerdict, View
 
 SERVICES = ("web", "db")
@@ -144,7 +144,7 @@ class Partitions:
             one.me: replace(one, cluster=replace(one.cluster, without_quorum=quorum)) for one in made
         }
         self.machines: dict[str, QuorumLoss] = {}
-        self._files: dict[str, tuple[Alert, ...]] = dict.fromkeys(self.names, ())
+        self._files: dict[str, tuple[UnconfirmedAlert, ...]] = dict.fromkeys(self.names, ())
         self._current_at: dict[str, float] = dict.fromkeys(self.names, -math.inf)
         self._due: list[tuple[int, str, QuorumLoss, object]] = []
         self.groups = self.groups or dict.fromkeys(self.names, 0)

@@ -10,7 +10,7 @@ from support.web.fleet import fail
 from support.web.world import World, settings
 
 from watchtower.core.model import Level
-from watchtower.core.probing.redundancy import Loss
+from watchtower.core.probing.redundancy import RedundancyLoss
 
 _FILE = """\
 components:
@@ -42,5 +42,5 @@ def shop(folder: Path, more: int = 0) -> World:
 
 def lose_replica(made: World, name: str = "redis", level: Level = Level.DEGRADED) -> World:
     """The last replica is gone."""
-    fail(made, name, "0 replicas, minimum 1", level, finding=Loss.NO_REPLICA)
+    fail(made, name, "0 replicas, minimum 1", level, finding=RedundancyLoss.NO_REPLICA)
     return made

@@ -48,13 +48,13 @@ class Bench:
         self.numbers = count(1)
         self.leases = {peer: Lease(peer) for peer in "ab"}
 
-    def step(self, peer: str, now: float, may_claim: str = "") -> Proposal | None:
+    def step(self, peer: str, now: float, refusal: str = "") -> Proposal | None:
         """One step of `peer`."""
         return self.leases[peer].step(
             self.log.state,
             self.log.state.row(peer).session,
             at(now),
-            may_claim=may_claim,
+            refusal=refusal,
             new_id=lambda: f"id{next(self.numbers)}",
         )
 
@@ -108,12 +108,12 @@ def test_a_free_lease_is_claimed_and_counts_from_before_the_proposal() -> None:
 def test_without_a_session_nothing_is_proposed() -> None:
     """A process whose join is not applied yet proposes nothing."""
     bench = Bench()
-    assert bench.leases["a"].step(bench.log.state, 0, at(1.0), may_claim="", new_id=str) is None
+    assert bench.leases["a"].step(bench.log.state, 0, at(1.0), refusal="", new_id=str) is None
 
 
 def test_a_peer_that_may_not_claim_leaves_a_free_lease_alone() -> None:
     """A reason against claiming keeps a peer from proposing."""
-    assert Bench().step("a", 10.0, may_claim="clock is off") is None
+    assert Bench().step("a", 10.0, refusal="clock is off") is None
 
 
 def test_a_renewal_is_proposed_every_interval_and_prolongs_from_its_own_start() -> None:
@@ -252,7 +252,7 @@ def test_an_incumbent_that_may_not_alert_is_out_before_it_proposes_its_release()
     """The lease ends before the release is proposed, and is never renewed in that epoch."""
     bench = Bench()
     bench.hold("a", 10.0)
-    assert bench.step("a", 10.1, may_claim="leaving") == Release(epoch=1)
+    assert bench.step("a", 10.1, refusal="leaving") == Release(epoch=1)
     assert not bench.is_held("a", 10.1)
     assert bench.step("a", 10.2) is None, "the release is in flight"
     assert bench.step("a", 11.2) == Release(epoch=1), "still out, although it may claim again"
@@ -264,7 +264,7 @@ def test_a_released_lease_is_claimed_at_once_by_anybody() -> None:
     """After the release is applied, the rival claims without waiting, and so may the former holder."""
     bench = Bench()
     bench.hold("a", 10.0)
-    release = bench.step("a", 10.1, may_claim="leaving")
+    release = bench.step("a", 10.1, refusal="leaving")
     assert isinstance(release, Release)
     bench.log.append("a", release)
     for peer in "ab":
@@ -277,11 +277,11 @@ def test_a_claim_that_lands_after_the_peer_may_no_longer_alert_gives_no_lease() 
     bench = Bench()
     claim = bench.step("a", 10.0)
     assert isinstance(claim, ClaimLease)
-    assert bench.step("a", 10.1, may_claim="clock is off") is None
+    assert bench.step("a", 10.1, refusal="clock is off") is None
     bench.log.append("a", claim)
     bench.see("a", 10.2)
     assert not bench.is_held("a", 10.2)
-    assert bench.step("a", 10.2, may_claim="clock is off") == Release(epoch=1)
+    assert bench.step("a", 10.2, refusal="clock is off") == Release(epoch=1)
 
 
 def test_a_holder_that_ran_out_renews_in_its_epoch() -> None:

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from support.core.builders import PEERS, Book, instant, settings, view
 
 from watchtower.core import commands as c
-from watchtower.core.decide import may_claim
+from watchtower.core.decide import lease_refusal
 from watchtower.core.model import FOREIGN_DATA
 from watchtower.core.settings import Settings
 from watchtower.core.view import View, listen
@@ -28,7 +28,7 @@ def reason(
     boot: float = 100.0,
 ) -> str:
     """Why the peer of `config` should not be the alerter."""
-    return may_claim(
+    return lease_refusal(
         book.state,
         config,
         peer_view or view(config.me, boot),

@@ -13,7 +13,7 @@ import pytest
 from support.history.builders import START
 
 from watchtower.core.model import Opinion, ResultKind
-from watchtower.core.status import Transition
+from watchtower.core.status import ResultChange
 from watchtower.history import database
 from watchtower.history import database as history_file
 from watchtower.history.database import DAY_S, DAYS, HOUR_S, HOURS, HistoryFile, Known, Unusable, Work
@@ -162,7 +162,7 @@ def test_samples_and_transitions_are_let_go_by_age(opened: HistoryFile) -> None:
     """What is younger stays, and a sample that a wrong clock put into the future holds nothing up."""
     day = [chunk(1, START + place * 400) for place in range(216)]
     opened.write(Work(chunks=[chunk(1, START + 400 * DAY_S), *day]))
-    change = [(1, Transition(START + at, "up", "down", "timeout", "x")) for at in (0, 100 * DAY_S)]
+    change = [(1, ResultChange(START + at, "up", "down", "timeout", "x")) for at in (0, 100 * DAY_S)]
     opened.write(Work(transitions=change))
     opened.sweep(START + DAY_S, DAY_S / 2)
     kept = [start for (start,) in opened._db.execute("SELECT start FROM chunk")]
@@ -183,7 +183,7 @@ def test_a_clock_that_jumps_ahead_does_not_empty_the_file_at_once(opened: Histor
 def test_the_number_of_transitions_is_bounded(opened: HistoryFile, monkeypatch: pytest.MonkeyPatch) -> None:
     """A service that flaps for weeks pushes out the oldest."""
     monkeypatch.setattr(history_file, "TRANSITIONS_MAX", 100)
-    changes = [(1, Transition(START + at, "up", "down", "timeout", "x")) for at in range(250)]
+    changes = [(1, ResultChange(START + at, "up", "down", "timeout", "x")) for at in range(250)]
     opened.write(Work(transitions=changes))
     opened.sweep(START + 300, DAY_S)
     assert count(opened, "transition") == 100

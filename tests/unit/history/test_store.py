@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from support.history.builders import START, SetClock, Stepped, file_of, history_settings, result
 
 from watchtower.core.model import Opinion, ResultKind
-from watchtower.core.status import Figures, SamplePage, Transition
+from watchtower.core.status import Figures, ResultChange, SamplePage
 from watchtower.errors import HistoryError
 from watchtower.history import store
 from watchtower.history.store import History, NoHistory
@@ -48,7 +48,7 @@ def day(made: Stepped, service: str = "web") -> Figures:
 
 def changes(made: Stepped, service: str = "web") -> list[tuple[str, str]]:
     """What is answered about transitions, oldest first."""
-    found: tuple[Transition, ...] = asyncio.run(made.history.transitions(service, limit=50))
+    found: tuple[ResultChange, ...] = asyncio.run(made.history.transitions(service, limit=50))
     return [(one.before, one.after) for one in reversed(found)]
 
 

@@ -9,7 +9,7 @@ from support.notify import builders
 
 from watchtower.core import commands as c
 from watchtower.core.model import Acknowledgement, Instant, NoticeKind, Notification, Opinion, Outcome, Vote
-from watchtower.core.status import Alert, Content, Outgoing
+from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
 from watchtower.notify import amendments
 from watchtower.notify.amendment_queue import INHERITED_S, AmendmentQueue
 from watchtower.notify.message import Message, Tone
@@ -154,7 +154,7 @@ def test_the_peer_that_reaches_slack_amends() -> None:
 def test_an_unconfirmed_alert_ends_too(is_taken_over: bool) -> None:
     """By a recovery without a quorum, or with the incident that the ledger has opened for it."""
     peer = Peer(Book(), "b")
-    alert = Alert(id="u1", by="b", channel="chat", subjects=("shop",), at_wall=WALL)
+    alert = UnconfirmedAlert(id="u1", by="b", channel="chat", subjects=("shop",), at_wall=WALL)
     down = Outgoing(id="u1", content=Content.DOWN, channels=("chat",), alerts=(alert,), subjects=("shop",))
     down = replace(down, seen={"shop": Vote(opinion=Opinion.DOWN, text="HTTP 503", since_wall=WALL)})
     peer.queue.notified("chat", down, RECEIPT, peer.now)

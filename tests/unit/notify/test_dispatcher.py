@@ -139,7 +139,7 @@ def test_nothing_is_settled_before_the_send_has_ended() -> None:
     asyncio.run(scenario())
 
 
-def test_the_carriers_fence_is_the_senders() -> None:
+def test_transport_checks_the_claim_before_sending() -> None:
     """Asked right before the first byte: refused after the right ran out, and once another has the claim.
 
     And once the lease of this peer has run out, whatever rights it has left.

@@ -10,7 +10,7 @@ from support.notify import digests
 from watchtower.core.model import Arrival, Level, NoticeKind, Severity
 from watchtower.core.records.statuspage import Post, PostStatus
 from watchtower.core.schema.statuspage import StatusPage
-from watchtower.core.status import Alert, Content, Outgoing
+from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
 from watchtower.notify import pagers, plain_form, quorum_loss
 from watchtower.notify.message import Link, Message, Tone
 from watchtower.notify.render import render
@@ -78,7 +78,7 @@ def test_a_post_names_no_peer_and_no_cluster() -> None:
 @pytest.mark.parametrize("content", Content)
 def test_a_message_without_a_majority_keeps_its_identity(content: Content) -> None:
     """The notice, an outage, a recovery and a summary."""
-    alert = Alert(id="a1", by="a", subjects=("shop",), channel="chat", at_wall=1.0)
+    alert = UnconfirmedAlert(id="a1", by="a", subjects=("shop",), channel="chat", at_wall=1.0)
     outgoing = Outgoing(id="o1", content=content, channels=("chat",), alerts=(alert,), subjects=("shop",))
     outgoing = replace(outgoing, periods={"shop": (1.0, 2.0)})
     direct = plain_form.of_outgoing(outgoing, SETTINGS, 2.0, may_repeat=True)

@@ -16,10 +16,10 @@ from support.core.builders import down, instant, service, settings, view
 from watchtower.cluster.storage import disk, quorum_loss
 from watchtower.cluster.storage.quorum_loss import FILE, AlertFile
 from watchtower.core.model import Severity, State
-from watchtower.core.status import Alert, ClusterStatus, OwnVotes, PeerAnswer
+from watchtower.core.status import ClusterStatus, OwnVotes, PeerState, UnconfirmedAlert
 from watchtower.peer.quorum_loss import FORMAT, QuorumDoc, QuorumLossNotices, SavedAlerts, kept
 
-ALERT = Alert(id="m1", by="a", channel="chat", subjects=("web",), at_wall=1.0, taken_by="chat")
+ALERT = UnconfirmedAlert(id="m1", by="a", channel="chat", subjects=("web",), at_wall=1.0, taken_by="chat")
 WHOLE = msgspec.json.encode(SavedAlerts(format=FORMAT, cluster="test", alerts=(ALERT,)))
 
 
@@ -110,7 +110,7 @@ def test_the_alerts_of_other_peers_are_saved_once_for_each_change() -> None:
 
     async def main() -> None:
         for alerts in ((), (ALERT,), (ALERT,), (resolved,), (resolved,)):
-            notices._loss.on_answers({"a": PeerAnswer(has_quorum=False, alerts=alerts)}, instant(100.0))
+            notices._loss.on_answers({"a": PeerState(has_quorum=False, alerts=alerts)}, instant(100.0))
             await step(notices)
 
     asyncio.run(main())

@@ -80,7 +80,7 @@ class Stage:
     async def step_lease(self) -> None:
         """As the peer does it."""
         proposal = self.lease.step(
-            self.state, 1, self.clock.now(), may_claim=self.shutdown.phase, new_id=lambda: str(self.numbers)
+            self.state, 1, self.clock.now(), refusal=self.shutdown.phase, new_id=lambda: str(self.numbers)
         )
         if proposal is not None:
             await self.submit(proposal, timeout_s=1.0)

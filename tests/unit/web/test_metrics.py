@@ -19,7 +19,7 @@ from support.web.world import NOW, PEERS, World, http_service, world
 from watchtower.core.history.uptime import Status, Uptime, sample_spans
 from watchtower.core.model import Drill, Layout, Level, Opinion, Reading, Side, Stage
 from watchtower.core.probing.conditions import Clause, Condition
-from watchtower.core.probing.redundancy import Loss
+from watchtower.core.probing.redundancy import RedundancyLoss
 from watchtower.core.records.chaos import Run, RunOutcome
 from watchtower.core.settings import Service, Slo
 from watchtower.core.status import WatchdogStats
@@ -66,7 +66,7 @@ def _busy() -> World:
         ),
     )
     made.result("cache", phases_ms={}, facts={"replicas": 2, "lag": 0.25, "failover": "manual"})
-    made.vote("a", "cache", Opinion.DEGRADED, finding=Loss.NO_FAILOVER)
+    made.vote("a", "cache", Opinion.DEGRADED, finding=RedundancyLoss.NO_FAILOVER)
     made.open("cache", 16, Level.DEGRADED)
     made.result("pair", phases_ms={}, facts={"serving": "primary", "side.primary": "down: 192.0.2.1"})
     side = Side(name="primary", values=("192.0.2.1",), is_healthy=True)

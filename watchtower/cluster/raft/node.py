@@ -33,7 +33,7 @@ from watchtower.cluster.storage.disk import DiskTimes, TimedDisk
 from watchtower.cluster.storage.folder import Storage, disk_name, open_folder
 from watchtower.core.commands import Answer, Command, Entry, encode
 from watchtower.core.model import Checkpoint, State
-from watchtower.core.quorum_loss.progress import Progress
+from watchtower.core.quorum_loss.progress import MajorityProgress
 from watchtower.core.settings import PeerSettings, Settings
 from watchtower.core.status import SLOW_SYNC_S, WRITE_S, Clock, ClusterStatus
 from watchtower.errors import ClusterError
@@ -95,7 +95,7 @@ class Cluster:
         """The warning of a disk that has been slow for a while, or ""."""
         self.had_ledger: bool | None = None
         """Whether the data folder held a whole ledger; None until it is replayed."""
-        self.progress = Progress()
+        self.progress = MajorityProgress()
         self._tasks = TaskSupervisor(self._end)
 
     @property

@@ -32,7 +32,7 @@ from watchtower.core.model import (
     Severity,
     Stage,
     State,
-    unless_ahead,
+    zero_if_future,
 )
 from watchtower.core.rules import oncall
 from watchtower.core.settings import Channel, Rate, Settings
@@ -75,7 +75,7 @@ class NextAttempt(Struct, frozen=True, kw_only=True):
     reason: str
 
 
-class Gate(Struct, frozen=True):
+class Delay(Struct, frozen=True):
     """Not before `at_wall`, because of `reason`."""
 
     at_wall: float
@@ -98,9 +98,9 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     name: str
     turns: tuple[str, ...]
     closed: dict[str, str] = {}
-    gate: Gate = Gate(0.0, "")
-    repair: Gate = Gate(0.0, "")
-    ceiling: Gate = Gate(0.0, "")
+    gate: Delay = Delay(0.0, "")
+    repair: Delay = Delay(0.0, "")
+    ceiling: Delay = Delay(0.0, "")
     slowed: str = ""
     latest_wall: float = 0.0
     trouble: str = ""
@@ -173,16 +173,16 @@ def _unsent(item: Notification) -> list[Attempt]:
 # Backoff and limits
 
 
-def _own_gate(item: Notification, peer: str, now_wall: float) -> Gate:
+def _own_gate(item: Notification, peer: str, now_wall: float) -> Delay:
     """The item's backoff. If nothing was sent, a peer that has not tried yet does not wait."""
     if not item.failures:
-        return Gate(min(item.created_wall, now_wall), "first attempt")
+        return Delay(min(item.created_wall, now_wall), "first attempt")
     # A time in the future would delay the retry until then.
-    settled_wall = unless_ahead(item.settled_wall, now_wall)
+    settled_wall = zero_if_future(item.settled_wall, now_wall)
     unsent = _unsent(item)
     tried = {attempt.peer for attempt in unsent}
     if unsent and peer not in tried:
-        return Gate(settled_wall, f"peer {unsent[-1].peer} could not reach the channel")
+        return Delay(settled_wall, f"peer {unsent[-1].peer} could not reach the channel")
     # The ledger keeps the latest attempts only: when all of those were unsent, so were the earlier ones.
     count = item.failures if len(unsent) in (0, len(item.attempts)) else len(unsent)
     rounds = count // len(tried) if tried else count
@@ -190,19 +190,19 @@ def _own_gate(item: Notification, peer: str, now_wall: float) -> Gate:
     late = copies(item)
     if late >= LATE_MAX:
         backoff_s = LATE_BACKOFF_S[min(late - LATE_MAX, len(LATE_BACKOFF_S) - 1)]
-        return Gate(settled_wall + backoff_s, f"{late} copies may have been delivered, none was confirmed")
+        return Delay(settled_wall + backoff_s, f"{late} copies may have been delivered, none was confirmed")
     asked_s = min(item.retry_after_s, RETRY_AFTER_MAX_S)
     if asked_s > backoff_s:
-        return Gate(settled_wall + asked_s, "the channel asked to wait")
-    return Gate(settled_wall + backoff_s, f"attempt {item.failures} failed")
+        return Delay(settled_wall + asked_s, "the channel asked to wait")
+    return Delay(settled_wall + backoff_s, f"attempt {item.failures} failed")
 
 
-def _repair_gate(row: ChannelRow, *, has_fallback: bool) -> Gate:
+def _repair_gate(row: ChannelRow, *, has_fallback: bool) -> Delay:
     """Retry rarely after a permanent error, provided that there is a fallback."""
     if not row.trouble or not has_fallback:
-        return Gate(0.0, "")
+        return Delay(0.0, "")
     tried_wall = max(row.recent, default=0.0)
-    return Gate(tried_wall + TROUBLED_RETRY_S, f"it cannot work as configured: {row.trouble}")
+    return Delay(tried_wall + TROUBLED_RETRY_S, f"it cannot work as configured: {row.trouble}")
 
 
 def _token_wall(recent: tuple[float, ...], rate: Rate) -> float:
@@ -224,17 +224,17 @@ def _limit_reason(row: ChannelRow, rate: Rate, now_wall: float) -> str:
     return f"the channel has reached its limit of {rate.hour} messages an hour"
 
 
-def _pause(item: Notification, channel: ChannelState) -> Gate:
+def _pause(item: Notification, channel: ChannelState) -> Delay:
     """The pause on a slowed channel. Messages sent after the item was queued do not extend it."""
     # One that has been begun cannot join a digest, and would hold up what is more severe in its lane.
     if not channel.slowed or item.failures or item.attempt or _tests_channel(item):
-        return Gate(0.0, "")
+        return Delay(0.0, "")
     if channel.is_pager and item.kind is NoticeKind.RESOLVED:  # closing a page disturbs nobody
-        return Gate(0.0, "")
+        return Delay(0.0, "")
     since_wall = min(item.created_wall, channel.latest_wall)
     # A summary stands for alerts of any severity.
     severity = Severity.CRITICAL if item.kind is NoticeKind.MISSED else item.notice.severity
-    return Gate(since_wall + SLOWED_S[severity], channel.slowed)
+    return Delay(since_wall + SLOWED_S[severity], channel.slowed)
 
 
 def is_hopeless(item: Notification, row: ChannelRow) -> bool:
@@ -287,7 +287,7 @@ def is_enough(item: Notification) -> bool:
 # Falling back
 
 
-def _fallback_reason(item: Notification, channel: ChannelState, latest: Gate, now_wall: float) -> str:
+def _fallback_reason(item: Notification, channel: ChannelState, latest: Delay, now_wall: float) -> str:
     """Why the item must be copied to the fallback now, or ""."""
     # A drill tests its own channel, so it never falls back.
     if not channel.fallback or not item.kind.is_of_incident or _is_drill(item):
@@ -347,19 +347,19 @@ def channel_state(
     is_program = channel is not None and (channel.is_alertmanager or channel.dead_mans_switch)
     next_hour_wall = (now_wall // HOUR_S + 1) * HOUR_S
     gates = [
-        Gate(row.retry_at_wall, "the channel asked to wait"),
-        Gate(_token_wall(row.recent, rate), f"at most one message every {rate.every_s:g} s"),
+        Delay(row.retry_at_wall, "the channel asked to wait"),
+        Delay(_token_wall(row.recent, rate), f"at most one message every {rate.every_s:g} s"),
     ]
     if turns and all(not closed.get(peer, TRIAL).startswith(TRIAL) for peer in turns):
         why = f"the circuit breakers of all peers are {closed[turns[0]]}"
-        gates.append(Gate(now_wall + BLOCKED_RECHECK_S, why))
+        gates.append(Delay(now_wall + BLOCKED_RECHECK_S, why))
     return ChannelState(
         name=name,
         turns=turns,
         closed=closed,
         gate=max(gates, key=lambda gate: gate.at_wall),
         repair=_repair_gate(row, has_fallback=channel is not None and bool(channel.fallback)),
-        ceiling=Gate(next_hour_wall, used_up) if used_up and rate.is_hard else Gate(0.0, ""),
+        ceiling=Delay(next_hour_wall, used_up) if used_up and rate.is_hard else Delay(0.0, ""),
         slowed="" if rate.is_hard or is_program else used_up,
         latest_wall=max(row.recent, default=0.0),
         trouble=row.trouble,

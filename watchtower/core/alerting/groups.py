@@ -19,7 +19,7 @@ from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import Context, notifications_of, per_pass
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.groups import flushed_wall, row_of
-from watchtower.core.model import Incident, Notice, NoticeKind, Notification, State, unless_ahead
+from watchtower.core.model import Incident, Notice, NoticeKind, Notification, State, zero_if_future
 from watchtower.core.rules import matching
 from watchtower.core.rules.matching import Facts
 from watchtower.core.schema.routes import ALL_LABELS, Route
@@ -126,7 +126,7 @@ def due_wall(context: Context, row: str) -> float:
         return now_wall
     if not context.settings.is_pager(channel) and any(item.kind is NoticeKind.REMINDER for item in items):
         return now_wall  # its message names the whole group
-    walls = [unless_ahead(item.created_wall, now_wall) for item in items]
+    walls = [zero_if_future(item.created_wall, now_wall) for item in items]
     sent_wall = flushed_wall(state, key, channel, now_wall)
     tick_wall = next_tick_wall(sent_wall, min(walls), route.group_interval_s)
     if _has_fired_since(context, row, tick_wall - route.group_interval_s):
@@ -202,7 +202,7 @@ def reminder_wall(
     if not sent or any(outbox.is_unfinished(state, item) for item in mine):
         return math.inf
     latest = max(mine or sent, key=lambda item: item.order)
-    own_wall, route = unless_ahead(latest.created_wall, now_wall), route_of(key, context.settings)
+    own_wall, route = zero_if_future(latest.created_wall, now_wall), route_of(key, context.settings)
     repeat_s = reminded_every_s(call, route, context.settings) or math.inf
     if route is None or channel.dead_mans_switch:
         return own_wall + repeat_s
@@ -210,6 +210,6 @@ def reminder_wall(
     sent_wall = max(own_wall, 0.0 if channel.is_pager else flushed_wall(state, key, channel.name, now_wall))
     if channel.is_alertmanager and sent_wall > own_wall and incidents.was_muted(incident, sent_wall):
         # The receiver last saw the group without it. The pass that unmutes it does not see that step yet.
-        unmuted_wall = now_wall if incident.muted else unless_ahead(incident.timeline[-1].at_wall, now_wall)
+        unmuted_wall = now_wall if incident.muted else zero_if_future(incident.timeline[-1].at_wall, now_wall)
         return next_tick_wall(sent_wall, unmuted_wall, route.group_interval_s)
     return sent_wall + repeat_s

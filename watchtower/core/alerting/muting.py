@@ -535,7 +535,7 @@ def _failing(context: Context) -> dict[str, Level]:
     """Those of the failing services that the subjects of this pass need."""
     settings, held = context.settings, context.view.held_verdicts
     subjects = settings.graph.needs if context.subjects is None else context.subjects
-    needed = (name for name in dependencies.needed_by(settings, *subjects) if name in held)
+    needed = (name for name in dependencies.dependencies_of(settings, *subjects) if name in held)
     opened = filter(None, map(context.state.open_incident, needed))
     return dependencies.failing(opened, None if is_starting(context) else held)
 

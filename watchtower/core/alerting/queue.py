@@ -71,7 +71,7 @@ def _ranks(state: State, settings: Settings, queued: list[Notification]) -> dict
         parts = _parts(state, item) or [item]
         own = _lane_ranks(parts)
         rank = ranks[item.id] = min(*own.values(), *(lanes.get(lane, one) for lane, one in own.items()))
-        needed = causes.needed_by(settings, *(part.service for part in parts))
+        needed = causes.dependencies_of(settings, *(part.service for part in parts))
         for lane in (*own, *(outbox.lane_of(name, item.channel) for name in needed)):
             lanes[lane] = min(rank, lanes.get(lane, rank))
     return ranks

@@ -11,7 +11,7 @@ from msgspec import Struct
 from watchtower.core.chaos.snapshot import ClusterSnapshot
 from watchtower.core.dependencies.dependency_map import Loss, map_of
 from watchtower.core.formatting import duration_text, listed
-from watchtower.core.model import Level, unless_ahead
+from watchtower.core.model import Level, zero_if_future
 from watchtower.core.records.chaos import RunOutcome, active_run
 from watchtower.core.rules import schedules
 from watchtower.core.schema.chaos import Experiment, Harm, LevelExpectation
@@ -98,7 +98,7 @@ def _by_time(experiment: Experiment, now: ClusterSnapshot) -> Iterator[Refusal]:
         state = "is in progress" if run.outcome is RunOutcome.RUNNING else "is not restored yet"
         yield Refusal("one-at-a-time", f"run {run.id} of {run.experiment} {state}", can_force=False)
     elif now.runs and experiment.pause_s:
-        left_s = unless_ahead(now.runs[-1].ended_wall, now.at_wall) + experiment.pause_s - now.at_wall
+        left_s = zero_if_future(now.runs[-1].ended_wall, now.at_wall) + experiment.pause_s - now.at_wall
         if left_s > 0:
             yield Refusal("pause", f"the last run has just ended: wait {duration_text(math.ceil(left_s))}")
     if not experiment.window:

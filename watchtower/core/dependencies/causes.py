@@ -94,7 +94,7 @@ def _is_unknown(held: HeldVerdict | None) -> bool:
     return held is None or held.level is Level.UNKNOWN
 
 
-def needed_by(settings: Settings, *names: str) -> tuple[str, ...]:
+def dependencies_of(settings: Settings, *names: str) -> tuple[str, ...]:
     """Everything that one of `names` needs, directly or not, the nearest first."""
     graph, found, ring = settings.graph, dict[str, None](), dict.fromkeys(names)
     while ring:
@@ -122,7 +122,7 @@ class Affected(Struct, frozen=True, kw_only=True):
     is_failing: bool
 
 
-class Impact(Struct, frozen=True, kw_only=True):
+class AffectedServices(Struct, frozen=True, kw_only=True):
     """The first AFFECTED_SHOWN_MAX of `count` affected services; the `failing` ones come first."""
 
     rows: tuple[Affected, ...] = ()
@@ -130,7 +130,7 @@ class Impact(Struct, frozen=True, kw_only=True):
     failing: int = 0
 
 
-def impact(state: State, settings: Settings, subject: str) -> Impact:
+def impact(state: State, settings: Settings, subject: str) -> AffectedServices:
     """The services affected by the loss of `subject`, given what is failing already.
 
     A need with enough members left is met. A service that runs on (`degraded:`) affects others only if it
@@ -138,7 +138,7 @@ def impact(state: State, settings: Settings, subject: str) -> Impact:
     """
     graph = settings.graph
     if subject not in graph.dependents:
-        return Impact()
+        return AffectedServices()
     bad, gone, found = failing(state.incidents.values()), {subject: 0}, dict[str, Affected]()
     # Dependencies first, so that each service is visited once.
     for name in sorted(dependents_of(settings, subject), key=lambda one: graph.depths[one]):
@@ -157,7 +157,7 @@ def impact(state: State, settings: Settings, subject: str) -> Impact:
         )
     rows = sorted(found.values(), key=lambda row: (not row.is_failing, row.distance, row.service))
     count = sum(row.is_failing for row in rows)
-    return Impact(rows=tuple(rows[:AFFECTED_SHOWN_MAX]), count=len(rows), failing=count)
+    return AffectedServices(rows=tuple(rows[:AFFECTED_SHOWN_MAX]), count=len(rows), failing=count)
 
 
 def _lacking(groups: tuple[Need, ...], gone: Mapping[str, int], bad: Mapping[str, Level]) -> Need | None:

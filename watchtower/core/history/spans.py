@@ -47,7 +47,7 @@ class Layer(IntEnum):
     WATCHED = 8
 
 
-class Row(Struct, frozen=True, array_like=True):
+class SpanRow(Struct, frozen=True, array_like=True):
     """Consecutive spans of one layer and service."""
 
     layer: Layer
@@ -102,7 +102,7 @@ class Spans:
         named.pop(name, None)
         named[name] = flat
 
-    def merge(self, rows: Iterable[Row]) -> None:
+    def merge(self, rows: Iterable[SpanRow]) -> None:
         """Add the rows of another peer, or of the file."""
         for row in rows:
             self.add(row.layer, row.name, row.spans)
@@ -126,11 +126,11 @@ class Spans:
         named = self._layers[layer]
         return takewhile(lambda name: named[name][-1] > since, reversed(named))
 
-    def page(self, cursor: Cursor, limit: int = PAGE_SPANS) -> tuple[list[Row], Cursor]:
+    def page(self, cursor: Cursor, limit: int = PAGE_SPANS) -> tuple[list[SpanRow], Cursor]:
         """At most `limit` spans that the reader may lack, and its next cursor."""
         until = cursor.until if cursor.after else self.version
         after = cursor.after or (-1, "", 0)
-        rows: list[Row] = []
+        rows: list[SpanRow] = []
         for layer in (layer for layer in Layer if layer >= after[0]):
             names = sorted(self.changed(layer, cursor.since))
             for name in names[bisect_left(names, after[1]) if layer == after[0] else 0 :]:
@@ -139,7 +139,7 @@ class Spans:
                 if (layer, name) == after[:2]:
                     first = max(first, bisect_right(memoryview(flat)[::3], after[2]))
                 if spans := _pairs(flat[3 * first : 3 * (first + limit)]):
-                    rows.append(Row(layer, name, spans))
+                    rows.append(SpanRow(layer, name, spans))
                     limit -= len(spans)
                     if not limit:
                         return rows, Cursor(cursor.since, until, (layer, name, spans[-1][0]))

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from watchtower.core.commands import Flush
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.transaction import Transaction
-from watchtower.core.model import NoticeKind, Notification, Stage, State, unless_ahead
+from watchtower.core.model import NoticeKind, Notification, Stage, State, zero_if_future
 
 
 def row_of(item: Notification) -> str:
@@ -25,7 +25,7 @@ def _row(group: str, channel: str) -> str:
 
 def flushed_wall(state: State, group: str, channel: str, now_wall: float) -> float:
     """The group's latest flush on the channel; 0.0 if there was none or its time is in the future."""
-    return unless_ahead((state.groups or {}).get(_row(group, channel), 0.0), now_wall)
+    return zero_if_future((state.groups or {}).get(_row(group, channel), 0.0), now_wall)
 
 
 def flush(transaction: Transaction, command: Flush) -> str:

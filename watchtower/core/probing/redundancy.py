@@ -12,7 +12,7 @@ FIELDS: Final = ("replicas", "lag", "failover", "failover.to")
 """A service reads its redundancy only if a condition uses one of these."""
 
 
-class Loss(StrEnum):
+class RedundancyLoss(StrEnum):
     """What a service that still answers has lost. REDUCED: it would still survive one failure."""
 
     NO_REPLICA = "no-replica"
@@ -27,4 +27,4 @@ def is_watched(conditions: Iterable[Condition], fields: tuple[str, ...] = FIELDS
 
 def is_lost(finding: str) -> bool:
     """Whether one more failure takes down a service with this finding."""
-    return finding in (Loss.NO_REPLICA, Loss.NO_FAILOVER)
+    return finding in (RedundancyLoss.NO_REPLICA, RedundancyLoss.NO_FAILOVER)

@@ -139,7 +139,7 @@ class Seen(Struct, frozen=True, kw_only=True):
         return self.is_pair and all(side.is_served for side in self.sides)
 
 
-class Judgement(Struct, frozen=True):
+class FailoverJudgement(Struct, frozen=True):
     """A row of the table, worded. `finding` is a Finding, and after a colon the sides that it is about."""
 
     opinion: Opinion
@@ -152,7 +152,7 @@ def advice(finding: str) -> str:
     return _ADVICE.get(finding.partition(":")[0], "")
 
 
-def judge(seen: Seen, before: Memory | None) -> tuple[Judgement, Memory]:
+def judge(seen: Seen, before: Memory | None) -> tuple[FailoverJudgement, Memory]:
     """Judge a probe. Without `before` nobody knows how long things have been so, and no grace applies."""
     memory = _remember(seen, before)
     return _outage(seen, memory) or _warning(seen, memory) or _fine(seen, memory), memory
@@ -193,32 +193,32 @@ def _remember(seen: Seen, before: Memory | None) -> Memory:
     return memory
 
 
-def _outage(seen: Seen, memory: Memory) -> Judgement | None:
+def _outage(seen: Seen, memory: Memory) -> FailoverJudgement | None:
     """The rows in which users get errors, and waiting will not end that."""
     other, sides = seen.other, seen.sides
     if other and other.is_down:
         text = f"DNS answers with {other.address}; it belongs to no side, and is down ({other.reason})"
-        return Judgement(Opinion.DOWN, Finding.OTHER_ADDRESS, text)
+        return FailoverJudgement(Opinion.DOWN, Finding.OTHER_ADDRESS, text)
     if not other and all(side.is_down for side in sides):
         which = {1: "the only side is", 2: "both sides are"}.get(len(sides), f"all {len(sides)} sides are")
         rule = "; DNS answers with the primary when both fail" * (seen.serving == PRIMARY)
-        return Judgement(Opinion.DOWN, Finding.ALL_DOWN, f"{which} down; {_reasons(sides)}{rule}")
+        return FailoverJudgement(Opinion.DOWN, Finding.ALL_DOWN, f"{which} down; {_reasons(sides)}{rule}")
     if seen.serving == SECONDARY and sides[1].is_down:
         text = f"failed over to a secondary that is down; {sides[1].address}: {sides[1].reason}"
-        return Judgement(Opinion.DOWN, Finding.SERVING_DEAD_STANDBY, text)
+        return FailoverJudgement(Opinion.DOWN, Finding.SERVING_DEAD_STANDBY, text)
     for one in sides:
         if one.is_down and one.fallbacks is not None and all(sides[at].is_down for at in one.fallbacks):
             text = f"{one.name} is down ({one.reason}), and Route53 moves its users to no side that works"
-            return Judgement(Opinion.DOWN, Finding.NO_FALLBACK, text)
+            return FailoverJudgement(Opinion.DOWN, Finding.NO_FALLBACK, text)
     side = next((side for side in sides if side.name in memory.missed), None)
     if side is None or seen.is_mixed:
         return None
     what = "has not failed over" if side.is_healthy is False else "has not noticed"
     text = f"{seen.provider} {what}; it still answers with {side.name}, which is down ({side.reason})"
-    return Judgement(Opinion.DOWN, Finding.NOT_NOTICED, text)
+    return FailoverJudgement(Opinion.DOWN, Finding.NOT_NOTICED, text)
 
 
-def _warning(seen: Seen, memory: Memory) -> Judgement | None:
+def _warning(seen: Seen, memory: Memory) -> FailoverJudgement | None:
     down = tuple(side for side in seen.sides if side.is_down)
     if memory.odd_boot is not None and seen.now_boot - memory.odd_boot > min(PROPAGATION_S, seen.within_s):
         if seen.other:
@@ -235,7 +235,7 @@ def _warning(seen: Seen, memory: Memory) -> Judgement | None:
     return _of_working_sides(seen, memory)
 
 
-def _of_pair(seen: Seen, memory: Memory) -> Judgement | None:
+def _of_pair(seen: Seen, memory: Memory) -> FailoverJudgement | None:
     """While the nameservers disagree, the side that they last agreed on counts as serving."""
     primary, standby = seen.sides
     if memory.serving == SECONDARY:
@@ -256,10 +256,12 @@ def _of_pair(seen: Seen, memory: Memory) -> Judgement | None:
     return None
 
 
-def _of_working_sides(seen: Seen, memory: Memory) -> Judgement | None:
+def _of_working_sides(seen: Seen, memory: Memory) -> FailoverJudgement | None:
     for side in seen.sides:
         if side.opinion is Opinion.UNKNOWN:
-            return Judgement(Opinion.UNKNOWN, Finding.UNKNOWN, f"{side.name} was not probed: {side.text}")
+            return FailoverJudgement(
+                Opinion.UNKNOWN, Finding.UNKNOWN, f"{side.name} was not probed: {side.text}"
+            )
         if side.opinion is Opinion.DEGRADED:
             return _degraded(Finding.SIDE_DEGRADED, f"{side.name} is degraded; {side.text}")
         is_recovering = _has_failed(side, seen, memory, seen.within_s + METRICS_LAG_S)
@@ -276,11 +278,11 @@ def _of_working_sides(seen: Seen, memory: Memory) -> Judgement | None:
     return None
 
 
-def _fine(seen: Seen, memory: Memory) -> Judgement:
+def _fine(seen: Seen, memory: Memory) -> FailoverJudgement:
     text = f"all {len(seen.sides)} sides work: {listed([side.name for side in seen.sides], 5)}"
     if seen.serving:
         text = f"{_failed_back(seen, memory)}primary answers; the standby {seen.sides[1].address} works too"
-    return Judgement(Opinion.UP, Finding.OK, text)
+    return FailoverJudgement(Opinion.UP, Finding.OK, text)
 
 
 def _failed_back(seen: Seen, memory: Memory) -> str:
@@ -295,5 +297,5 @@ def _reasons(sides: tuple[SideResult, ...]) -> str:
     return listed([f"{side.name}: {side.reason}" for side in sides], 2)
 
 
-def _degraded(finding: str, text: str) -> Judgement:
-    return Judgement(Opinion.DEGRADED, finding, text)
+def _degraded(finding: str, text: str) -> FailoverJudgement:
+    return FailoverJudgement(Opinion.DEGRADED, finding, text)

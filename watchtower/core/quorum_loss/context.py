@@ -26,7 +26,7 @@ from watchtower.core.quorum_loss.turns import Standing
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.schema.prometheus import alert_level
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
-from watchtower.core.status import Alert, ClusterStatus, Content, Outgoing, OwnVotes
+from watchtower.core.status import ClusterStatus, Content, Outgoing, OwnVotes, UnconfirmedAlert
 from watchtower.core.verdicts.prometheus import EXPIRED
 from watchtower.core.versions import RETRACTIONS_SINCE
 
@@ -187,7 +187,7 @@ class Situation(Struct, frozen=True, kw_only=True):
             for one, vote in votes.items()
         }
 
-    def ended_in_ledger(self, me: str, new_id: Callable[[], str]) -> Iterator[Alert]:
+    def ended_in_ledger(self, me: str, new_id: Callable[[], str]) -> Iterator[UnconfirmedAlert]:
         """Records that take over the end of the ledger's alerts whose subjects `me` has seen recover."""
         state, settings, reported = self.context.state, self.settings, self.reported
         if state.gate < RETRACTIONS_SINCE or not reported:
@@ -204,7 +204,7 @@ class Situation(Struct, frozen=True, kw_only=True):
             if has_posted not in reported or not self._has_ended(items, me):
                 continue
             is_single = len({item.incident for item in items}) == 1
-            yield Alert(
+            yield UnconfirmedAlert(
                 id=new_id(),
                 by=me,
                 channel=channel,

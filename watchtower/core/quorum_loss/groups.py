@@ -12,10 +12,10 @@ from typing import Final
 
 from watchtower.core.alerting import groups, routing
 from watchtower.core.ledger.groups import flushed_wall
-from watchtower.core.model import unless_ahead
+from watchtower.core.model import zero_if_future
 from watchtower.core.quorum_loss.context import Situation
 from watchtower.core.records.prometheus import is_posted
-from watchtower.core.status import Alert
+from watchtower.core.status import UnconfirmedAlert
 
 APART_MAX: Final = 10
 APART_WITHIN_S: Final = 60.0
@@ -36,13 +36,13 @@ class LocalGroups:
         self._sent_boot: dict[str, tuple[float, ...]] = {}
         self._fed_boot: dict[tuple[str, str], float] = {}
 
-    def begin(self, now: Situation, alerts: Iterable[Alert]) -> None:
+    def begin(self, now: Situation, alerts: Iterable[UnconfirmedAlert]) -> None:
         """Find the groups that go on, and forget the others."""
         known: dict[_Row, float] = {}
         if now.settings.grouping_routes and now.reported:
             members = [(channel, items[0].service, 0.0) for channel, _, items in now.ledger.unended()]
             for alert in (one for one in alerts if one.taken_by):
-                at_wall = 0.0 if alert.replaces else unless_ahead(alert.at_wall, now.context.now.wall)
+                at_wall = 0.0 if alert.replaces else zero_if_future(alert.at_wall, now.context.now.wall)
                 members += ((alert.channel, one, at_wall) for one in alert.subjects)
             for channel, subject, at_wall in members:
                 if subject in now.own.down or now.wants_end(subject, channel):
@@ -77,9 +77,9 @@ class LocalGroups:
         if route is None:
             return subjects
         self._asked.add(row)
-        own_wall = unless_ahead(self._flushed_wall.get(row, self._known_wall.get(row, 0.0)), now_wall)
+        own_wall = zero_if_future(self._flushed_wall.get(row, self._known_wall.get(row, 0.0)), now_wall)
         sent_wall = max(own_wall, flushed_wall(now.context.state, key, channel, now_wall))
-        changed = {one: unless_ahead(now.incidents.changed_wall(one), now_wall) for one in subjects}
+        changed = {one: zero_if_future(now.incidents.changed_wall(one), now_wall) for one in subjects}
         if held := [one for one in subjects if changed[one] > sent_wall]:
             first_wall = min(changed[one] for one in held)
             if row in self._known_wall or row in self._flushed_wall:
@@ -106,7 +106,7 @@ class LocalGroups:
                 continue  # a resend that is only awaited is no sign of life
             for call in routing.of(context, incident).calls:
                 if settings.is_switch(call.channel) and not call.after_s:
-                    sent_wall = unless_ahead(now.ledger.sent_wall(subject, call.channel), context.now.wall)
+                    sent_wall = zero_if_future(now.ledger.sent_wall(subject, call.channel), context.now.wall)
                     route = None if sent_wall else groups.route_of(now.group(subject, call.channel), settings)
                     if route and 0 <= context.now.wall - incident.since_wall < route.group_wait_s:
                         continue  # a majority that returns now would wait, and leave a gap

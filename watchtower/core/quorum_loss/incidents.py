@@ -34,7 +34,7 @@ from watchtower.core.model import (
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.schema.prometheus import alert_level
 from watchtower.core.settings import CLUSTER_SUBJECT
-from watchtower.core.status import Alert, OwnVotes
+from watchtower.core.status import OwnVotes, UnconfirmedAlert
 from watchtower.core.view import HeldVerdict
 
 
@@ -240,14 +240,14 @@ class Announced:
         """True if a peer has claimed an alert of this incident for the channel, with an unknown result."""
         return (due.incident.number, due.channel) in self._unsettled
 
-    def has_taken_over(self, service: str, alert: Alert) -> bool:
+    def has_taken_over(self, service: str, alert: UnconfirmedAlert) -> bool:
         """True if the ledger has delivered an alert or a recovery of `service` where `alert` went."""
         ends = self._ends.get((service, alert.taken_by), ())
         return (service, alert.taken_by) in self._open or any(
             outbox.has_arrived(self._state, end) and end.notice.at_wall > alert.at_wall for end in ends
         )
 
-    def has_page(self, service: str, alert: Alert) -> bool:
+    def has_page(self, service: str, alert: UnconfirmedAlert) -> bool:
         """True if the open incident of `service` has the page of `alert`."""
         return self._pages.opened(self._state.service(service).incident, alert.taken_by) == alert.thread
 
@@ -255,7 +255,7 @@ class Announced:
     def _pages(self) -> Pages:
         return Pages(self._state)
 
-    def contradicts(self, service: str, alert: Alert) -> bool:
+    def contradicts(self, service: str, alert: UnconfirmedAlert) -> bool:
         """True if the recovery of an earlier outage reaches the channel after `alert`."""
         ends = (outbox.message_of(self._state, end) for end in self._ends.get((service, alert.taken_by), ()))
         return any(not end.stage.finished or end.settled_wall > alert.at_wall for end in ends)

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.status import Alert, PeerAnswer
+from watchtower.core.status import PeerState, UnconfirmedAlert
 
 PRESENT_S: Final = 12.0
 """How long another peer's answer is valid: two rounds and a timeout."""
@@ -21,7 +21,7 @@ class Reply(Struct, frozen=True, kw_only=True):
     """
 
     boot: float
-    answer: PeerAnswer
+    answer: PeerState
     knows: frozenset[str]
 
 
@@ -38,14 +38,14 @@ class PeerAnswers:
         self._replies: dict[str, Reply] = {}
         self._absent: frozenset[str] = frozenset()
 
-    def complete_round(self, answers: Mapping[str, PeerAnswer], boot: float) -> None:
+    def complete_round(self, answers: Mapping[str, PeerState], boot: float) -> None:
         """Record the answers of the peers that gave one."""
         for peer, answer in answers.items():
             self._record(peer, answer, boot)
             self.slow_s.pop(peer, None)
         self.answered_boot = self.asked_boot
 
-    def note_slow(self, peer: str, answer: PeerAnswer | None, took_s: float, boot: float) -> bool:
+    def note_slow(self, peer: str, answer: PeerState | None, took_s: float, boot: float) -> bool:
         """Record the end of a longer wait. False if it brought no answer, or a round has a newer one."""
         self.slow_s.pop(peer, None)
         if answer is None or (peer in self._replies and self._replies[peer].boot > boot - took_s):
@@ -54,11 +54,11 @@ class PeerAnswers:
         self.slow_s[peer] = took_s
         return True
 
-    def _record(self, peer: str, answer: PeerAnswer, boot: float) -> None:
+    def _record(self, peer: str, answer: PeerState, boot: float) -> None:
         ids = frozenset(alert.id for alert in answer.alerts if alert.subjects)
         self._replies[peer] = Reply(boot=boot, answer=answer, knows=ids)
 
-    def dropped(self, alerts: Iterable[Alert], answered: Iterable[str]) -> frozenset[str]:
+    def dropped(self, alerts: Iterable[UnconfirmedAlert], answered: Iterable[str]) -> frozenset[str]:
         """Once a round: the ids of the alerts that their senders have dropped as undelivered.
 
         This takes two answers without it: the first may predate an alert that was learned from a third peer.

@@ -16,7 +16,7 @@ from watchtower.core.quorum_loss.missed import UnsentOutages
 from watchtower.core.quorum_loss.unconfirmed import Sent
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.settings import CLUSTER_SUBJECT
-from watchtower.core.status import Alert, Content, Outgoing
+from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
 
 
 class Wanted(Struct, frozen=True, kw_only=True):
@@ -34,7 +34,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
 
 
 def wanted(
-    now: Situation, alerts: Iterable[Alert], unsent: UnsentOutages, groups: LocalGroups
+    now: Situation, alerts: Iterable[UnconfirmedAlert], unsent: UnsentOutages, groups: LocalGroups
 ) -> Iterator[Wanted]:
     """What is missing after these `alerts`. Each outage is noted in `unsent`, in case it ends first."""
     standing = now.standing
@@ -77,7 +77,7 @@ def wanted(
             yield replace(kind, subjects=tuple(some), is_apart=bool(group))
 
 
-def without_unsent(now: Situation, message: Outgoing, alerts: Iterable[Alert]) -> Outgoing:
+def without_unsent(now: Situation, message: Outgoing, alerts: Iterable[UnconfirmedAlert]) -> Outgoing:
     """The rest of a group is only what the channel has been sent, because nothing else gets an end."""
     channel = message.alerts[0].channel
     if not message.rest or message.content is Content.FEED:

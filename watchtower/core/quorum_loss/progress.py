@@ -45,7 +45,7 @@ class _Failures(Struct):
         return self.count >= REPEATED and self.last_boot - self.first_boot >= timing.takeover_s
 
 
-class Progress:
+class MajorityProgress:
     """Call `observe` several times a second, and `note_write` for each write.
 
     `stall` is why there is no progress, or None. If only this peer makes none, `alerter` is the one that the

@@ -15,7 +15,7 @@ from watchtower.core.quorum_loss.missed import Period, UnsentOutages
 from watchtower.core.quorum_loss.pending import would_be_missed
 from watchtower.core.quorum_loss.progress import PAUSED_S
 from watchtower.core.records.prometheus import is_posted
-from watchtower.core.status import Alert, Unsent
+from watchtower.core.status import UnconfirmedAlert, Unsent
 
 
 class BriefAlerts:
@@ -32,7 +32,7 @@ class BriefAlerts:
         """Those that may still need a summary."""
         return [subject for subject, _ in self._periods]
 
-    def follow(self, now: Situation, alerts: Iterable[Alert], unsent: UnsentOutages) -> None:
+    def follow(self, now: Situation, alerts: Iterable[UnconfirmedAlert], unsent: UnsentOutages) -> None:
         """Note what is due and in none of these `alerts`, or hand what has ended to `unsent`."""
         cluster = now.settings.cluster
         if now.status.has_quorum and not now.is_back:

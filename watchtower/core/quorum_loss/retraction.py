@@ -24,7 +24,7 @@ from watchtower.core.model import (
     Stage,
     State,
 )
-from watchtower.core.status import Alert
+from watchtower.core.status import UnconfirmedAlert
 from watchtower.core.versions import RETRACTIONS_SINCE
 
 RETRACTED_MAX: Final = 500
@@ -33,12 +33,12 @@ CROSSES_S: Final = 5.0
 """A message that was settled so shortly before an end may have arrived after it."""
 
 
-def replaced(alerts: Iterable[Alert]) -> set[str]:
+def replaced(alerts: Iterable[UnconfirmedAlert]) -> set[str]:
     """The ids of the ledger's alerts whose end these have taken over."""
     return {id_ for alert in alerts for id_ in alert.replaces}
 
 
-def command(state: State, alerts: Iterable[Alert], now: Instant) -> Retract | None:
+def command(state: State, alerts: Iterable[UnconfirmedAlert], now: Instant) -> Retract | None:
     """The next retraction, if any is pending."""
     by_id = pending(state, alerts)
     ids = tuple(by_id)[:RETRACTED_MAX]
@@ -48,7 +48,7 @@ def command(state: State, alerts: Iterable[Alert], now: Instant) -> Retract | No
     return Retract(ids=ids, at_wall=now.wall, ended_wall=tuple(ended_wall.items())) if ids else None
 
 
-def pending(state: State, alerts: Iterable[Alert]) -> dict[str, float]:
+def pending(state: State, alerts: Iterable[UnconfirmedAlert]) -> dict[str, float]:
     """The ids to retract now, each with the time of its end. What is being sent is decided afterwards."""
     return {
         id_: alert.at_wall
@@ -58,7 +58,7 @@ def pending(state: State, alerts: Iterable[Alert]) -> dict[str, float]:
     }
 
 
-def remaining(state: State, alert: Alert) -> Alert:
+def remaining(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert:
     """Without the ids that the ledger has retracted, no longer has, or has sent after their end."""
     if state.gate < RETRACTIONS_SINCE:
         return replace(alert, replaces=())
@@ -68,7 +68,7 @@ def remaining(state: State, alert: Alert) -> Alert:
     return replace(alert, replaces=tuple(left))
 
 
-def ended_again(state: State, alert: Alert) -> Alert | None:
+def ended_again(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert | None:
     """A second end for the alerts that are or will be retracted, if the ledger may have sent any of them.
 
     Two clocks cannot prove that the first end arrived last, and after the retraction the ledger sends none.
@@ -91,7 +91,7 @@ def ended_again(state: State, alert: Alert) -> Alert | None:
     return replace(again, subjects=subjects, ending=subjects, replaces=())
 
 
-def is_listed_again(state: State, alert: Alert) -> bool:
+def is_listed_again(state: State, alert: UnconfirmedAlert) -> bool:
     """True if a message about their group may have followed the end, and named the alerts as firing."""
     keys = {state.notifications[id_].notice.group for id_ in alert.replaces if id_ in state.notifications}
     return any(

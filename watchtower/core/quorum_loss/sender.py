@@ -41,14 +41,14 @@ from watchtower.core.records.prometheus import Alert as PostedAlert
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import (
-    Alert,
     ClusterStatus,
     Content,
     Notified,
     Outgoing,
     OwnVotes,
-    PeerAnswer,
+    PeerState,
     Recovery,
+    UnconfirmedAlert,
     Unsent,
 )
 
@@ -77,7 +77,7 @@ class QuorumLoss:
         self,
         me: str,
         new_id: Callable[[], str],
-        alerts: Iterable[Alert] = (),
+        alerts: Iterable[UnconfirmedAlert] = (),
         away_s: float = math.inf,
         recoveries: Iterable[Recovery] = (),
         *,
@@ -106,7 +106,7 @@ class QuorumLoss:
         self._brief = BriefAlerts()
 
     @property
-    def alerts(self) -> tuple[Alert, ...]:
+    def alerts(self) -> tuple[UnconfirmedAlert, ...]:
         """The alerts that may have been delivered; they are saved and shared with the other peers."""
         return tuple(alert for alert in self._alerts.values() if alert.taken_by or alert.maybe_delivered)
 
@@ -179,7 +179,7 @@ class QuorumLoss:
 
     # The other peers
 
-    def answer(self) -> PeerAnswer:
+    def answer(self) -> PeerState:
         """This peer's answer to the others."""
         return replace(self._standing.answer(), alerts=self.alerts, kept=self.posted.kept)
 
@@ -187,7 +187,7 @@ class QuorumLoss:
         """True if the other peers are to be asked now; `on_answers` must follow before the next call."""
         return not self.is_idle and self._standing.asks(now)
 
-    def on_answers(self, answers: Mapping[str, PeerAnswer], now: Instant) -> None:
+    def on_answers(self, answers: Mapping[str, PeerState], now: Instant) -> None:
         """Complete the round that `asks` began, with the peers that answered."""
         self._standing.complete_round(answers, now.boot)
         for answer in answers.values():
@@ -195,12 +195,12 @@ class QuorumLoss:
         for id_ in self._standing.others.dropped(self._alerts.values(), answers) - self._in_flight:
             del self._alerts[id_]
 
-    def on_slow_answer(self, peer: str, answer: PeerAnswer | None, took_s: float, now: Instant) -> None:
+    def on_slow_answer(self, peer: str, answer: PeerState | None, took_s: float, now: Instant) -> None:
         """Record the end of a longer wait for a peer that has not answered in its round."""
         if self._standing.others.note_slow(peer, answer, took_s, now.boot) and answer:
             self._learn(answer, now)
 
-    def _learn(self, answer: PeerAnswer, now: Instant) -> None:
+    def _learn(self, answer: PeerState, now: Instant) -> None:
         self.posted.learn(answer.kept or {}, self._state, now.wall)
         for alert in answer.alerts:
             known = self._alerts.get(alert.id)
@@ -209,7 +209,7 @@ class QuorumLoss:
             elif alert.id not in self._in_flight:
                 self._merge(known, alert)
 
-    def _merge(self, known: Alert, other: Alert) -> None:
+    def _merge(self, known: UnconfirmedAlert, other: UnconfirmedAlert) -> None:
         """Two peers may have delivered one alert to different channels. Each of these needs a recovery."""
         if known.taken_by and other.taken_by not in ("", known.taken_by):
             self._alerts[known.id], second = sorted((known, other), key=lambda one: one.taken_by)
@@ -359,10 +359,12 @@ class QuorumLoss:
     def _note_told(self, end: Outgoing, now: Instant) -> None:
         if end.news:
             id_, channel = self._new_id(), end.channels[0]
-            alert = Alert(id=id_, by=self._me, channel=channel, subjects=end.news, at_wall=now.wall)
+            alert = UnconfirmedAlert(
+                id=id_, by=self._me, channel=channel, subjects=end.news, at_wall=now.wall
+            )
             self._alerts[id_] = replace(alert, taken_by=channel, may_cross=False, has_posted=True)
 
-    def _note_copies(self, alert: Alert, channels: tuple[str, ...]) -> None:
+    def _note_copies(self, alert: UnconfirmedAlert, channels: tuple[str, ...]) -> None:
         """Record a copy for each channel that may have got the alert, so that it gets the recovery."""
         for channel in channels:
             copy = unconfirmed.copy_for(alert, channel)
@@ -380,7 +382,7 @@ class QuorumLoss:
         crossed = self._last_words.crossed(self._state, known, is_final=self._standing.is_back(boot))
         for (channel, at_wall), ids in crossed.items():
             id_ = self._new_id()
-            self._alerts[id_] = Alert(
+            self._alerts[id_] = UnconfirmedAlert(
                 id=id_,
                 by=self._me,
                 channel=channel,
@@ -422,7 +424,7 @@ class QuorumLoss:
         unended = {alert.id for alert in self._alerts.values() if alert.subjects}
         self._forwarded = {pair for pair in self._forwarded if pair[0] in unended}
 
-    def _in_doubt(self, now: Situation, alert: Alert) -> Alert:
+    def _in_doubt(self, now: Situation, alert: UnconfirmedAlert) -> UnconfirmedAlert:
         """Another peer may report the recovery of what is up, and this one learn of it too late, or never.
 
         Just after the quorum is back, the verdict on an outage that lasts may be from before the loss.
@@ -436,7 +438,7 @@ class QuorumLoss:
             up = [one for one in mine if now.is_resolved(one)]
         return unconfirmed.with_ending(alert, up)
 
-    def _settled(self, now: Situation, alert: Alert) -> list[str]:
+    def _settled(self, now: Situation, alert: UnconfirmedAlert) -> list[str]:
         """Its services that the ledger has taken over, or that are resolved while recoveries are off."""
         services = [one for one in alert.subjects if one != CLUSTER_SUBJECT]
         left_to_ledger = {one for one in services if self._is_taken_over(now, one, alert)}
@@ -449,7 +451,7 @@ class QuorumLoss:
         quiet = {one for one in mine if now.is_resolved(one) and not now.wants_end(one, alert.channel)}
         return [one for one in services if one in left_to_ledger or one in quiet]
 
-    def _is_taken_over(self, now: Situation, subject: str, alert: Alert) -> bool:
+    def _is_taken_over(self, now: Situation, subject: str, alert: UnconfirmedAlert) -> bool:
         """Not before the other peers have been asked: one of them may have ended the ledger's alert."""
         return self._has_quorum and not self._standing.must_ask and now.ledger.has_taken_over(subject, alert)
 
@@ -470,7 +472,7 @@ class QuorumLoss:
     # Recoveries
 
     def _ends(self, now: Situation) -> Iterator[Outgoing]:
-        by_channel: dict[str, list[Alert]] = {}
+        by_channel: dict[str, list[UnconfirmedAlert]] = {}
         may_cross = self._has_quorum and any(alert.may_cross for alert in self._alerts.values())
         sending = retraction.being_sent(self._state) if may_cross else set()
         for alert in self._alerts.values():
@@ -495,7 +497,7 @@ class QuorumLoss:
             if message is not None:
                 yield self._begun(now, message)
 
-    def _end(self, now: Situation, channel: str, alerts: list[Alert]) -> Outgoing | None:
+    def _end(self, now: Situation, channel: str, alerts: list[UnconfirmedAlert]) -> Outgoing | None:
         """One message with the recoveries that are due on one channel.
 
         If that has failed before, other channels get those that none has got yet. A pager would show nothing.
@@ -524,11 +526,11 @@ class QuorumLoss:
             message, is_confirmed=self._has_quorum, channels=(channel, *others), is_apart=bool(group)
         )
 
-    def _would_cross_again(self, alert: Alert, subject: str) -> bool:
+    def _would_cross_again(self, alert: UnconfirmedAlert, subject: str) -> bool:
         """True if it has a new incident: the alerts and ends of a flapping service would keep crossing."""
         return self._has_quorum and alert.may_cross and bool(self._state.service(subject).open)
 
-    def _closing(self, now: Situation, alert: Alert) -> Outgoing | None:
+    def _closing(self, now: Situation, alert: UnconfirmedAlert) -> Outgoing | None:
         """Close a page once all its subjects are resolved or taken over."""
         goes_on = tuple(one for one in alert.subjects if self._is_taken_over(now, one, alert))
         if not all(now.is_resolved(one) for one in unconfirmed.without(alert, goes_on).subjects):
@@ -563,7 +565,7 @@ class QuorumLoss:
                 else message,
             )
 
-    def _draft(self, now: Situation, wanted: Wanted) -> Alert:
+    def _draft(self, now: Situation, wanted: Wanted) -> UnconfirmedAlert:
         """The undelivered alert, or a new one. One that may have been delivered is repeated unchanged."""
         is_loss = wanted.content is Content.NO_MAJORITY
         for alert in tuple(self._alerts.values()):
@@ -572,7 +574,7 @@ class QuorumLoss:
                 if alert.maybe_delivered or (alert.subjects, alert.step) == (wanted.subjects, wanted.step):
                     return alert
                 del self._alerts[alert.id]  # another peer may know the old text by this id, and send it
-        return Alert(
+        return UnconfirmedAlert(
             id=self._new_id(),
             by=self._me,
             channel=wanted.channel,
@@ -592,7 +594,7 @@ class QuorumLoss:
     def _unrecorded(
         self, now: Situation, content: Content, channel: str, subjects: Iterable[str]
     ) -> Outgoing:
-        alert = Alert(
+        alert = UnconfirmedAlert(
             id=self._new_id(), by=self._me, channel=channel, subjects=(), at_wall=now.context.now.wall
         )
         message = unconfirmed.message_about(now.context, content, (alert,), tuple(subjects))

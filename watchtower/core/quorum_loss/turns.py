@@ -14,7 +14,14 @@ from watchtower.core.model import Instant
 from watchtower.core.quorum_loss.peer_answers import PeerAnswers
 from watchtower.core.quorum_loss.progress import BACK_S, PAUSED_S
 from watchtower.core.settings import ClusterSettings
-from watchtower.core.status import SLOW_SYNC_S, Alert, ClusterStatus, Obstacles, OwnVotes, PeerAnswer
+from watchtower.core.status import (
+    SLOW_SYNC_S,
+    ClusterStatus,
+    Obstacles,
+    OwnVotes,
+    PeerState,
+    UnconfirmedAlert,
+)
 from watchtower.core.view import STILL_S
 
 ASK_EVERY_S: Final = 5.0
@@ -89,10 +96,10 @@ class Standing:
         """Record that no channel has accepted the notice of the loss."""
         self.is_refused, self._refused_boot = True, boot
 
-    def answer(self) -> PeerAnswer:
+    def answer(self) -> PeerState:
         """This peer's answer to the others, without its alerts."""
         can_notify = self._able_boot < math.inf
-        return PeerAnswer(
+        return PeerState(
             has_quorum=self.has_quorum,
             can_notify=can_notify,
             is_reserve=self._is_reserve,
@@ -107,7 +114,7 @@ class Standing:
         self.others.asked_boot = now.boot
         return True
 
-    def complete_round(self, answers: Mapping[str, PeerAnswer], boot: float) -> None:
+    def complete_round(self, answers: Mapping[str, PeerState], boot: float) -> None:
         """Record the answers of the peers that gave one."""
         self.others.complete_round(answers, boot)
         if self.others.answered_boot >= self.back_boot:
@@ -144,7 +151,9 @@ class Standing:
             stall=status.stall.reason if status.stall and (status.can_write or not missing) else "",
         )
 
-    def is_my_turn(self, boot: float, alert: Alert | None = None, *, of_posted: bool = False) -> bool:
+    def is_my_turn(
+        self, boot: float, alert: UnconfirmedAlert | None = None, *, of_posted: bool = False
+    ) -> bool:
         """True on the first peer by name that can notify and knows `alert` (None: for new alerts)."""
         present = self.others.present(boot)
         sender = present.get(alert.by) if alert else None

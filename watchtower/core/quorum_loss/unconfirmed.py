@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from watchtower.core.alerting.context import Context
 from watchtower.core.rules import oncall
 from watchtower.core.rules.channels import read_by_people
-from watchtower.core.status import Alert, Content, Outgoing
+from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
 
 OTHERS_MAX: Final = 5
 """Other channels to try when the primary one and its fallbacks fail."""
@@ -26,7 +26,7 @@ class Sent:
     seen ended. `forwarded`: what only a last resort has got. `first_wall`: by subject, the first alert.
     """
 
-    def __init__(self, context: Context, alerts: Iterable[Alert], doubted: frozenset[str]) -> None:
+    def __init__(self, context: Context, alerts: Iterable[UnconfirmedAlert], doubted: frozenset[str]) -> None:
         self.steps: dict[tuple[str, str], int] = {}
         self.perhaps: set[tuple[str, str]] = set()
         self.forwarded: set[tuple[str, str]] = set()
@@ -47,32 +47,32 @@ class Sent:
                     self.forwarded.add((one, alert.channel))
 
 
-def unended(alert: Alert) -> list[str]:
+def unended(alert: UnconfirmedAlert) -> list[str]:
     """Its subjects whose recovery has certainly not been delivered."""
     ending = set(alert.ending)
     return [one for one in alert.subjects if one not in ending]
 
 
-def with_ending(alert: Alert, subjects: Iterable[str]) -> Alert:
+def with_ending(alert: UnconfirmedAlert, subjects: Iterable[str]) -> UnconfirmedAlert:
     """The alert with these subjects among those whose recovery may have been delivered."""
     ending = {*alert.ending, *subjects}
     return replace(alert, ending=tuple(one for one in alert.subjects if one in ending))
 
 
-def without(alert: Alert, subjects: Iterable[str]) -> Alert:
+def without(alert: UnconfirmedAlert, subjects: Iterable[str]) -> UnconfirmedAlert:
     """The alert without these subjects, which need nothing more from it."""
     gone = set(subjects)
     left, ending = (tuple(one for one in some if one not in gone) for some in (alert.subjects, alert.ending))
     return replace(alert, subjects=left, ending=ending) if gone else alert
 
 
-def copy_for(alert: Alert, channel: str) -> Alert:
+def copy_for(alert: UnconfirmedAlert, channel: str) -> UnconfirmedAlert:
     """The record that a further channel may have got the alert."""
     return replace(alert, id=f"{alert.id}-{channel}", copy_of=alert.id, taken_by=channel, maybe_delivered=())
 
 
 def message_about(
-    context: Context, content: Content, alerts: tuple[Alert, ...], subjects: tuple[str, ...]
+    context: Context, content: Content, alerts: tuple[UnconfirmedAlert, ...], subjects: tuple[str, ...]
 ) -> Outgoing:
     """A message about `alerts`, for the channel that accepted them or else the one they are routed to."""
     id_ = alerts[0].id
@@ -118,7 +118,7 @@ def primary_channel(context: Context) -> str:
     return named if is_usable else next(iter(read_by_people(settings)), "")
 
 
-def merged(mine: Alert, other: Alert) -> Alert:
+def merged(mine: UnconfirmedAlert, other: UnconfirmedAlert) -> UnconfirmedAlert:
     """Merge two peers' records of one alert: a subject is resolved, or may be, if it is in either.
 
     But an attempt that the ending peer did not know of may have come after that end, and needs another.
@@ -146,7 +146,7 @@ def merged(mine: Alert, other: Alert) -> Alert:
     return with_ending(both, (*rest.ending, *revived))
 
 
-def has_unknown_attempt(alert: Alert, other: Alert) -> bool:
+def has_unknown_attempt(alert: UnconfirmedAlert, other: UnconfirmedAlert) -> bool:
     """True if `other` lacks an attempt of `alert`. Older releases record none, and count as knowing all."""
     return bool(other.attempts) and any(
         count > other.attempts.get(peer, 0) for peer, count in alert.attempts.items()

@@ -13,7 +13,7 @@ from watchtower.core.rules import schedules
 from watchtower.core.settings import Settings
 
 
-class Shift(Struct, frozen=True):
+class Turn(Struct, frozen=True):
     """`person` is on call until `until_wall`; 0 if nobody else follows."""
 
     person: str
@@ -55,7 +55,7 @@ def swaps_of(name: str, settings: Settings, swaps: Swaps) -> list[Swap]:
     return [swap for swap in swaps or () if swap.rotation == name and swap.person in channels]
 
 
-def shifts(name: str, settings: Settings, swaps: Swaps, at_wall: float) -> Iterator[Shift]:
+def shifts(name: str, settings: Settings, swaps: Swaps, at_wall: float) -> Iterator[Turn]:
     """The shift at `at_wall` and those after it. Consecutive turns of one person are one shift."""
     rotation = settings.rotations[name]
     edges = [wall for swap in swaps_of(name, settings, swaps) for wall in (swap.starts_wall, swap.ends_wall)]
@@ -65,12 +65,12 @@ def shifts(name: str, settings: Settings, swaps: Swaps, at_wall: float) -> Itera
         if len(set(rotation.people)) > 1:
             later.append(_handover_wall(rotation, _turn(rotation, at_wall) + 1))
         if not later:
-            yield Shift(person, 0.0)
+            yield Turn(person, 0.0)
             return
         at_wall = min(later)
         following = channel_of(name, settings, swaps, at_wall)
         if following != person:
-            yield Shift(person, at_wall)
+            yield Turn(person, at_wall)
             person = following
 
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from watchtower.core.formatting import utc
-from watchtower.core.model import Instant, Level, State, Verdict, unless_ahead
+from watchtower.core.model import Instant, Level, State, Verdict, zero_if_future
 from watchtower.core.records.chaos import (
     EXPERIMENT_PREFIX,
     RESTORE_PREFIX,
@@ -49,7 +49,7 @@ def _next_wall(experiment: Experiment, last: Run | None, state: State, now_wall:
     if not experiment.cron:
         return math.inf
     walls = (last.started_wall if last else 0.0, state.config.at_wall)
-    since_wall = next((wall for wall in walls if unless_ahead(wall, now_wall)), now_wall)
+    since_wall = next((wall for wall in walls if zero_if_future(wall, now_wall)), now_wall)
     return schedules.next_of(experiment.cron, experiment.timezone, since_wall)
 
 

@@ -36,7 +36,7 @@ from watchtower.core.model import (
     distrusts_probes,
     service_of,
     trouble_text,
-    unless_ahead,
+    zero_if_future,
 )
 from watchtower.core.records.revisions import base_of, is_behind
 from watchtower.core.rules.chaos_builtin import outage_verdicts
@@ -257,7 +257,7 @@ def _minority_wall(state: State, name: str, votes: list[Vote], n: int, now: Inst
         return recovered_wall(state, name, now)
     if incident.level is Level.PARTIAL:
         return 0.0
-    up_walls = [unless_ahead(vote.since_wall, now.wall) for vote in votes if vote.opinion is Opinion.UP]
+    up_walls = [zero_if_future(vote.since_wall, now.wall) for vote in votes if vote.opinion is Opinion.UP]
     return now.wall if len(up_walls) > n // 2 else max(up_walls, default=0.0)
 
 
@@ -277,7 +277,7 @@ def _outdated_walls(service: Service, view: View, now: Instant) -> tuple[float, 
 def recovered_wall(state: State, name: str, now: Instant) -> float:
     """The latest recovery of a service that is not failing in the ledger; 0.0 if it has had none."""
     turns = state.service(name).turns
-    return min(unless_ahead(turns[-1], now.wall), now.wall) if turns else 0.0
+    return min(zero_if_future(turns[-1], now.wall), now.wall) if turns else 0.0
 
 
 def probed_within_s(service: Service) -> float:

@@ -19,7 +19,7 @@ from msgspec.structs import asdict
 
 from watchtower.core.alerting import routing
 from watchtower.core.commands import Acknowledge, AddNote
-from watchtower.core.dependencies.causes import Impact, impact
+from watchtower.core.dependencies.causes import AffectedServices, impact
 from watchtower.core.formatting import clean, to_datetime
 from watchtower.core.history.archive import Selection
 from watchtower.core.keys import InvalidValue
@@ -483,7 +483,7 @@ def _levels(incident: Incident) -> list[Level]:
 
 
 def _impact_doc(snap: Snapshot, incident: Incident) -> ImpactDoc:
-    found = impact(snap.state, snap.settings, incident.service) if incident.is_open else Impact()
+    found = impact(snap.state, snap.settings, incident.service) if incident.is_open else AffectedServices()
     return ImpactDoc(
         count=found.count,
         failing=found.failing,

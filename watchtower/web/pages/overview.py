@@ -23,7 +23,7 @@ from watchtower.web.api.incidents import IncidentDoc
 from watchtower.web.api.notifications import EvidenceDoc
 from watchtower.web.api.services import ResultDoc, ServiceDoc, VoteDoc
 from watchtower.web.api.status import StatusDoc
-from watchtower.web.pages.service_list import FAILING, Filter, ServicePage, service_page
+from watchtower.web.pages.service_list import FAILING, Filter, ServiceListPage, service_page
 
 PROBLEMS_MAX: Final = 8
 AFFECTED_MAX: Final = 5
@@ -126,7 +126,7 @@ class Overview(Struct, frozen=True, kw_only=True):
     more: int
     drills: list[IncidentDoc]
     peers: list[PeerCard]
-    services: ServicePage
+    services: ServiceListPage
     muted: str
     by_number: dict[int, IncidentDoc]
 

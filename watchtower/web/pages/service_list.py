@@ -75,7 +75,7 @@ class Group(Struct, frozen=True, kw_only=True):
     above: int
 
 
-class ServicePage(Struct, frozen=True, kw_only=True):
+class ServiceListPage(Struct, frozen=True, kw_only=True):
     """One page of the `found` services, and the choices of the filters."""
 
     groups: list[Group]
@@ -86,7 +86,7 @@ class ServicePage(Struct, frozen=True, kw_only=True):
     labels: list[str]
 
 
-def service_page(services: list[ServiceDoc], wanted: Filter, above: Collection[str] = ()) -> ServicePage:
+def service_page(services: list[ServiceDoc], wanted: Filter, above: Collection[str] = ()) -> ServiceListPage:
     """By group, in the order of the configuration. Only a search repeats the services shown `above`."""
     names = list(dict.fromkeys(doc.group for doc in services if doc.group))
     position = {name: at for at, name in enumerate((*names, ""))}
@@ -104,7 +104,7 @@ def service_page(services: list[ServiceDoc], wanted: Filter, above: Collection[s
         for name, docs in groupby(found[(page - 1) * ROWS_MAX : page * ROWS_MAX], lambda doc: doc.group)
     ]
     labels = Counter(label for doc in services for label in _labels(doc))
-    return ServicePage(
+    return ServiceListPage(
         groups=groups,
         found=len(found),
         page=page,

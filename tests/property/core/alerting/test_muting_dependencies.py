@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from support.core.builders import PEERS, Book, instant, peer_services, service, settings, view
 
 from watchtower.core.decide import decide
-from watchtower.core.dependencies.causes import needed_by
+from watchtower.core.dependencies.causes import dependencies_of
 from watchtower.core.model import Incident, MuteReason, NoticeKind, Opinion, Outcome, Vote
 from watchtower.core.schema.parts import Need
 from watchtower.core.settings import Alerting
@@ -95,7 +95,9 @@ class Story:
             assert incident.grouped is not None
             assert now_wall <= incident.grouped.since_wall + HIDE_S + SLACK_S
             root = self.book.state.incidents[why.root]
-            assert root.service in needed_by(CONFIG, incident.service), "folded into what it does not need"
+            assert root.service in dependencies_of(CONFIG, incident.service), (
+                "folded into what it does not need"
+            )
             if root.is_open and root.muted is not None:  # it has just been found to be explained itself
                 assert root.muted.why is MuteReason.HELD or root.timeline[-1].at_wall >= now_wall - SLACK_S
         elif incident.grouped is None:

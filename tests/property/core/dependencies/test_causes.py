@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from support.core.builders import Book, service, settings
 
-from watchtower.core.dependencies.causes import Causes, dependents_of, impact, needed_by
+from watchtower.core.dependencies.causes import Causes, dependencies_of, dependents_of, impact
 from watchtower.core.model import Incident, Level, State
 from watchtower.core.schema.parts import Need
 from watchtower.core.settings import Settings
@@ -84,9 +84,9 @@ def test_reach_is_that_of_brute_force(file: Settings) -> None:
         closed = {name: some.union(*(closed[n] for n in some)) for name, some in closed.items()}
     depths = file.graph.depths
     for name, all_below in closed.items():
-        assert set(needed_by(file, name)) == all_below
+        assert set(dependencies_of(file, name)) == all_below
         assert set(dependents_of(file, name)) == {other for other, some in closed.items() if name in some}
-        assert len(needed_by(file, name)) == len(all_below)
+        assert len(dependencies_of(file, name)) == len(all_below)
         assert all(depths.get(one, 0) < depths[name] for one in below[name])
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 from support.core.builders import service, settings
 
-from watchtower.core.dependencies.causes import Causes, dependents_of, needed_by
+from watchtower.core.dependencies.causes import Causes, dependencies_of, dependents_of
 from watchtower.core.model import Level
 from watchtower.core.schema.parts import Need
 from watchtower.core.settings import Settings
@@ -71,6 +71,6 @@ def test_the_graph_is_made_once() -> None:
 def test_depths_and_reach() -> None:
     """How deep a service stands, and all that is above and below it, the nearest first."""
     assert SHOP.graph.depths == {"orders": 1, "shop": 2}
-    assert needed_by(SHOP, "shop") == ("orders", "pay_a", "pay_b", "pay_c", "db", "disk")
+    assert dependencies_of(SHOP, "shop") == ("orders", "pay_a", "pay_b", "pay_c", "db", "disk")
     assert dependents_of(SHOP, "db") == ("orders", "shop")
-    assert needed_by(SHOP, "db") == dependents_of(SHOP, "shop") == ()
+    assert dependencies_of(SHOP, "db") == dependents_of(SHOP, "shop") == ()

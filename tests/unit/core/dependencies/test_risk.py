@@ -15,7 +15,7 @@ from support.web.world import World
 from watchtower.core.dependencies.dependency_map import DependencyMap
 from watchtower.core.dependencies.risk import Risk, exposed, risk_of, threats_of
 from watchtower.core.model import Level, Opinion
-from watchtower.core.probing.redundancy import Loss
+from watchtower.core.probing.redundancy import RedundancyLoss
 from watchtower.core.probing.route53 import Finding
 from watchtower.core.schema.parts import Need, Part
 from watchtower.notify.message import Message
@@ -56,8 +56,8 @@ def test_the_last_replica(tmp_path: Path, level: Level) -> None:
 @pytest.mark.parametrize(
     ("finding", "is_exposed", "in_subject"),
     [
-        (Loss.NO_FAILOVER, True, True),
-        (Loss.REDUCED, False, False),
+        (RedundancyLoss.NO_FAILOVER, True, True),
+        (RedundancyLoss.REDUCED, False, False),
         (Finding.STANDBY_DOWN, True, False),
         ("", False, False),
     ],

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from watchtower.core.model import Opinion
-from watchtower.core.probing.route53 import Finding, Judgement, Seen, SideResult, advice, judge
+from watchtower.core.probing.route53 import FailoverJudgement, Finding, Seen, SideResult, advice, judge
 
 OPINIONS = {"+": Opinion.UP, "-": Opinion.DOWN, "~": Opinion.DEGRADED, "?": Opinion.UNKNOWN}
 
 
-def last_of(script: str, *, is_pair: bool = True) -> Judgement:
+def last_of(script: str, *, is_pair: bool = True) -> FailoverJudgement:
     """Each probe is `second served sides`: `10 p -+` has the dead primary in the answers at second 10."""
     memory = None
     for line in script.split(", "):

@@ -10,7 +10,7 @@ from support.core.builders import PEERS, WALL, Book, instant
 
 from watchtower.core import commands as c
 from watchtower.core.model import ChannelRow, State
-from watchtower.core.quorum_loss.progress import Progress
+from watchtower.core.quorum_loss.progress import MajorityProgress
 from watchtower.core.settings import LAN, WAN, Timing
 from watchtower.core.view import View, listen
 
@@ -22,7 +22,7 @@ class Watcher:
     """Peer b, a second at a time, in a cluster whose alerter is a."""
 
     def __init__(self, timing: Timing = LAN) -> None:
-        self.book, self.progress, self.timing = Book(), Progress(), timing
+        self.book, self.progress, self.timing = Book(), MajorityProgress(), timing
         self.boot = 100.0
         self.view = View(me="b", started_boot=self.boot)
         assert self.live(20) == ""
@@ -58,7 +58,7 @@ class Watcher:
 
 def test_a_peer_without_a_ledger_is_judged_by_its_writes() -> None:
     """Otherwise it would tell the others that alerts come from it. The stall ends with the ledger."""
-    progress, view = Progress(), View(me="b", started_boot=0.0)
+    progress, view = MajorityProgress(), View(me="b", started_boot=0.0)
     for boot in range(10):
         progress.observe(State(), view, LAN, boot, can_write=True)
         progress.note_write("Found", is_in_time=False)

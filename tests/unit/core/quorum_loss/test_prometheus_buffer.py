@@ -19,7 +19,7 @@ from watchtower.core.model import Instant, Matcher, Silence, SilenceKind, State
 from watchtower.core.quorum_loss.prometheus_buffer import KeptAlerts
 from watchtower.core.quorum_loss.sender import QuorumLoss
 from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
-from watchtower.core.status import ClusterStatus, OwnVotes, PeerAnswer
+from watchtower.core.status import ClusterStatus, OwnVotes, PeerState
 from watchtower.notify.quorum_loss import describe
 from watchtower.notify.webhook import webhook_body
 from watchtower.peer.quorum_loss import ANSWER_BYTES_MAX, Posted, Seal
@@ -58,7 +58,7 @@ class Peers(Alerter):
         super().__init__(folder, FILE)
         self.new_id = map(str, count()).__next__
         self.losses = {name: QuorumLoss(name, self.new_id) for name in "bc"}
-        self.others: dict[str, PeerAnswer] = {}
+        self.others: dict[str, PeerState] = {}
 
     def keep(self, *names: str, to: str = "bc", lasts_s: float = 9_999, **labels: str) -> None:
         """As `post`, with a 503 from these peers."""
@@ -174,7 +174,7 @@ def test_what_a_majority_out_of_reach_has_sent_is_not_summarized(peers: Peers) -
 
 def test_a_majority_within_reach_is_left_to_send(peers: Peers) -> None:
     """What was posted only here is written later."""
-    peers.others = {"a": PeerAnswer(has_quorum=True)}
+    peers.others = {"a": PeerState(has_quorum=True)}
     del peers.losses["c"]
     peers.keep("A", "Watchdog", to="b", team="plain")
     assert peers.live(100).received() == peers.messages("switch") == []
@@ -183,7 +183,7 @@ def test_a_majority_within_reach_is_left_to_send(peers: Peers) -> None:
 
 def test_a_peer_of_the_previous_release_is_not_waited_for(peers: Peers) -> None:
     """It is the first by name, and sends the notice."""
-    peers.others = {"a": PeerAnswer(has_quorum=False, can_notify=True)}
+    peers.others = {"a": PeerState(has_quorum=False, can_notify=True)}
     peers.keep("A", team="plain", severity="info")
     assert (peers.live(100).received(), peers.messages("chat")) == (["30 A"], [])
 
@@ -313,7 +313,7 @@ def test_a_switch_has_no_long_gap(peers: Peers, back_s: int, is_stored: bool) ->
 def test_a_switch_is_not_left_to_the_sender(peers: Peers) -> None:
     """That may have no way to it."""
     del peers.losses["c"]
-    peers.others = {"a": PeerAnswer(has_quorum=False, can_notify=True, kept={})}
+    peers.others = {"a": PeerState(has_quorum=False, can_notify=True, kept={})}
     peers.keep("Watchdog", to="b")
     assert len(peers.live(95).messages("switch")) == 5
 

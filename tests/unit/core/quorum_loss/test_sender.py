@@ -33,15 +33,15 @@ from watchtower.core.schema.parts import Need
 from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.settings import CLUSTER_SUBJECT, EscalationStep, Settings, Window, WithoutQuorum
 from watchtower.core.status import (
-    Alert,
     ClusterStatus,
     Content,
     Obstacles,
     Outgoing,
     OwnVotes,
-    PeerAnswer,
+    PeerState,
     Recovery,
     Stall,
+    UnconfirmedAlert,
 )
 from watchtower.core.versions import ATTEMPT_DURATIONS_SINCE, RETRACTIONS_SINCE
 from watchtower.core.view import HeldVerdict
@@ -75,7 +75,7 @@ class Peer:
         self.loss = QuorumLoss("a", self._new_id)
         self.broken: set[str] = set()
         self.lossy: set[str] = set()
-        self.answers: dict[str, PeerAnswer] = {}
+        self.answers: dict[str, PeerState] = {}
         self.sent: list[tuple[str, Outgoing]] = []
 
     def _new_id(self) -> str:
@@ -135,8 +135,8 @@ def test_a_stall_counts_from_its_start_and_the_notice_has_what_all_peers_know() 
     """It is noticed later than a lost link, which must not delay the alert."""
     peer = Peer(config())
     peer.answers = {
-        "b": PeerAnswer(has_quorum=False, sync_s=0.7, disk_error="no room"),
-        "c": PeerAnswer(has_quorum=False, sync_s=0.01, loses_large_packets=True),
+        "b": PeerState(has_quorum=False, sync_s=0.7, disk_error="no room"),
+        "c": PeerState(has_quorum=False, sync_s=0.01, loses_large_packets=True),
     }
     peer.live(20, WELL)
     assert peer.live(8, STALLED, "web") == [LOSS, ("chat", Content.DOWN, "web")]
@@ -169,9 +169,9 @@ def test_one_peer_cannot_claim_a_quorum_against_a_majority_that_follows_the_log(
     """It may be of a release that asks only for a leader and links."""
     peer = Peer(config())
     follow(peer, 20, WELL)
-    peer.answers = {"c": PeerAnswer(has_quorum=True)}
+    peer.answers = {"c": PeerState(has_quorum=True)}
     assert follow(peer, 60, STALLED, "web") == [LOSS]
-    peer.answers["b"] = PeerAnswer(has_quorum=False)
+    peer.answers["b"] = PeerState(has_quorum=False)
     assert follow(peer, 10, STALLED, "web") == [("chat", Content.DOWN, "web")]
 
 
@@ -179,7 +179,7 @@ def test_a_slow_answer_shows_a_quorum_elsewhere_until_a_request_gets_none() -> N
     """A peer behind a slow link does not repeat the alerts of the majority."""
     peer = Peer(config())
     peer.live(5)
-    peer.loss.on_slow_answer("b", PeerAnswer(has_quorum=True), 6.0, instant(peer.now))
+    peer.loss.on_slow_answer("b", PeerState(has_quorum=True), 6.0, instant(peer.now))
     assert peer.live(60, ALONE, "web") == [LOSS]
     assert (peer.sent[0][1].elsewhere, peer.sent[0][1].obstacles.slow_answers) == (("b",), {"b": 6.0})
     peer.loss.on_slow_answer("b", None, 12.0, instant(peer.now))
@@ -202,23 +202,23 @@ def test_peers_that_answer_slowly_agree_on_one_sender() -> None:
 def test_a_slow_answer_does_not_replace_a_newer_one() -> None:
     """The link has become fast while it was under way."""
     peer = Peer(config())
-    peer.answers = {"b": PeerAnswer(has_quorum=False)}
+    peer.answers = {"b": PeerState(has_quorum=False)}
     peer.live(9)
     peer.answers = {}
-    peer.loss.on_slow_answer("b", PeerAnswer(has_quorum=True), 6.0, instant(peer.now))
+    peer.loss.on_slow_answer("b", PeerState(has_quorum=True), 6.0, instant(peer.now))
     assert peer.live(30, ALONE, "web") == [LOSS, ("chat", Content.DOWN, "web")]
 
 
 @pytest.mark.parametrize(
     ("other", "answer", "is_sender"),
     [
-        ("b", PeerAnswer(has_quorum=False, can_notify=True), False),
-        ("b", PeerAnswer(has_quorum=False, is_reserve=True), True),
-        ("0", PeerAnswer(has_quorum=False, is_reserve=True), False),
-        ("0", PeerAnswer(has_quorum=False), True),
+        ("b", PeerState(has_quorum=False, can_notify=True), False),
+        ("b", PeerState(has_quorum=False, is_reserve=True), True),
+        ("0", PeerState(has_quorum=False, is_reserve=True), False),
+        ("0", PeerState(has_quorum=False), True),
     ],
 )
-def test_unhealthy_peers_agree_on_one_sender(other: str, answer: PeerAnswer, *, is_sender: bool) -> None:
+def test_unhealthy_peers_agree_on_one_sender(other: str, answer: PeerState, *, is_sender: bool) -> None:
     """An HTTP 503 counts at each of them. A healthy peer comes first, then the first by name."""
     peer = Peer(config())
     peer.answers, peer.unhealthy_reason = {other: answer}, "its resolver answers for no name"
@@ -327,7 +327,7 @@ def test_a_peer_knows_that_its_notice_is_undelivered() -> None:
     assert not peer.loss.is_notice_undelivered, "nothing was sent yet"
     peer.live(20)
     assert peer.loss.is_notice_undelivered
-    for answer in (PeerAnswer(has_quorum=False, can_notify=True), PeerAnswer(has_quorum=True)):
+    for answer in (PeerState(has_quorum=False, can_notify=True), PeerState(has_quorum=True)):
         peer.answers = {"b": answer}
         peer.live(10)
         assert not peer.loss.is_notice_undelivered
@@ -498,7 +498,7 @@ def test_one_alert_that_two_peers_have_delivered_is_ended_on_both_channels() -> 
     peer = Peer(config(channels={"chat": "mail", "mail": ""}))
     peer.live(30, ALONE, "web")
     theirs = tuple(replace(one, taken_by="mail") for one in peer.loss.alerts if one.subjects == ("web",))
-    peer.answers = {"b": PeerAnswer(has_quorum=False, can_notify=False, alerts=theirs)}
+    peer.answers = {"b": PeerState(has_quorum=False, can_notify=False, alerts=theirs)}
     peer.live(10, ALONE, "web")
     assert peer.live(30, ALONE, up=("web",)) == [(name, Content.RESOLVED, "web") for name in ("chat", "mail")]
 
@@ -514,7 +514,7 @@ def test_an_alert_that_is_repeated_after_its_end_is_ended_again(is_answered: boo
     (mine,) = (one for one in peer.loss.alerts if one.subjects == ("web",))
     attempts = {"b": 1} | (mine.attempts if is_known else {})
     theirs = replace(mine, subjects=(), taken_by="chat", maybe_delivered=(), attempts=attempts)
-    peer.loss.on_answers({"b": PeerAnswer(has_quorum=False, alerts=(theirs,))}, instant(peer.now))
+    peer.loss.on_answers({"b": PeerState(has_quorum=False, alerts=(theirs,))}, instant(peer.now))
     peer.broken = peer.lossy = set()
     assert (("chat", Content.RESOLVED, "web") in peer.live(60, ALONE, up=("web",))) is not is_known
 
@@ -599,7 +599,7 @@ def test_a_page_that_an_alert_may_have_opened_again_is_closed_again() -> None:
     peer, book = crossing_on_a_pager()
     first, older = peer.sent[-1][1], peer.loss.alerts
     returns(peer, book)
-    peer.answers = {"b": PeerAnswer(has_quorum=True, alerts=older)}
+    peer.answers = {"b": PeerState(has_quorum=True, alerts=older)}
     peer.live(60, WELL, up=("web",))
     (second,) = (one for taken, one in peer.sent if taken == "pager" and one.id != first.id)
     assert (second.content, second.alerts[0].thread) == (Content.RESOLVED, first.alerts[0].thread)
@@ -633,9 +633,9 @@ def crossing_two_alerts() -> tuple[Peer, Book, tuple[Notification, ...]]:
     return peer, book, items
 
 
-def crossed_record(items: tuple[Notification, ...], subjects: tuple[str, ...] = ()) -> Alert:
+def crossed_record(items: tuple[Notification, ...], subjects: tuple[str, ...] = ()) -> UnconfirmedAlert:
     """Peer b's record of a recovery that may have crossed these alerts, with the subjects that are unsent."""
-    return Alert(
+    return UnconfirmedAlert(
         id="b1",
         by="b",
         channel="chat",
@@ -666,7 +666,7 @@ def test_who_retracts_an_alert_that_followed_an_end_in_flight_ends_it_again(has_
     assert [one.subjects for one in second] == [("web",)] * has_second_end
     peer.loss = QuorumLoss("a", peer._new_id, [crossed_record((web, db), ("web", "db"))])
     returns(peer, book)
-    peer.answers = {"b": PeerAnswer(has_quorum=True, alerts=(theirs, *second))}
+    peer.answers = {"b": PeerState(has_quorum=True, alerts=(theirs, *second))}
     assert ends_after_closing(peer, book) == {"web", "db"}
 
 
@@ -729,7 +729,7 @@ def test_an_end_from_an_older_release_does_not_retract_a_later_alert() -> None:
     peer, book = announced(config(), "web")
     old = {"id": "x", "by": "b", "channel": "chat", "taken_by": "chat", "subjects": [], "at_wall": WALL - 50}
     peer.loss = QuorumLoss(
-        "a", peer._new_id, [convert(old | {"replaces": [*book.state.notifications]}, Alert)]
+        "a", peer._new_id, [convert(old | {"replaces": [*book.state.notifications]}, UnconfirmedAlert)]
     )
     peer.live(1, WELL, "web")
     assert peer.loss.retraction(instant(peer.now)) is None
@@ -739,14 +739,16 @@ def test_an_alert_in_flight_is_ended_although_its_first_sender_has_ended_it() ->
     """That peer has delivered it after all, and knows nothing of this one's slow attempt."""
     peer = Peer(config())
     peer.live(30, ALONE)
-    theirs = Alert(id="x", by="b", channel="chat", subjects=("web",), at_wall=WALL, maybe_delivered=("chat",))
+    theirs = UnconfirmedAlert(
+        id="x", by="b", channel="chat", subjects=("web",), at_wall=WALL, maybe_delivered=("chat",)
+    )
     theirs = replace(theirs, attempts={"b": 1})
-    peer.loss.on_answers({"b": PeerAnswer(has_quorum=False, alerts=(theirs,))}, instant(peer.now))
+    peer.loss.on_answers({"b": PeerState(has_quorum=False, alerts=(theirs,))}, instant(peer.now))
     in_flight = []
     peer.loss.sent = lambda message, *_: in_flight.append(message)
     peer.live(9, ALONE, "web")
     ended = replace(theirs, subjects=(), taken_by="chat", maybe_delivered=())
-    peer.answers = {"b": PeerAnswer(has_quorum=False, alerts=(ended,))}
+    peer.answers = {"b": PeerState(has_quorum=False, alerts=(ended,))}
     peer.live(20, ALONE, "web")
     del peer.loss.sent
     (message,) = in_flight
@@ -757,7 +759,9 @@ def test_an_alert_in_flight_is_ended_although_its_first_sender_has_ended_it() ->
 
 def test_a_later_attempt_elsewhere_does_not_hide_where_an_alert_may_have_arrived() -> None:
     """The other peer learned of it before its fallback was tried."""
-    mine = Alert(id="x", by="a", channel="chat", subjects=("web",), at_wall=WALL, attempts={"a": 1})
+    mine = UnconfirmedAlert(
+        id="x", by="a", channel="chat", subjects=("web",), at_wall=WALL, attempts={"a": 1}
+    )
     theirs = replace(mine, maybe_delivered=("chat",), attempts={"a": 1, "b": 1})
     both = merged(replace(mine, maybe_delivered=("pager",)), theirs)
     assert (set(both.maybe_delivered), both.attempts) == ({"chat", "pager"}, theirs.attempts)
@@ -1029,9 +1033,11 @@ def test_an_alert_of_another_peer_is_in_doubt_if_a_recovery_from_here_has_follow
     """The two did not reach each other then. The service still fails."""
     peer = Peer(config())
     peer.loss = QuorumLoss("a", peer._new_id, recoveries=[Recovery("web", "chat", WALL + after_s)])
-    alert = Alert(id="b1", by="b", channel="chat", taken_by="chat", subjects=("web",), at_wall=WALL)
+    alert = UnconfirmedAlert(
+        id="b1", by="b", channel="chat", taken_by="chat", subjects=("web",), at_wall=WALL
+    )
     peer.state = State(gate=ATTEMPT_DURATIONS_SINCE)
-    peer.answers = {"b": PeerAnswer(has_quorum=True, alerts=(alert,))}
+    peer.answers = {"b": PeerState(has_quorum=True, alerts=(alert,))}
     peer.live(3, WELL, "web")
     assert peer.loss.notified.keys() == expected
 
@@ -1063,7 +1069,7 @@ def test_without_recoveries_an_unconfirmed_page_stays_open_like_any_other() -> N
 def test_the_notice_names_no_majority_that_has_stopped_answering() -> None:
     """The others died after their last answer."""
     peer = Peer(config())
-    peer.answers = {"b": PeerAnswer(has_quorum=True)}
+    peer.answers = {"b": PeerState(has_quorum=True)}
     peer.live(6)
     peer.answers = {}
     peer.broken = {"chat"}
@@ -1144,7 +1150,7 @@ def test_a_peer_with_an_empty_disk_keeps_nobody_silent() -> None:
     """It waits to be refilled and answers that it cannot notify."""
     peer = Peer(replace(config(), me="b"))
     peer.loss = QuorumLoss("b", peer._new_id)
-    peer.answers = {"a": PeerAnswer(has_quorum=False, can_notify=False)}
+    peer.answers = {"a": PeerState(has_quorum=False, can_notify=False)}
     assert peer.live(60, replace(ALONE, links={"a": True, "c": False})) == [LOSS]
 
 
@@ -1168,11 +1174,11 @@ def test_a_channel_of_a_status_page_is_never_tried() -> None:
 
 def test_an_end_is_not_left_to_a_peer_that_has_ended_the_alert_before() -> None:
     """That peer comes first by name, but has nothing left to send."""
-    alert = Alert(id="x", by="a", channel="chat", taken_by="chat", subjects=("web",), at_wall=WALL)
+    alert = UnconfirmedAlert(id="x", by="a", channel="chat", taken_by="chat", subjects=("web",), at_wall=WALL)
     peer = Peer(config())
     peer.loss = QuorumLoss("b", peer._new_id, (replace(alert, attempts={"a": 1, "b": 1}),), 1.0)
     ended = replace(alert, subjects=(), attempts={"a": 1})
-    peer.answers = {"a": PeerAnswer(has_quorum=True, can_notify=True, alerts=(ended,))}
+    peer.answers = {"a": PeerState(has_quorum=True, can_notify=True, alerts=(ended,))}
     assert peer.live(60, WELL, up=("web",)) == [("chat", Content.RESOLVED, "web")]
 
 

@@ -50,7 +50,7 @@ def test_handovers_follow_the_local_clock(
     """Also at a time that the clock skips or repeats. The table is in UTC."""
     settings = _load(tmp_path, f"people: [ann, bob], every: {every}, start: 2026-{start}")
     walls = [datetime.fromisoformat(f"2026-{one}Z").timestamp() for one in handovers]
-    expected = [oncall.Shift(("ann", "bob")[turn % 2], wall) for turn, wall in enumerate(walls)]
+    expected = [oncall.Turn(("ann", "bob")[turn % 2], wall) for turn, wall in enumerate(walls)]
     assert list(islice(oncall.shifts("web", settings, (), walls[0] - 1), len(walls))) == expected
     for shift in expected:
         people = [oncall.channel_of("web", settings, (), shift.until_wall + s) for s in (-1, 0, 2_400)]

@@ -17,7 +17,15 @@ from watchtower.core.formatting import clean, listed
 from watchtower.core.model import Layout, Opinion, Result, ResultKind, Side
 from watchtower.core.probing import route53
 from watchtower.core.probing.conditions import Condition
-from watchtower.core.probing.route53 import PRIMARY, SECONDARY, Finding, Judgement, Memory, Seen, SideResult
+from watchtower.core.probing.route53 import (
+    PRIMARY,
+    SECONDARY,
+    FailoverJudgement,
+    Finding,
+    Memory,
+    Seen,
+    SideResult,
+)
 from watchtower.probes.failures import LocalError
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.route53 import Route53Target
@@ -88,7 +96,7 @@ class _Probe:
         self._run.enter("resolve")
         answers = await self._ask()
         if isinstance(answers, Failure):
-            return self._observation(Judgement(answers.opinion, Finding.NO_ANSWER, answers.text), ())
+            return self._observation(FailoverJudgement(answers.opinion, Finding.NO_ANSWER, answers.text), ())
         self._answers, sides = answers, self._layout.sides
         values = list(dict.fromkeys(value for side in sides for value in side.values))
         values += [value for value in answers.values if value not in values][:ADDRESSES_MAX]
@@ -308,7 +316,7 @@ class _Probe:
 
     # ---- The result
 
-    def _judge(self, sides: tuple[SideResult, ...], other: SideResult | None) -> Judgement:
+    def _judge(self, sides: tuple[SideResult, ...], other: SideResult | None) -> FailoverJudgement:
         layout, has_dns = self._layout, bool(self._answers.values)
         has_hosts = any(not is_address(value) for side in layout.sides for value in side.values)
         if other and not other.is_down and has_hosts:
@@ -327,22 +335,24 @@ class _Probe:
         if found.opinion is Opinion.UP and layout.is_pair and not is_known:
             found = replace(found, text="both sides work; cannot tell which one DNS answers with")
             if not has_dns:
-                return Judgement(Opinion.UNKNOWN, Finding.UNKNOWN, f"{found.text}: {self._answers.note}")
+                return FailoverJudgement(
+                    Opinion.UNKNOWN, Finding.UNKNOWN, f"{found.text}: {self._answers.note}"
+                )
         return found if has_dns else replace(found, text=f"{found.text}; DNS could not be asked")
 
-    def _without_sides(self, results: Sequence[SideResult]) -> Judgement:
+    def _without_sides(self, results: Sequence[SideResult]) -> FailoverJudgement:
         """AWS has never answered: judge what DNS answers with. A guessed port may be closed on purpose."""
         if not results:
-            return Judgement(Opinion.UNKNOWN, Finding.UNKNOWN, self._answers.note)
+            return FailoverJudgement(Opinion.UNKNOWN, Finding.UNKNOWN, self._answers.note)
         (one,) = results
         text = f"DNS answers with {one.address}: {one.text}"
         self._past.has_worked |= one.opinion is Opinion.UP
         is_certain = self._target.check or self._past.has_worked or one.kind is ResultKind.STATUS
         opinion = one.opinion if is_certain else Opinion.UNKNOWN
         findings = {Opinion.DOWN: Finding.ANSWER_DOWN, Opinion.DEGRADED: Finding.SIDE_DEGRADED}
-        return Judgement(opinion, findings.get(opinion, Finding.UNKNOWN), text)
+        return FailoverJudgement(opinion, findings.get(opinion, Finding.UNKNOWN), text)
 
-    def _observation(self, found: Judgement, sides: Sequence[SideResult]) -> Observation:
+    def _observation(self, found: FailoverJudgement, sides: Sequence[SideResult]) -> Observation:
         kept: dict[str, float | str] = {
             "finding": str(found.finding),
             "advice": route53.advice(found.finding),
