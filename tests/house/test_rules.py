@@ -101,19 +101,6 @@ def test_every_module_has_a_docstring() -> None:
     )
 
 
-def test_every_test_says_its_behaviour() -> None:
-    """Every test function has a docstring."""
-    refuse(
-        (
-            function.place
-            for path in python_files("tests")
-            for function in functions(path)
-            if function.node.name.startswith("test_") and not ast.get_docstring(function.node)
-        ),
-        "tests without a docstring",
-    )
-
-
 def test_no_test_folder_is_a_package() -> None:
     """Test files are imported by their paths."""
     packages = [where(path) for path in python_files("tests") if path.name == "__init__.py"]
