@@ -79,7 +79,7 @@ def test_every_row_reaches_people_within_the_budget(tmp_path: Path, full: bool) 
 
         for name in ("cdn", *names):
             cluster.wait_verdict(name, "up", timeout_s=90)
-        assert "Route53 saw primary healthy, secondary healthy" in detail(names[-1])["reason"]
+        assert "Route 53 saw primary healthy, secondary healthy" in detail(names[-1])["reason"]
         with urllib.request.urlopen(f"http://127.0.0.1:{cluster.http[cluster.alerter()]}/metrics") as answer:
             metrics = answer.read().decode()
         assert metrics.count("\nwatchtower_route53_side_healthy{") == 2 * len(names)
@@ -93,7 +93,7 @@ def test_every_row_reaches_people_within_the_budget(tmp_path: Path, full: bool) 
                 name, "primary answers; the standby 127.0.0.22 does not (HTTP 502)", "Repair the standby"
             )
         notified("unseen", "DEGRADED", "failed over for a fault that we cannot see", "firewall")
-        notified("blind", "DOWN", "Route53 has not noticed", "Route53 saw primary healthy")
+        notified("blind", "DOWN", "Route 53 has not noticed", "Route 53 saw primary healthy")
         notified("mixed", "DEGRADED", "the nameservers disagree")
         aws.control("nameserver", address="127.0.0.12", state="ok")
 
@@ -105,7 +105,7 @@ def test_every_row_reaches_people_within_the_budget(tmp_path: Path, full: bool) 
         api.believe(api.primary, healthy=False)
         for name in ("api", "cdn"):
             notified(name, "[CHANGED]", "DEGRADED (failed over to secondary after ")
-        wait_for(lambda: "Route53 saw primary unhealthy" in detail("api")["reason"], 90, "a new reading")
+        wait_for(lambda: "Route 53 saw primary unhealthy" in detail("api")["reason"], 90, "a new reading")
         assert detail("api")["route53"]["peer"] != first
 
         aws.control("api", state="fails")

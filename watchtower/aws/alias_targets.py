@@ -1,4 +1,4 @@
-"""What an alias record can point at outside its zone, and whether Route53 learns of its failure. Pure."""
+"""What an alias record can point at outside its zone, and whether Route 53 learns of its failure. Pure."""
 
 from __future__ import annotations
 

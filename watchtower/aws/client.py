@@ -63,7 +63,7 @@ ACTIONS: Final = (
 )
 """Every call that monitoring makes. The client refuses others, so the policy cannot fall behind the code."""
 RATE_PER_S: Final = 0.5
-"""Route53 throttles by account, so the console and Terraform need what we leave."""
+"""Route 53 throttles by account, so the console and Terraform need what we leave."""
 CONNECT_TIMEOUT_S: Final = 3.0
 READ_TIMEOUT_S: Final = 8.0
 DEADLINE_S: Final = 30.0
@@ -156,7 +156,7 @@ class AwsClient:
     ) -> dict[str, Any]:
         """The answer to an operation, named as in the API: `ListHostedZones`. Raises AwsError.
 
-        Without `region` it goes to where the partition has Route53; with "", to the default region.
+        Without `region` it goes to where the partition has Route 53; with "", to the default region.
         """
         action = f"{service}:{operation}"
         if action not in self._actions:

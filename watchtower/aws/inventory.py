@@ -1,4 +1,4 @@
-"""What an account has in Route53: zones, records and health checks. Pure.
+"""What an account has in Route 53: zones, records and health checks. Pure.
 
 Names are in lower case, without the final dot. In a Terraform plan some values are known only after apply.
 Such a text is a placeholder, like `${aws_lb.main}`; other such fields are named in `unknown`.
@@ -37,7 +37,7 @@ def is_untraced(text: str) -> bool:
 
 
 def dns_name(text: str) -> str:
-    r"""A name as the inventory has it. Route53 writes special characters in octal: `\052` is `*`."""
+    r"""A name as the inventory has it. Route 53 writes special characters in octal: `\052` is `*`."""
     if is_placeholder(text):
         return text
     return re.sub(r"\\([0-3][0-7]{2})", lambda found: chr(int(found[1], 8)), text).lower().rstrip(".")
@@ -142,7 +142,7 @@ class Zone(Struct, frozen=True, kw_only=True, dict=True):
         return ()
 
     def group(self, name: str, record_type: str) -> tuple[Record, ...]:
-        """The records among which Route53 chooses its answer."""
+        """The records among which Route 53 chooses its answer."""
         return tuple(record for record in self.matching(name) if record.type == record_type)
 
     def behind(self, record: Record) -> tuple[Record, ...]:
@@ -224,7 +224,7 @@ class HealthCheck(Struct, frozen=True, kw_only=True):
 
     @property
     def is_endpoint(self) -> bool:
-        """Whether Route53's checkers connect to something."""
+        """Whether Route 53's checkers connect to something."""
         return self.type in ("HTTP", "HTTPS", "HTTP_STR_MATCH", "HTTPS_STR_MATCH", "TCP")
 
     @property

@@ -1,4 +1,4 @@
-"""The partitions of AWS, each with its own credentials, host names and Route53. Pure.
+"""The partitions of AWS, each with its own credentials, host names and Route 53. Pure.
 
 Plans are audited without botocore, so its list is repeated here. A test compares the two.
 """
@@ -12,7 +12,7 @@ from msgspec import Struct
 
 
 class Partition(Struct, frozen=True):
-    """Its regions begin with `prefix`. Route53's API and its metrics exist only in `home_region`."""
+    """Its regions begin with `prefix`. Route 53's API and its metrics exist only in `home_region`."""
 
     name: str
     prefix: str

@@ -1,4 +1,4 @@
-"""Reads the sides of names and Route53's view of them. In a cluster the alerter does, for all peers.
+"""Reads the sides of names and Route 53's view of them. In a cluster the alerter does, for all peers.
 
 Whole zones are read, and all health checks in one call, so the number of calls does not grow with the names.
 """

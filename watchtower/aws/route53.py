@@ -1,4 +1,4 @@
-"""Reads the inventory and the state of health checks from Route53 and CloudWatch. All raise AwsError."""
+"""Reads the inventory and the state of health checks from Route 53 and CloudWatch. All raise AwsError."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _RECORD_MARKERS: Final = {
 
 
 class CheckHealth(Struct, frozen=True, kw_only=True):
-    """What Route53 believed at `at_wall`. `percentages` of its checkers succeeded, newest minute first."""
+    """What Route 53 believed at `at_wall`. `percentages` of its checkers succeeded, newest minute first."""
 
     is_healthy: bool
     at_wall: float

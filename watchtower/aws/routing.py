@@ -1,4 +1,4 @@
-"""The routing policies of Route53: which records take over when one is unhealthy. Pure.
+"""The routing policies of Route 53: which records take over when one is unhealthy. Pure.
 
 A record's `area` is the path from the whole world to the clients that it serves, like `("NA", "US", "CA")`.
 That of a default record is empty. A step that is not known is "", and matches any.

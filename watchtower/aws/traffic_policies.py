@@ -1,4 +1,4 @@
-"""Turns a traffic policy into the records that Route53 makes of it and does not list. Pure."""
+"""Turns a traffic policy into the records that Route 53 makes of it and does not list. Pure."""
 
 from __future__ import annotations
 

@@ -37,7 +37,7 @@ class HostedZones:
         self._nameservers: dict[str, tuple[str, ...]] = {}
 
     async def group(self, key: str, seen: Delegation | None) -> tuple[Zone, Sequence[Record]]:
-        """The records among which Route53 chooses for `Target.aws_record`. Raises UnusableError, AwsError."""
+        """The records that Route 53 chooses from for `Target.aws_record`. Raises UnusableError, AwsError."""
         name, _, wanted = key.partition(" ")
         kinds = (wanted, "CNAME") if wanted else ADDRESS_TYPES
         around = [zone for zone in self._listing if zone.contains(name)]

@@ -58,7 +58,7 @@ SECTIONS: Final = {
     },
     "Audits and experiments": {
         "audit": ("audit", "Find single points of failure."),
-        "route53": ("route53", "Audit the DNS failovers in Route53."),
+        "route53": ("route53", "Audit the DNS failovers in Route 53."),
         "chaos": ("chaos", "Break something on purpose, and verify fallbacks and alerts."),
     },
 }

@@ -38,7 +38,7 @@ _COLOURS: Final = {
 
 @click.group()
 def route53() -> None:
-    """Audit the DNS failovers in Route53."""
+    """Audit the DNS failovers in Route 53."""
 
 
 @route53.command()

@@ -729,7 +729,7 @@ def proven(drill: Drill, channel: str, at_wall: float) -> Drill:
 class Side(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One of the records that share a name. `values` are addresses or host names.
 
-    `scheme`, `port`, `path`: what its health check asks. `is_healthy`: Route53's view, if known.
+    `scheme`, `port`, `path`: what its health check asks. `is_healthy`: Route 53's view, if known.
     `fallbacks`: the positions of the sides that its users get when it fails, which may be only its own; None
     for any side. It is empty if the routing policy needs another record and has none.
     """

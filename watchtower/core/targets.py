@@ -112,7 +112,7 @@ class Target:
         return "" if address == ":0" else without_secrets(address, hidden)
 
     def aws_record(self) -> str:
-        """`name` or `name type` of the Route53 records that the alerter reads for this target, if any."""
+        """`name` or `name type` of the Route 53 records that the alerter reads for this target, if any."""
         return ""
 
     def secrets(self) -> Iterable[str]:

@@ -54,7 +54,7 @@ def test_sides_from_aws(aws: Account, pair: Pair) -> None:
     assert "OK - primary answers; the standby 127.0.0.22 works too" in said(aws, "--expect=json.db == up")
     assert "CRITICAL - both sides are down" in said(aws, "--expect=json.db == other")
     pair.believe(pair.secondary, healthy=False)
-    assert "WARNING - Route53 sees secondary unhealthy" in said(aws)
+    assert "WARNING - Route 53 sees secondary unhealthy" in said(aws)
     pair.secondary.status = 502
     assert "ROUTE53 WARNING - primary answers; the standby 127.0.0.22 does not (HTTP 502)" in said(aws)
     assert "the standby 127.0.0.22 does not (HTTP 502)" in said(aws, "--expect=time < 1m")
@@ -197,5 +197,5 @@ def test_a_mistyped_name_is_not_blamed_on_aws(aws: Account) -> None:
     aws.zone("shop.test")
     for name in ("wwww.shop.test", "www.shoop.test"):
         output = said(aws, name=name)
-        assert "not found in Route53: " in output
+        assert "not found in Route 53: " in output
         assert "AWS cannot be read" not in output

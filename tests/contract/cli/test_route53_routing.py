@@ -235,7 +235,7 @@ def test_fallbacks_wait_for_the_gate(
 
 
 def test_a_traffic_policy_is_judged_by_its_document(aws: Canned, root: str) -> None:
-    """Route53 lists only the instance."""
+    """Route 53 lists only the instance."""
     aws.zones["Z1"] = "shop.test", [{"Name": NAME, "Type": "A", "TrafficPolicyInstanceId": "i"}]
     assert audited(aws) == "0 unknown"
     assert "traffic policy" in probed(aws, root)
@@ -340,7 +340,7 @@ def test_the_probe_does_not_guess_the_zone(aws: Canned, root: str) -> None:
     """The zone in use is in another account, or DNS does not answer. A parent in the account settles it."""
     silent = root.replace("127.0.0.1", "127.0.0.19")
     aws.zones["Z0"] = "shop.test", pair(TWO)
-    assert "UNKNOWN - not found in Route53: DNS delegates shop.test to z1.test" in probed(aws, root)
+    assert "UNKNOWN - not found in Route 53: DNS delegates shop.test to z1.test" in probed(aws, root)
     aws.zones["Z1"] = "shop.test", pair(DEAD)
     assert "cannot tell which hosted zone shop.test is in use (Z0, Z1)" in probed(aws, silent)
     aws.zones["Z2"] = "test", [plain("shop.test", "NS", "z1.test")]
@@ -378,7 +378,7 @@ def test_the_audit_judges_the_zone_in_use(aws: Canned, root: str) -> None:
 def test_calls_stay_in_the_partition(
     aws: Canned, region: str, home: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Those of the audit to Route53 and CloudWatch, and those of an experiment."""
+    """Those of the audit to Route 53 and CloudWatch, and those of an experiment."""
     aws.zones["Z1"] = "shop.test", pair(TWO)
     assert audited(aws, AWS_REGION=region) == "0 ok"
     for name, value in aws.environ.items():

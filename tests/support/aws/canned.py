@@ -1,4 +1,4 @@
-"""Fixed answers of Route53, for what moto does not keep: locations, traffic policies, sets of nameservers."""
+"""Fixed Route 53 answers for what moto does not keep: locations, traffic policies, sets of nameservers."""
 
 from __future__ import annotations
 

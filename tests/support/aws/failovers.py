@@ -22,7 +22,7 @@ class Pair:
             aws.record(zone, name, *values, HealthCheckId=self._checks[side], **fields)
 
     def believe(self, side: Target, *, healthy: bool) -> None:
-        """Set what Route53's checkers see, whatever the server does."""
+        """Set what Route 53's checkers see, whatever the server does."""
         self._aws.control("health", id=self._checks[side], healthy=16 * healthy)
 
     def close(self) -> None:

@@ -1,4 +1,4 @@
-"""Botocore's own lists for Route53. When one of these tests fails, AWS has something new to handle."""
+"""Botocore's own lists for Route 53. When one of these tests fails, AWS has something new to handle."""
 
 from __future__ import annotations
 

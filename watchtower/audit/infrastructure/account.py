@@ -1,4 +1,4 @@
-"""Audits an account by its API: Route53, and the deployments of some regions."""
+"""Audits an account by its API: Route 53, and the deployments of some regions."""
 
 from __future__ import annotations
 

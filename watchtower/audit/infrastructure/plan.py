@@ -1,4 +1,4 @@
-"""Audits a Terraform plan or state: data stores, NAT, load balancers, servers and Route53. Pure."""
+"""Audits a Terraform plan or state: data stores, NAT, load balancers, servers and Route 53. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rules for deployments, and the results of the Route53 audit in the same form. Pure."""
+"""The rules for deployments, and the results of the Route 53 audit in the same form. Pure."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ from watchtower.probes.tools import Tools
 
 RATE_PER_S: Final = 2.0
 BURST: Final = 10
-"""A fifth of what Route53 allows an account. Somebody waits for an audit, and it ends."""
+"""A fifth of what Route 53 allows an account. Somebody waits for an audit, and it ends."""
 ATTEMPTS: Final = 4
 CONCURRENCY: Final = 32
 _HOST: Final = re.compile(r"(?=.{1,253}$)[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")

@@ -178,7 +178,7 @@ def _checkers(evidence: Evidence, zone: Zone, check: HealthCheck, what: str) -> 
         yield Finding(
             "R14",
             Severity.WARNING,
-            f"{what} passes at only {shares[0]:.0f} % of Route53's checkers: the rest may be blocked",
+            f"{what} passes at only {shares[0]:.0f} % of Route 53's checkers: the rest may be blocked",
             f"{check_text(check)}, by minute: {history}" + (f"; from here: {ours.text}" if ours else ""),
             "allow all ROUTE53_HEALTHCHECKS ranges of ip-ranges.json in firewalls and security groups",
         )
@@ -237,7 +237,7 @@ def _private(evidence: Evidence, zone: Zone, check: HealthCheck, what: str) -> F
         yield Finding(
             "R20",
             Severity.CRITICAL,
-            f"{what} asks a private address, which Route53's public checkers cannot reach",
+            f"{what} asks a private address, which Route 53's public checkers cannot reach",
             f"{check_text(check)} leads to {', '.join(ends)}",
             "use a health check with EndpointType PRIVATE, or one that follows a CloudWatch alarm",
         )

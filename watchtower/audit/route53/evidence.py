@@ -91,12 +91,12 @@ class Response(Struct, frozen=True, kw_only=True):
 
     @property
     def passes(self) -> bool:
-        """Whether Route53 would accept the status."""
+        """Whether Route 53 would accept the status."""
         return 200 <= self.status < 400
 
 
 class Group(Struct, frozen=True):
-    """The records of one name and type, among which Route53 chooses."""
+    """The records of one name and type, among which Route 53 chooses."""
 
     zone: Zone
     name: str
@@ -252,7 +252,7 @@ class Evidence(Struct, kw_only=True):
         ]
 
     def check_request(self, zone: Zone, check: HealthCheck) -> Request | None:
-        """What Route53's checkers ask."""
+        """What Route 53's checkers ask."""
         address = next(filter(address_of, self.ends(zone, check.address or check.fqdn)), None)
         if address is None or check.is_inverted or not check.type.startswith("HTTP"):
             return None

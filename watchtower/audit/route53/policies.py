@@ -18,7 +18,7 @@ from watchtower.aws.routing import fallbacks, is_standby
 
 
 def judge_policy(evidence: Evidence, group: Group) -> Findings:
-    """Does every record have another to fall back on, and does Route53 learn when to use it?"""
+    """Does every record have another to fall back on, and does Route 53 learn when to use it?"""
     yield from _unmonitored(group)
     if group.is_failover:
         yield from _failing(evidence, group)
@@ -65,7 +65,7 @@ def _failing(evidence: Evidence, group: Group) -> Findings:
                 "R09",
                 Severity.CRITICAL,
                 f"nothing to fail over to; failing now: {', '.join(map(side_text, failing))}",
-                f"Route53 reports as unhealthy: health check {', '.join(one.check_id for one in failing)}",
+                f"Route 53 reports as unhealthy: health check {', '.join(one.check_id for one in failing)}",
                 "repair what these records point at",
             )
 
@@ -92,7 +92,7 @@ def _larger_area(evidence: Evidence, group: Group, record: Record) -> Findings:
         fix = f"give the default or a larger area a record with another target and health check, or {fix}"
     if not larger:
         severity = Severity.CRITICAL if record.area else Severity.HINT
-        summary = f"{side} never fails over: Route53 falls back only on a larger area, and there is none"
+        summary = f"{side} never fails over: Route 53 falls back only on a larger area, and there is none"
     elif set(theirs) <= set(own) and not any(map(is_untraced, own)):
         severity, summary = Severity.WARNING, f"{side} falls back only on its own target"
     elif record.check_id and all(one.check_id == record.check_id for one in larger):
@@ -129,7 +129,7 @@ def _target_health(group: Group, record: Record, *, is_checked: bool) -> Finding
         return
     elif alias.evaluate_target_health:
         if alias.kind.has_health is None and not is_checked and not group.zone.behind(record):
-            reason = f"cannot tell whether Route53 learns of a failure of {alias.name} ({alias.kind.name})"
+            reason = f"cannot tell whether Route 53 learns of a failure of {alias.name} ({alias.kind.name})"
             yield Gap(("R02", "R09", "R18"), reason, is_assumption=True)
     elif alias.kind == LOAD_BALANCER and is_checked and alias.evaluate_target_health is False:
         yield Finding(

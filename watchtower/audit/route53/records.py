@@ -88,7 +88,7 @@ def time_to_move(evidence: Evidence, group: Group) -> tuple[int | None, str]:
     ttl_s = max(evidence.inventory.ttl_s(group.zone, record) for record in leaving)
     checks = [check for record in leaving for check in evidence.checks(group, record) if check.is_endpoint]
     if not checks:
-        return None, f"clients have moved {ttl_s} s (TTL) after Route53 learns of the failure"
+        return None, f"clients have moved {ttl_s} s (TTL) after Route 53 learns of the failure"
     slowest = max(checks, key=lambda check: check.failure_threshold * check.interval_s)
     total_s = slowest.failure_threshold * slowest.interval_s + ttl_s
     parts = f"{slowest.failure_threshold} x {slowest.interval_s} s + TTL {ttl_s} s"
@@ -122,7 +122,7 @@ def _pair(group: Group) -> Findings:
         yield Finding(
             "R01",
             Severity.CRITICAL,
-            f"{len(group.records)} records, but Route53 accepts only one PRIMARY and one SECONDARY",
+            f"{len(group.records)} records, but Route 53 accepts only one PRIMARY and one SECONDARY",
             proof,
             "remove the others, or put them into a weighted group behind an alias",
         )
@@ -206,7 +206,7 @@ def _secondary(evidence: Evidence, group: Group, served: list[str]) -> Findings:
         )
     errors = [one for one in _responses(evidence, group, secondary, served) if one[1].status >= 500]
     if evidence.healthy.get(secondary.check_id) is False:
-        proof = f"Route53 reports health check {secondary.check_id} as unhealthy"
+        proof = f"Route 53 reports health check {secondary.check_id} as unhealthy"
     elif errors and not _passing(evidence, group, secondary):
         proof = _response_text(*errors[0])
     else:
@@ -477,7 +477,7 @@ def _response_text(request: Request, response: Response) -> str:
 
 
 def _passing(evidence: Evidence, group: Group, record: Record) -> tuple[HealthCheck, str] | None:
-    """A health check that passes, for us or for Route53, and how."""
+    """A health check that passes, for us or for Route 53, and how."""
     checks = [check for check in evidence.checks(group, record) if not check.is_inverted]
     if not checks or evidence.healthy.get(checks[0].id) is False:
         return None
@@ -490,7 +490,7 @@ def _passing(evidence: Evidence, group: Group, record: Record) -> tuple[HealthCh
 
 
 def _unresolvable(evidence: Evidence, group: Group, record: Record) -> Findings:
-    """A failure that Route53 knows of is a failover at work, or a matter for R09."""
+    """A failure that Route 53 knows of is a failover at work, or a matter for R09."""
     if group.zone.is_private or evidence.healthy.get(record.check_id) is False:
         return
     ends = evidence.ends(group.zone, *record.targets)
@@ -519,7 +519,7 @@ def _users(evidence: Evidence, group: Group, record: Record, served: list[str]) 
             yield Finding(
                 "R13",
                 Severity.CRITICAL,
-                f"users reject the certificate of {side}, and Route53 does not check certificates",
+                f"users reject the certificate of {side}, and Route 53 does not check certificates",
                 f"{request.url} at {request.address}: {response.certificate}",
                 f"install a valid certificate for {request.name}",
             )

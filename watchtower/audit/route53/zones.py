@@ -89,7 +89,7 @@ def _at_parent(evidence: Evidence, zone: Zone) -> tuple[str, ...] | Gap | None:
     if isinstance(seen, tuple) or parent is None:
         return seen
     if not evidence.is_terraform and not parent.cut(zone.name):  # a plan need not have all records
-        # Route53 makes an empty zone for each domain that it registers, whoever serves it later.
+        # Route 53 makes an empty zone for each domain that it registers, whoever serves it later.
         is_empty = all(one.name == parent.name and one.type in ("NS", "SOA") for one in parent.records)
         return seen if is_empty else ()
     values = parent.ns_values(zone.name)
@@ -102,7 +102,7 @@ def _delegation(evidence: Evidence, zone: Zone) -> Findings:
         yield found
     if not isinstance(found, tuple) or not zone.nameservers or set(found) == set(zone.nameservers):
         return
-    # A second provider, or own names for Route53's servers, are intended if the zone lists them too.
+    # A second provider, or own names for Route 53's servers, are intended if the zone lists them too.
     is_listed = set(found) == set(zone.ns_values(zone.name))
     if is_listed and evidence.trail(zone, *found).keys() & evidence.trail(zone, *zone.nameservers).keys():
         return
@@ -124,7 +124,7 @@ def _providers(zone: Zone) -> Findings:
         yield Finding(
             "R22",
             Severity.HINT,
-            "Route53 is the only DNS provider of this zone",
-            f"its nameservers are {', '.join(servers) or 'those of Route53'}",
+            "Route 53 is the only DNS provider of this zone",
+            f"its nameservers are {', '.join(servers) or 'those of Route 53'}",
             "serve the zone from a second provider too, or accept the risk",
         )

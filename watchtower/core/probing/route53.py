@@ -19,7 +19,7 @@ PRIMARY: Final = "primary"
 SECONDARY: Final = "secondary"
 FAILED_BACK: Final = "failed back: "
 PROPAGATION_S: Final = 60.0
-"""Route53 spreads a change to all its nameservers within this time."""
+"""Route 53 spreads a change to all its nameservers within this time."""
 METRICS_LAG_S: Final = 240.0
 """CloudWatch's delay and our polling: for so long its values may describe a failure that has ended."""
 _REASON_MAX: Final = 60
@@ -55,14 +55,14 @@ _ADVICE: Final[dict[str, str]] = {
     Finding.FAILING_OVER: "Repair the primary. Users get errors until DNS moves them; a message follows.",
     Finding.FAILED_OVER: "Repair the primary; DNS then moves back by itself. There is no standby until then.",
     Finding.NOT_NOTICED: "Move the traffic by hand, then find out why the health check did not. "
-    "For Route53, run: watchtower route53 audit",
+    "For Route 53, run: watchtower route53 audit",
     Finding.UNSEEN_FAULT: f"If nobody took the primary out on purpose, {_FIREWALL}.",
     Finding.SERVING_DEAD_STANDBY: f"Move the traffic back to the primary by hand, then {_FIREWALL}.",
     Finding.ALL_DOWN: "Repair any side. DNS has nowhere to send users.",
     Finding.NO_FALLBACK: "Repair that side, or move its traffic by hand. Then run: watchtower route53 audit",
     Finding.SIDES_DOWN: "Repair the sides that are down, and check that the others can carry the load.",
     Finding.SIDE_DEGRADED: "Repair that side before it fails altogether.",
-    Finding.CHECK_FAILS: f"Route53 would not move users to that side: {_FIREWALL}.",
+    Finding.CHECK_FAILS: f"Route 53 would not move users to that side: {_FIREWALL}.",
     Finding.NO_STANDBY: "Add a second record. For details, run: watchtower route53 audit",
     Finding.MIXED: "Check whether the health check is flapping, and the status page of the DNS provider.",
     Finding.OTHER_ADDRESS: "Find out who changed the record. If it is right, update the service's sides.",
@@ -72,7 +72,7 @@ _ADVICE: Final[dict[str, str]] = {
 
 
 class SideResult(Struct, frozen=True, kw_only=True):
-    """Our probe of one side. `is_served`: DNS answered with it. `is_healthy`: Route53's view, if known."""
+    """Our probe of one side. `is_served`: DNS answered with it. `is_healthy`: Route 53's view, if known."""
 
     name: str
     address: str
@@ -115,7 +115,7 @@ class Memory(Struct, frozen=True, kw_only=True):
 
 
 class Seen(Struct, frozen=True, kw_only=True):
-    """One probe. `other` stands for answers that belong to no side, `provider` is `Route53` or `DNS`.
+    """One probe. `other` stands for answers that belong to no side, `provider` is `Route 53` or `DNS`.
 
     `within_s` is the time that a failover may take.
     """
@@ -208,7 +208,7 @@ def _outage(seen: Seen, memory: Memory) -> FailoverJudgement | None:
         return FailoverJudgement(Opinion.DOWN, Finding.SERVING_DEAD_STANDBY, text)
     for one in sides:
         if one.is_down and one.fallbacks is not None and all(sides[at].is_down for at in one.fallbacks):
-            text = f"{one.name} is down ({one.reason}), and Route53 moves its users to no side that works"
+            text = f"{one.name} is down ({one.reason}), and Route 53 moves its users to no side that works"
             return FailoverJudgement(Opinion.DOWN, Finding.NO_FALLBACK, text)
     side = next((side for side in sides if side.name in memory.missed), None)
     if side is None or seen.is_mixed:
@@ -267,7 +267,7 @@ def _of_working_sides(seen: Seen, memory: Memory) -> FailoverJudgement | None:
         is_recovering = _has_failed(side, seen, memory, seen.within_s + METRICS_LAG_S)
         # DNS is more recent than CloudWatch, but only in a pair does an answer say anything about health.
         if side.is_healthy is False and not is_recovering and not (seen.is_pair and side.is_served):
-            text = f"Route53 sees {side.name} unhealthy; {side.address} works from here"
+            text = f"Route 53 sees {side.name} unhealthy; {side.address} works from here"
             return _degraded(Finding.CHECK_FAILS, text)
     if len(seen.sides) == 1:
         return _degraded(Finding.NO_STANDBY, f"there is no standby; only {seen.sides[0].address} answers")

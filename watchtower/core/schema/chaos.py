@@ -61,7 +61,7 @@ class HttpCall(Struct, frozen=True, kw_only=True, tag=True):
 
 
 class AwsAction(Struct, frozen=True, kw_only=True, tag=True):
-    """Fails over an RDS instance or an ElastiCache node group, or inverts a Route53 health check."""
+    """Fails over an RDS instance or an ElastiCache node group, or inverts a Route 53 health check."""
 
     kind: Literal["rds", "elasticache", "route53"]
     id: str

@@ -15,7 +15,7 @@ from watchtower.core.settings import Service, Settings
 from watchtower.core.versions import FINDINGS_SINCE
 
 NOT_FOUND: Final = "not found in Route53"
-"""Begins the error of a reading if AWS has answered, and does not have the name."""
+"""The error of a reading begins with this if AWS does not have the name. Earlier releases compare it too."""
 
 
 def reading_of(state: State, service: Service) -> Reading | None:
@@ -36,7 +36,7 @@ def with_layouts(settings: Settings, state: State) -> Settings:
 
 
 def with_reading(verdict: Verdict, service: Service, state: State, now_wall: float) -> Verdict:
-    """The quorum's `verdict`, with what Route53 believes or why that is not known."""
+    """The quorum's `verdict`, with what Route 53 believes or why that is not known."""
     reading = reading_of(state, service)
     if reading is None:
         is_old = state.gate < FINDINGS_SINCE
@@ -51,13 +51,13 @@ def with_reading(verdict: Verdict, service: Service, state: State, now_wall: flo
 
 
 def belief(reading: Reading, now_wall: float) -> str:
-    """`Route53 saw primary unhealthy, secondary healthy 40 s ago`, the error, or "" without health checks."""
+    """`Route 53 saw primary unhealthy, secondary healthy 40 s ago`, the error, or "" without checks."""
     if reading.error.startswith(NOT_FOUND):
-        return reading.error
+        return reading.error.replace(NOT_FOUND, "not found in Route 53", 1)
     if reading.error:
         return f"AWS cannot be read{f' on peer {reading.peer}' if reading.peer else ''}: {reading.error}"
     known = [side for side in reading.layout.sides if side.is_healthy is not None]
     known.sort(key=lambda side: bool(side.is_healthy))
     states = [f"{side.name} {'healthy' if side.is_healthy else 'unhealthy'}" for side in known]
     age = coarse_duration(max(0.0, now_wall - reading.health_wall))
-    return f"Route53 saw {listed(states, 4)} {age} ago" if states else ""
+    return f"Route 53 saw {listed(states, 4)} {age} ago" if states else ""

@@ -111,7 +111,7 @@ class ResultDoc(Struct, frozen=True, kw_only=True):
 
 
 class SideDoc(Struct, frozen=True):
-    """A record in Route53. `healthy`: what its health check says; null if that is not known."""
+    """A record in Route 53. `healthy`: what its health check says; null if that is not known."""
 
     name: str
     values: tuple[str, ...]

@@ -127,7 +127,7 @@ SERVICES: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_route53_side_healthy",
-        "1 if Route53 believes that this side is healthy; absent while that is not known.",
+        "1 if Route 53 believes that this side is healthy; absent while that is not known.",
         lambda snap: [
             (labels(service=name, side=side.name), side.is_healthy)
             for name, reading in _readings(snap)

@@ -212,7 +212,7 @@ def test_an_engine_or_mode_without_a_rule(kind: str, values: dict) -> None:
 @pytest.mark.parametrize("part", [(), ("--checklist",)])
 @pytest.mark.parametrize("form", [(), ("--json",), ("--markdown",)])
 def test_every_output_has_what_was_not_checked(part: tuple[str, ...], form: tuple[str, ...]) -> None:
-    """Also under a line that fails, and also from the Route53 audit."""
+    """Also under a line that fails, and also from the Route 53 audit."""
     assert "no rule for this type" in audit((PLANS / "stores.json").read_bytes(), *part, *form).output
     assert "a file shows no certificates" in audit(CLASSIC.encode(), *part, *form).output
 

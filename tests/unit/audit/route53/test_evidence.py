@@ -31,7 +31,7 @@ def test_internal_addresses() -> None:
 
 
 def test_a_loop_of_aliases_ends() -> None:
-    """A plan can hold what Route53 would refuse."""
+    """A plan can hold what Route 53 would refuse."""
     records = tuple(
         Record(
             name=name,
@@ -57,7 +57,7 @@ def test_a_loop_of_aliases_ends() -> None:
     ],
 )
 def test_other_nameservers_may_be_intended(listed: tuple, at_parent: tuple, result: str) -> None:
-    """They are if the zone lists them, and Route53 is still asked."""
+    """They are if the zone lists them, and Route 53 is still asked."""
     zone = Zone(
         id="Z", name="test", nameservers=("aws",), records=(Record(name="test", type="NS", values=listed),)
     )

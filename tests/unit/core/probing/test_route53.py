@@ -19,7 +19,7 @@ def last_of(script: str, *, is_pair: bool = True) -> FailoverJudgement:
             SideResult(name=name, address="x", opinion=OPINIONS[mark], is_served=name[0] in served)
             for name, mark in zip(("primary", "secondary"), marks, strict=True)
         )
-        seen = Seen(sides=sides, is_pair=is_pair, provider="Route53", within_s=150, now_boot=float(second))
+        seen = Seen(sides=sides, is_pair=is_pair, provider="Route 53", within_s=150, now_boot=float(second))
         found, memory = judge(seen, memory)
     return found
 

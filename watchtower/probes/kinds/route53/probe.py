@@ -40,15 +40,15 @@ from watchtower.probes.probe import Failure, Observation, ProbeRun, auxiliary_ru
 from watchtower.probes.tools import Tools
 
 WITHIN_S: Final = 150.0
-"""A failover with Route53's defaults: three checks 30 s apart, and a TTL of 60 s."""
+"""A failover with Route 53's defaults: three checks 30 s apart, and a TTL of 60 s."""
 ADDRESSES_MAX: Final = 8
-"""Probed of one host name, and of answers that belong to no side. Route53 answers with no more."""
+"""Probed of one host name, and of answers that belong to no side. Route 53 answers with no more."""
 ROTATION_S: Final = 600.0
 """Load balancers change their addresses. One counts as theirs for this long after it was last seen."""
 _STEP_SHARE: Final = 0.25
 """Of the time left, for each step in DNS."""
 _WORST_FIRST: Final = (Opinion.DOWN, Opinion.UNKNOWN, Opinion.DEGRADED, Opinion.UP)
-_HEALTH: Final = {None: "", True: "; healthy for Route53", False: "; unhealthy for Route53"}
+_HEALTH: Final = {None: "", True: "; healthy for Route 53", False: "; unhealthy for Route 53"}
 
 
 class _Past(Struct):
@@ -224,7 +224,7 @@ class _Probe:
         """The sides that are served, and the answers that belong to none."""
         sides, now_boot = self._layout.sides, self._run.begun.boot
         if not self._answers.values and self._layout.is_pair and sides[0].is_healthy is not None:
-            # Without DNS, apply Route53's rule to what it believes.
+            # Without DNS, apply Route 53's rule to what it believes.
             return {PRIMARY if sides[0].is_healthy or sides[1].is_healthy is False else SECONDARY}, ()
         aliases = {
             value: (value,) if isinstance(found, Failure) else (value, *found)
@@ -326,7 +326,7 @@ class _Probe:
             sides=sides,
             other=other,
             is_pair=layout.is_pair,
-            provider="DNS" if self._target.primary else "Route53",
+            provider="DNS" if self._target.primary else "Route 53",
             within_s=within_s if has_dns else within_s + route53.METRICS_LAG_S,
             now_boot=self._run.begun.boot,
         )
