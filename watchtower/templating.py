@@ -112,7 +112,7 @@ def check(source: str) -> None:
         tree = _environment().parse(source)
     except TemplateSyntaxError as error:
         what = (error.message or "it cannot be read").rstrip(".")
-        fix = "see docs/guide/templates.md for all that a template may say"
+        fix = "see docs/reference/templates.md for all that a template may say"
         raise InvalidTemplate(f"this is no template: {what}", fix, error.lineno) from None
     except RecursionError:
         raise InvalidTemplate("it is nested too deeply", "simplify it") from None
@@ -120,7 +120,7 @@ def check(source: str) -> None:
     try:
         render(source, SAMPLE)
     except (TooMuch, TemplateError, TypeError, ValueError) as error:
-        raise InvalidTemplate(f"it cannot be rendered: {error}", "see docs/guide/templates.md") from None
+        raise InvalidTemplate(f"it cannot be rendered: {error}", "see docs/reference/templates.md") from None
 
 
 def render(source: str, values: Mapping[str, Any]) -> str:

@@ -1,7 +1,7 @@
 """Generated trees, inhibitions, silences and alerts go to a real Alertmanager and, imported, to a peer.
 
 After each step both must have sent the same alerts to the same receivers in the same groups. Of the
-differences in docs/guide/prometheus.md, three would show here. So no receiver is reached by two routes at
+differences in docs/reference/prometheus.md, three would show here. So no receiver is reached by two routes at
 once, no inner route has `group_by: []`, and the ends of alerts that have been muted are not compared.
 """
 

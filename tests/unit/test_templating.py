@@ -13,7 +13,7 @@ import pytest
 from watchtower import templating
 from watchtower.templating import InvalidTemplate, TooMuch, check, render
 
-HOW_TO = Path(__file__).parents[2] / "docs" / "guide" / "templates.md"
+HOW_TO = Path(__file__).parents[2] / "docs" / "reference" / "templates.md"
 
 GOOD = [
     "",

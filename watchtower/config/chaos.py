@@ -54,7 +54,7 @@ _EXPERIMENT: Final = Section(
     None,
     Key(
         ActionType(),
-        "the fault, see [actions](../guide/chaos.md#actions)",
+        "the fault, see [actions](chaos.md#actions)",
         name="action",
         secret=True,
         unset="the built-in experiment of that name",
@@ -69,7 +69,7 @@ _EXPERIMENT: Final = Section(
     ),
     Key(
         ListOf(Value(read_expectation, "expectation"), 30, least=1),
-        "what must hold, see [expectations](../guide/chaos.md#expectations)",
+        "what must hold, see [expectations](chaos.md#expectations)",
         name="expect",
     ),
     Key(
@@ -133,7 +133,7 @@ _EXPERIMENT: Final = Section(
 )
 CHAOS: Final = Key(
     MapOf(_EXPERIMENT, EXPERIMENTS_MAX, noun="experiment", check_name=read_name, build=dict),
-    "[experiments](../guide/chaos.md) that break something on purpose",
+    "[experiments](chaos.md) that break something on purpose",
     name="chaos",
     default={},
 )

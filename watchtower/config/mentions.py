@@ -52,7 +52,10 @@ _WHO: Final = ListOf(Value(read_mention, "`@here`, `@channel` or Slack ID"), NAM
 MENTION: Final = Key(
     _BySeverity(
         None,
-        *(Key(_WHO, f"whom {one} alerts [mention](#mentions) in Slack", name=one.value) for one in Severity),
+        *(
+            Key(_WHO, f"whom {one} alerts [mention](routing.md#mentions) in Slack", name=one.value)
+            for one in Severity
+        ),
         build=_flat,
     ),
     name="mention",

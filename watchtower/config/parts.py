@@ -22,12 +22,12 @@ COMPONENT: Final = Section(
     Part,
     Key(
         ListOf(NeedType(), GROUPS_MAX, single=(str, dict)),
-        "services and components without which this one cannot work, see [needs](#needs)",
+        "services and components without which this one cannot work, see [needs](dependencies.md#needs)",
         name="needs",
     ),
     Key(
         ListOf(line(label="`all` or name"), PARTS_MAX),
-        "services and components that cannot work without this one, see [needs](#needs)",
+        "services and components that cannot work without this one, see [needs](dependencies.md#needs)",
         name="needed_by",
     ),
     build=dict,

@@ -169,7 +169,7 @@ _TEMPLATES: Final = Section(
     ChannelTemplate,
     Key(
         _TEMPLATE,
-        "the first line, at most 150 characters; see [how to write a template](../guide/templates.md)",
+        "the first line, at most 150 characters; see [how to write a template](templates.md)",
         name="subject",
         unset="the standard subject",
     ),
@@ -227,7 +227,7 @@ _ROUTE: Final = Section(
         Match(),
         "labels with their value, or with a list of up to 20 of which one must match; `*` and `?` "
         'are wildcards, `"!value"` is what must not match; or a list of '
-        "[Alertmanager's matchers](../guide/prometheus.md#match-labels)",
+        "[Alertmanager's matchers](prometheus.md#match-labels)",
         name="match",
         unset="everything",
     ),
@@ -353,7 +353,7 @@ FILE: Final = _File(
     ),
     Key(
         MapOf(COMPONENT, PARTS_MAX, noun="component", check_name=read_service_name, build=dict),
-        "parts of the [dependency map](#dependency-map) that cannot be probed",
+        "parts of the [dependency map](dependencies.md#dependency-map) that cannot be probed",
         name="components",
         default={},
     ),
@@ -366,7 +366,7 @@ FILE: Final = _File(
     Key(
         ListOf(_ROUTE, 1_000, single=()),
         "which alerts go to which channels: checked in order, the first match applies, see "
-        "[routing](#routing)",
+        "[routing](routing.md)",
         name="routes",
         default=[],
     ),
@@ -386,19 +386,19 @@ FILE: Final = _File(
     ROTATIONS,
     Key(
         ListOf(_INHIBITION, 200, single=()),
-        "alerts that [mute others](../guide/muting.md#inhibition) while they fire",
+        "alerts that [mute others](muting.md#inhibition) while they fire",
         name="inhibitions",
         default=[],
     ),
     Key(
         ListOf(_WINDOW, 200, single=()),
-        "planned maintenance: alerts that match are muted, see [muting](#muting)",
+        "planned maintenance: alerts that match are muted, see [muting](muting.md)",
         name="maintenance",
         default=[],
     ),
     Key(
         MapOf(Section(StatusPage), 100, noun="page", check_name=read_name, build=_named),
-        "[public pages](../guide/status-pages.md) at `/status/<page>`, which need no token",
+        "[public pages](status-pages.md) at `/status/<page>`, which need no token",
         name="status_pages",
         default={},
     ),
@@ -414,7 +414,7 @@ FILE: Final = _File(
     CHAOS,
     Key(
         ALLOW,
-        "what a [revision](../guide/revisions.md#what-a-host-allows) may do on this host, besides what this "
+        "what a [revision](revisions.md#what-a-host-allows) may do on this host, besides what this "
         "file does itself",
         name="allow",
         default={},

@@ -142,7 +142,7 @@ class WithoutQuorum(Struct, frozen=True, kw_only=True):
         Key(
             one_of("alert", "hold"),
             "`alert`: from then on one peer also reports the outages that it sees and posted alerts, see "
-            "[without a majority](#without-a-majority). `hold`: alerts wait until there is a "
+            "[without a majority](without-majority.md). `hold`: alerts wait until there is a "
             "majority again",
         ),
     ] = "alert"
@@ -249,7 +249,7 @@ class HttpSettings(Struct, frozen=True, kw_only=True):
         tuple[str, ...],
         Key(
             ListOf(Value(read_origin, "origin"), 50),
-            "sites whose pages may [read the API](../guide/status-url.md#dashboards): GET, without cookies",
+            "sites whose pages may [read the API](status-url.md#dashboards): GET, without cookies",
         ),
     ] = ()
     route53: Annotated[
@@ -271,7 +271,8 @@ class Rate(Struct, frozen=True, kw_only=True):
     """
 
     every_s: Annotated[
-        float, Key(duration(0, 3600), "one message in this time, see [storms](#storms); `0s`: no limit")
+        float,
+        Key(duration(0, 3600), "one message in this time, see [storms](delivery.md#storms); `0s`: no limit"),
     ] = 1.0
     burst: Annotated[int, Key(count(1, 20), "how many messages may be sent at once after a pause")] = 3
     hour: Annotated[
@@ -280,7 +281,8 @@ class Rate(Struct, frozen=True, kw_only=True):
             count(1, 10_000),
             "messages per hour. Set in the file, it is a hard limit: nothing more is sent in that hour,"
             " not even critical alerts, so give such a channel a `fallback`. The default only slows the"
-            " channel down, see [storms](#storms). Neither holds [without a majority](#without-a-majority)",
+            " channel down, see [storms](delivery.md#storms). "
+            "Neither holds [without a majority](without-majority.md)",
         ),
     ] = 120
     is_hard: bool = False
@@ -318,7 +320,7 @@ class Channel(Struct, frozen=True, kw_only=True):
         Key(
             FLAG,
             "json:// and jsons:// only: before a repeat, ask the receiver whether it already has the "
-            "delivery, see [no repeats](#no-repeats)",
+            "delivery, see [no repeats](delivery.md#no-repeats)",
         ),
     ] = False
     rate: Rate = Rate()
@@ -337,7 +339,8 @@ class Channel(Struct, frozen=True, kw_only=True):
         str,
         Key(
             PEM_FILE,
-            "file with a [private certificate authority](#private-certificate-authority) to trust besides "
+            "file with a [private certificate authority](delivery.md#private-certificate-authority) "
+            "to trust besides "
             "the public ones",
             name="ca",
             secret=True,
@@ -504,7 +507,8 @@ class Service(Struct, frozen=True, kw_only=True):
         Severity,
         Key(
             one_of(*Severity),
-            "severity when it is down; *degraded* and *partial* are one level lower, see [routing](#routing)",
+            "severity when it is down; *degraded* and *partial* are one level lower, "
+            "see [routing](routing.md)",
         ),
     ] = Severity.CRITICAL
     needs: tuple[Need, ...] = ()
@@ -561,7 +565,7 @@ class Flap(Struct, frozen=True, kw_only=True):
         Key(
             count(4, 60),
             "number of probes, and at least five minutes, in which the status changes of a service are "
-            "counted, see [flapping](#muting)",
+            "counted, see [flapping](muting.md)",
         ),
     ] = 20
     high: Annotated[
@@ -630,7 +634,7 @@ class WatchdogSettings(Struct, frozen=True, kw_only=True):
         Key(
             SECRET_URL,
             "URL that the alerter requests every `watchdog.every`, while alerts can be delivered "
-            "([watchdog](#watchdog-and-drills))",
+            "([watchdog](delivery.md#watchdog-and-drills))",
         ),
     ] = None
     peer_pings: Annotated[
@@ -657,7 +661,10 @@ class BreakerSettings(Struct, frozen=True, kw_only=True):
 
     timeout_s: Annotated[
         float,
-        Key(duration(0.1, 60), "a send that takes longer counts as a failure for the [breaker](#breakers)"),
+        Key(
+            duration(0.1, 60),
+            "a send that takes longer counts as a failure for the [breaker](delivery.md#breakers)",
+        ),
     ] = 10.0
     error_threshold: Annotated[
         float,
@@ -742,7 +749,7 @@ class HistorySettings(Struct, frozen=True, kw_only=True):
         Key(
             FLAG,
             "whether the peer stores its [probe results](http.md#history) and the cluster's "
-            "[uptime](../guide/uptime.md) and past incidents",
+            "[uptime](uptime.md) and past incidents",
             name="history",
         ),
     ] = True

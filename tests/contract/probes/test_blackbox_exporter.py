@@ -1,6 +1,6 @@
 """Generated modules go to Debian's blackbox_exporter and, imported, to our probes. Both must judge alike.
 
-docs/guide/import.md lists the intended differences. Each of them is named in the report.
+docs/reference/import.md lists the intended differences. Each of them is named in the report.
 """
 
 from __future__ import annotations

@@ -503,7 +503,7 @@ def test_a_cluster_without_the_grant(program: str, tmp_path: Path) -> None:
 
 def test_a_cluster(program: str) -> None:
     """Keys on other nodes, a slot on the move, where the password goes, and the loss of a shard."""
-    guide = (Path(__file__).parents[3] / "docs/guide/redundancy.md").read_text()
+    guide = (Path(__file__).parents[3] / "docs/reference/redundancy.md").read_text()
     users = [f"user {re.findall('ACL SETUSER (.*)', guide)[0]}", "user shop on >PASSWORD ~* +@all"]
     with cluster(*users, "bind 127.0.0.1 127.0.0.2", program=program) as (a, b, c):
         a.admin("SET bar here")

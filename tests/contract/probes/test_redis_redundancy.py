@@ -22,7 +22,7 @@ from watchtower.probes.kinds.redis import RedisTarget
 
 pytestmark = pytest.mark.timeout(300)
 
-GUIDE = (Path(__file__).parents[3] / "docs/guide/redundancy.md").read_text()
+GUIDE = (Path(__file__).parents[3] / "docs/reference/redundancy.md").read_text()
 USER, SENTINEL_USER = (
     f"user {rule.replace('PASSWORD', PASSWORD)}" for rule in re.findall("ACL SETUSER (.*)", GUIDE)
 )

@@ -63,7 +63,11 @@ class Part(Struct, frozen=True, kw_only=True):
     """Including those that other parts declare with `needed_by:`."""
     zones: Annotated[
         tuple[str, ...],
-        Key(_NAMES, "where it runs; of several, one is enough. See [the map](#dependency-map)", name="zone"),
+        Key(
+            _NAMES,
+            "where it runs; of several, one is enough. See [the map](dependencies.md#dependency-map)",
+            name="zone",
+        ),
     ] = ()
     providers: Annotated[
         tuple[str, ...], Key(_NAMES, "who hosts it; of several, one is enough", name="provider")

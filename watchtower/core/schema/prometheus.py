@@ -30,7 +30,7 @@ class PrometheusSettings(Struct, frozen=True, kw_only=True):
         tuple[str, ...],
         Key(
             ListOf(line(NAME_MAX, "label name"), 200),
-            "labels of [alerts](../guide/prometheus.md) that a mapping under `match:` may use with any "
+            "labels of [alerts](prometheus.md) that a mapping under `match:` may use with any "
             "value, besides `alertname`, `instance`, `job` and `source`",
         ),
     ] = ()

@@ -47,7 +47,7 @@ class Route(Struct, frozen=True, kw_only=True, dict=True):
         tuple[str, ...] | None,
         Key(
             _LABELS,
-            "alerts with equal values of these labels form a [group](../guide/grouping.md), which is sent "
+            "alerts with equal values of these labels form a [group](grouping.md), which is sent "
             'as one message; `[]`: one group for all, `["..."]`: one for each alert',
             unset="no groups",
         ),

@@ -419,7 +419,8 @@ KIND: Final = ProbeKind(
     parse_url=parse_exec_target,
     selector=Key(
         _Command(Value(read_argument, "path"), ARGUMENTS_MAX, least=1),
-        "program that each peer runs, with its arguments and without a shell, see [programs](#programs)",
+        "program that each peer runs, with its arguments and without a shell, "
+        "see [programs](probes.md#programs)",
         secret=True,
     ),
     fields=(

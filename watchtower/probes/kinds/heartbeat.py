@@ -90,7 +90,7 @@ KIND: Final = ProbeKind(
     selector=Key(
         Value(read_rhythm, "duration, 10s to 366d, or cron"),
         "the service must call `/ping/...` at least this often, or once for each time of a "
-        "[schedule](#heartbeats)",
+        "[schedule](probes.md#heartbeats)",
     ),
     syntax=("heartbeat: 1d",),
     succeeds="a ping in time",

@@ -46,7 +46,7 @@ class RiskApi(Resource):
 
     @route("GET", "/api/v1/risk", Scope.READ)
     async def risk(self, _request: web.Request) -> RiskDoc:
-        """The services that are [one failure away](../guide/pages.md#one-failure-away) now."""
+        """The services that are [one failure away](pages.md#one-failure-away) now."""
         snap = self._snapshot()
         threats = risk.threats_of(snap.state, snap.settings)
         docs = [ThreatDoc(**asdict(one)) for one in threats[:THREATS_MAX]]

@@ -65,7 +65,7 @@ class HealthApi:
         "GET", HEALTH_PATH, Scope.READ, HealthDoc, query=_QUERY, also=(503,), errors=(404,), is_priority=True
     )
     async def health(self, request: web.Request) -> web.Response:
-        """[200 or 503](../guide/status-url.md) for a service, a group or any filter.
+        """[200 or 503](status-url.md) for a service, a group or any filter.
 
         404 if the filter names something that no service has, or matches nothing.
         """

@@ -199,7 +199,7 @@ SENDING: Final[list[Family[Snapshot]]] = [
         "When a ping to the outside last arrived.",
         lambda snap: ((labels(ping=name), at) for name, at in sorted(snap.watchdog.last_wall.items())),
         labels="ping",
-        note="The [watchdog ping](config.md#watchdog-and-drills) of the `cluster` or of this `peer`.",
+        note="The [watchdog ping](delivery.md#watchdog-and-drills) of the `cluster` or of this `peer`.",
     ),
     Family(
         "watchtower_watchdog_held",

@@ -97,7 +97,7 @@ class StatusPages:
     @route("GET", "/status/{page}", None, "text/html")
     @route("GET", "/status/{page}/", None, "text/html")
     async def page(self, request: web.Request) -> web.Response:
-        """A [public status page](../guide/status-pages.md)."""
+        """A [public status page](status-pages.md)."""
         return await self._serve(request, render.INDEX if request.path.endswith("/") else "")
 
     @route("GET", "/status/{page}/status.json", None, PublicPage, also=(304,))
@@ -112,7 +112,7 @@ class StatusPages:
 
     @route("GET", "/status/{page}/{file:.+}", None, "file")
     async def file(self, request: web.Request) -> web.Response:
-        """The logo and the [badges](../guide/status-pages.md#badges) of a status page."""
+        """The logo and the [badges](status-pages.md#badges) of a status page."""
         return await self._serve(request, request.match_info["file"])
 
     async def _serve(self, request: web.Request, name: str) -> web.Response:

@@ -71,7 +71,7 @@ def _kind(target: type[AwsTarget], what: str, example: str, *fields: Field) -> P
         probe=f"{__name__}.probe",
         schemes=(name,),
         parse_url=lambda text: read(text.partition(":")[2].removeprefix("//")),
-        selector=Key(Value(read, "identifier"), f"{what}, see [AWS](../guide/aws.md)"),
+        selector=Key(Value(read, "identifier"), f"{what}, see [AWS](aws.md)"),
         url_takes_keys=True,
         fields=(REPLICAS, *FAILOVER, Field("zones", "number"), *fields),
         requires=("aws", "boto3"),

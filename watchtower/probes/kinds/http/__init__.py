@@ -53,7 +53,7 @@ class OAuth2(Struct, frozen=True, kw_only=True):
         str,
         Key(
             Value(read_token_url, "http(s) URL"),
-            "where to get a token with client credentials ([how](#http))",
+            "where to get a token with client credentials ([how](probes.md#http))",
         ),
     ]
     client_id: Annotated[str, Key(line(), "client identifier", secret=True)]

@@ -130,7 +130,7 @@ KIND: Final = ProbeKind(
     parse_url=lambda text: Route53Target(name=_read_name(text.partition(":")[2].removeprefix("//"))),
     selector=Key(
         Value(lambda text: Route53Target(name=_read_name(text)), "DNS name"),
-        "name that fails over, see [Route 53](../guide/route53.md)",
+        "name that fails over, see [Route 53](route53.md)",
     ),
     url_takes_keys=True,
     fields=http.KIND.fields,

@@ -65,7 +65,7 @@ class AlertmanagerApi(Resource):
         bytes_max=REQUEST_BYTES_MAX,
     )
     async def post_alerts(self, request: web.Request) -> AlertsAccepted:
-        """Receive [alerts from Prometheus](../guide/prometheus.md). An invalid one does not stop the rest."""
+        """Receive [alerts from Prometheus](prometheus.md). An invalid one does not stop the rest."""
         try:
             return await self._receive(request)
         except HttpError as error:
