@@ -1,5 +1,5 @@
 """The connections that watchtower makes for itself: to channels, proxies, the watchdog, peers and AWS.
 
-They go on working when the resolver, an address, a CA file or a limit of the host fails. Probes do not use
-this package: they must see what a client sees.
+They keep working when the resolver, an address or a CA file fails, or when the host hits a resource limit.
+Probes do not connect through this package, because they must see what a client sees.
 """

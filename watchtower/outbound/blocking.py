@@ -1,7 +1,7 @@
 """Makes blocking libraries connect by the rules of this package: requests, boto3 and apprise's plugins.
 
-They have no setting for that, so importing this puts hooks into urllib3 and socket. These act only within
-`dialling`, in that thread, so a probe in the same process is not affected.
+These libraries have no setting for that, so importing this module installs hooks in urllib3 and socket. The
+hooks act only within `dialling` and only in its thread, so a probe in the same process is not affected.
 """
 
 from __future__ import annotations
@@ -20,15 +20,16 @@ from watchtower.outbound import sockets
 from watchtower.outbound.names import NAMES, Answer, is_address
 
 CONNECT_S: Final = 10.0
-"""For a library that sets no timeout."""
+"""The connect timeout for a library that sets none."""
 TRIAL_S: Final = 3.0
 
 
 class Dialler:
     """The connections of one attempt. It looks each name up once, however many requests there are.
 
-    `is_wanted` ends the wait for a slow resolver. `trouble` is that of the resolver, if the latest connection
-    has met any. `is_direct` says that a library connects to every name that it resolves, without a proxy.
+    The wait for a slow resolver ends once `is_wanted` returns False. `trouble` describes the resolver problem
+    that the latest connection met, if any. `is_direct` means that the library connects to every name that it
+    resolves, without a proxy.
     """
 
     def __init__(self, is_wanted: Callable[[], bool] = lambda: True) -> None:
@@ -39,7 +40,7 @@ class Dialler:
         self.trouble = ""
 
     def addresses(self, host: str, port: int, *, is_verified: bool) -> list[str]:
-        """The addresses of `host`, those that have failed last. Raises OSError."""
+        """The addresses of `host`, with those that have failed at the end. Raises OSError."""
         key = host.strip("[]"), is_verified
         if key not in self._answers:
             self.is_resolving, self.trouble = True, ""
@@ -54,16 +55,22 @@ class Dialler:
         """Connect to the first address of `host` that answers. Raises OSError."""
         timeout_s = timeout if isinstance(timeout, int | float) and timeout else CONNECT_S
         sock = sockets.connect(self.addresses(host, port, is_verified=is_verified), port, timeout_s)
-        with contextlib.suppress(OSError):  # it was reset, which the caller finds out
+        with contextlib.suppress(OSError):  # the caller will notice that the connection was reset
             self._connected = sock.getpeername()[0], port
         return sock
 
     def reachable(self, host: str, port: int) -> str:
-        """The address for a library that must connect by itself. Among several, a connection finds it."""
+        """The address for a library that must connect by itself.
+
+        If `host` has several addresses, a trial connection selects one.
+        """
         return self._answering(self.addresses(host, port, is_verified=False), port)
 
     def ipv4(self, host: str, tcp_port: int = 0) -> str:
-        """The same for a library that knows only IPv4. With UDP, it is the first. Raises OSError."""
+        """The address for a library that supports only IPv4. Raises OSError.
+
+        For TCP it is selected as in `reachable`. For UDP it is the first address.
+        """
         found = [one for one in self.addresses(host, tcp_port, is_verified=False) if ":" not in one]
         if not found:
             raise socket.gaierror(socket.EAI_NONAME, "the name does not resolve")
@@ -77,7 +84,7 @@ class Dialler:
         return self._connected[0]
 
     def failed(self) -> None:
-        """The latest connection has brought no answer."""
+        """Record that the latest connection got no response."""
         if self._connected is not None:
             sockets.note_failure(*self._connected)
 
@@ -102,7 +109,8 @@ def _hook_urllib3() -> None:
         dialler = _dialler.get()
         if dialler is None:
             return original(self)
-        # A tunnel through a plain proxy verifies the channel, but not who gets the proxy's login.
+        # A tunnel through a plain HTTP proxy verifies the channel, but not the host that receives the proxy
+        # credentials.
         is_verified = (
             isinstance(self, urllib3.connection.HTTPSConnection)
             and self.cert_reqs not in ("CERT_NONE", ssl.CERT_NONE)
@@ -122,7 +130,10 @@ def _hook_urllib3() -> None:
 
 
 def _hook_socket() -> None:
-    """For plugins that do not use HTTP. Whether they verify a name is not known here."""
+    """Hook the socket functions, for plugins that do not use HTTP.
+
+    Their connections count as unverified, because it is not known here whether they check the host name.
+    """
     resolve, create = socket.getaddrinfo, socket.create_connection
     by_name, full_name = socket.gethostbyname, socket.getfqdn
 
@@ -134,7 +145,7 @@ def _hook_socket() -> None:
         if dialler.is_direct and isinstance(port, int) and args[:2] == (0, socket.SOCK_STREAM):
             addresses = [dialler.reachable(host, port)]
         for address in addresses:
-            with contextlib.suppress(socket.gaierror):  # of a family that was not asked for
+            with contextlib.suppress(socket.gaierror):  # the address is in a family that was not requested
                 found += resolve(address, port, *args, **kwargs)
         if not found:
             raise socket.gaierror(socket.EAI_NONAME, "the name does not resolve")
@@ -160,7 +171,7 @@ def _hook_socket() -> None:
 
 
 def _hook_connect() -> None:
-    """For the libraries of SMPP and Growl. Given a name, `connect` would ask the C library itself."""
+    """Hook `connect` for the SMPP and Growl libraries, or it would resolve names through the C library."""
     original = socket.socket.connect
 
     def connect(self: socket.socket, address: Any, /) -> None:

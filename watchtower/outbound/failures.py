@@ -15,7 +15,7 @@ from watchtower.outbound.threads import NoThreadError
 
 
 class CaFileError(OSError):
-    """The certificate authorities have never been read. Its text, if it has one, is the cause."""
+    """The CA file could never be read. The message, if there is one, gives the cause."""
 
 
 NO_ANSWER: Final = "no answer in time"
@@ -41,7 +41,7 @@ _BY_KIND: Final[tuple[tuple[type[BaseException], str], ...]] = (
 
 
 def network_phrase(error: BaseException) -> str:
-    """The cause of `error`; "" if it is none of the network or of this host."""
+    """The cause of `error`, or "" if it is not a failure of the network or of this host."""
     chain = list(causes(error))
     if resolver := next((cause for cause in chain if isinstance(cause, ResolverError)), None):
         return str(resolver.strerror)
@@ -67,7 +67,7 @@ def proxy_phrase(proxy: str, error: BaseException) -> str:
 
 
 def at_last_known(why: str, trouble: str) -> str:
-    """`why`, with the resolver's `trouble` if there was any: the address may be outdated."""
+    """Append the resolver's `trouble`, if any, to `why`, because the address may be outdated."""
     return f"{why}, at the last known address: {trouble}" if trouble else why
 
 

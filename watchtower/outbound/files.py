@@ -1,7 +1,8 @@
 """The files that a connection needs: certificate authorities and `~/.netrc`.
 
-Libraries read them for each request, and fail or hang with them. Here a thread looks at the file for each
-request, and what was last read serves if the file is gone, damaged or slower than a second.
+Libraries read these files for each request, and fail or hang if the read does. Here a thread checks the file
+for each request, and the last good content is used if the file is missing, is damaged or takes more than a
+second to read.
 """
 
 from __future__ import annotations
@@ -35,7 +36,10 @@ _Login = tuple[str, str] | tuple[()]
 
 
 class _LastGood(Generic[_Key, _T]):
-    """The latest value for each file or host. `read` gets the old one; None or an error keeps that."""
+    """The latest good value for each file or host.
+
+    `read` receives the old value, which is kept if `read` returns None or raises.
+    """
 
     def __init__(self, read: Callable[[_Key, _T | None], _T | None]) -> None:
         self._read = read
@@ -95,19 +99,19 @@ def _reload_bundle(sources: _Sources, old: _Loaded | None) -> _Loaded | None:
 
 
 def _reload_system(sources: _Sources, old: _Loaded | None) -> _Loaded | None:
-    """The file may be missing from the start: some systems have only folders."""
+    """Reload the system's roots. The file may never have existed: some systems have only folders."""
     path, added = sources.path, _private.last(sources.also)
     folders = os.environ.get("SSL_CERT_DIR", _SYSTEM.openssl_capath) or os.devnull
     # A context keeps each authority that it has once found in the folders.
     version = [_version(one) for one in (path, *folders.split(os.pathsep)) if one], added
     if old is not None and old.version == version:
         return None
-    # Left to load the file itself, OpenSSL would not say that it cannot read it.
+    # If OpenSSL loaded the default file itself, it would not report that the file is unreadable.
     return _choose(path, old, _load(ssl.create_default_context(capath=folders), [Path(path)], added, version))
 
 
 def _load(context: ssl.SSLContext, files: list[Path], added: list[bytes] | None, version: object) -> _Loaded:
-    """Skips the files that cannot be read."""
+    """Load the certificates into `context`, skipping the files that cannot be read."""
     if added:
         context.load_verify_locations(cadata=b"".join(added))
         # As in the `ca` of a service, a certificate is trusted even if it is not a root.
@@ -119,12 +123,12 @@ def _load(context: ssl.SSLContext, files: list[Path], added: list[bytes] | None,
         except OSError as error:
             failed.add(file)
             if not isinstance(error, ssl.SSLError | FileNotFoundError | PermissionError):
-                version = object()  # equal to none: this can pass without a change of the file
+                version = object()  # forces a reload: this error can clear while the file stays the same
     return _Loaded(version, context, set(files) - failed, failed)
 
 
 def _choose(path: str, old: _Loaded | None, new: _Loaded | None) -> _Loaded | None:
-    """`new`, unless it lacks a file that could be read before."""
+    """Return `new`, or None if a file that was readable before has failed to load."""
     if new is not None and not (old and old.read & new.failed):
         _unreadable.discard(path)
         return new
@@ -139,7 +143,7 @@ def _log_unreadable(path: str, cause: str, *, is_kept: bool) -> None:
 
 
 def _files(path: str) -> list[Path]:
-    """The file, or those in a folder that OpenSSL would read during a handshake: they are named by a hash."""
+    """The file itself or, for a folder, the files with hash names that OpenSSL reads during a handshake."""
     if not Path(path).is_dir():
         return [Path(path)]
     hashed = (file for file in Path(path).iterdir() if file.match(f"{'?' * 8}.[0-9]*"))
@@ -150,13 +154,16 @@ def _version(path: str) -> object:
     try:
         return [(one.st_ino, one.st_size, one.st_ctime_ns) for one in map(Path.stat, _files(path))]
     except OSError as error:
-        if error.errno in OUT_OF_DESCRIPTORS:  # not a change, and nothing could be read now
+        if error.errno in OUT_OF_DESCRIPTORS:  # the file has not changed, and nothing can be read now
             raise
         return None
 
 
 def _read_login(host: str, _old: object) -> _Login | None:
-    """Empty if the file has no login for `host`; None if it is gone. Raises if it is damaged."""
+    """The login for `host`: empty if there is none, None if the file is missing.
+
+    Raises an exception if the file is damaged.
+    """
     named = os.environ.get("NETRC")
     places = [f"~/{name}" for name in NETRC_FILES] if named is None else [named]
     if not any(Path(place).expanduser().exists() for place in places):
@@ -172,7 +179,7 @@ _logins: Final = _LastGood[str, _Login](_read_login)
 
 
 def authorities(bundle: str | None = None, also: str = "") -> ssl.SSLContext:
-    """A context that trusts the file or folder `bundle`, else what the system trusts, and the file `also`.
+    """A context that trusts `bundle` (a file or folder; by default the system's roots) and the file `also`.
 
     Raises CaFileError.
     """

@@ -19,23 +19,26 @@ NO_SUCH_NAME: Final = {
     getattr(socket, name, socket.EAI_NONAME) for name in ("EAI_NONAME", "EAI_NODATA", "EAI_ADDRFAMILY")
 }
 _NAMESERVER_S: Final = 5.0
-"""The C library waits this long for a nameserver, and asks three at most."""
+"""The C library waits this long for each nameserver, and queries at most three."""
 _HOSTS: Final = re.compile(r"^\s*hosts\s*:([^#\n]*)", re.MULTILINE)
 
 
 def is_gone(name: str, error: OSError, family: int = socket.AF_UNSPEC) -> bool:
-    """For a lookup that has failed with one of NO_SUCH_NAME. It may block as long as that did."""
+    """Whether `name` really does not exist, after a lookup has failed with one of NO_SUCH_NAME.
+
+    This may block for as long as the lookup did.
+    """
     may_be_half = error.errno != socket.EAI_NONAME and family == socket.AF_UNSPEC
-    # If it has an address, the lookup has met a failure that has ended since.
+    # If the name has an address now, the lookup hit a temporary failure.
     return not (may_be_half or _hides_failures()) or has_address(name, family) is False
 
 
 def hides_ipv4(name: str, found: Sequence[tuple[Any, ...]]) -> bool:
-    """Whether these socket addresses are only IPv6 without a route, because the question for A has failed."""
+    """Whether `found` has only unroutable IPv6 addresses because the query for A records failed."""
     if not found or any(":" not in one[0] for one in found):
         return False
     with suppress(OSError), socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as sock:
-        sock.connect(found[0])  # it sends nothing
+        sock.connect(found[0])  # connecting a UDP socket sends nothing
         return False
     return has_address(name, socket.AF_INET) is not False
 
@@ -51,7 +54,10 @@ def _hides_failures() -> bool:
 
 
 def has_address(name: str, family: int) -> bool | None:
-    """What the nameservers of resolv.conf say; None if they fail. It may block for seconds."""
+    """Whether the nameservers in resolv.conf have an address for `name`; None if they fail.
+
+    This may block for seconds.
+    """
     import dns.exception  # noqa: PLC0415 - dnspython is large
     import dns.resolver  # noqa: PLC0415 - dnspython is large
 

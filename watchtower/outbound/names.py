@@ -1,7 +1,8 @@
 """The addresses of names: a fresh answer if it comes within a second, else the last good one.
 
-Every connection asks the system's resolver, so a changed address counts at once. The last good answer serves
-only while the resolver is slow or fails (as in RFC 8767). A nameserver's NXDOMAIN erases it.
+Every connection queries the system's resolver, so a changed address takes effect at once. The last good
+answer is used only while the resolver is slow or failing (as in RFC 8767). An NXDOMAIN from a nameserver
+erases it.
 """
 
 from __future__ import annotations
@@ -30,14 +31,15 @@ from watchtower.outbound.threads import Job, Jobs
 log = logging.getLogger(__name__)
 
 UNVERIFIED_S: Final = 86_400.0
-"""How long an address serves without TLS. Its next owner would be given the message and the login."""
+"""How long a stale address is used without TLS. Its next owner would receive the message and the login."""
 LOOKUP_S: Final = 30.0
-"""The wait for a name without a known address. Two dead nameservers of three take 10 s for each question."""
+"""How long to wait for a name without a known address. If two of three nameservers are dead, each query
+takes 10 s."""
 NAMES_MAX: Final = 512
 ADDRESSES_MAX: Final = 32
 SAVED_BYTES_MAX: Final = 2**20
 REDATE_S: Final = 3_600.0
-"""An answer that has not changed is saved again this often, for its date."""
+"""An unchanged answer is saved again this often, to update its timestamp."""
 _SKEW_S: Final = 60.0
 _POLL_S: Final = 0.25
 _LOGGED_EVERY_S: Final = 300.0
@@ -83,7 +85,8 @@ def is_address(host: str) -> bool:
 
 def system_lookup(name: str) -> tuple[str, ...]:
     """The addresses of `name`; none if it does not exist. Raises OSError if that is not known."""
-    # Without a free descriptor getaddrinfo reports an unknown name. These two lines raise the real error.
+    # Without a free descriptor, getaddrinfo reports an unknown name. Opening a socket before and after the
+    # lookup raises the real error.
     socket.socket().close()
     try:
         return addresses_of(name)
@@ -99,8 +102,8 @@ def system_lookup(name: str) -> tuple[str, ...]:
 class Names:
     """Looks names up, and remembers the answers. Any thread and any event loop may use it.
 
-    `is_verified` says that TLS will check the name, so that an address of any age can serve. Failures raise
-    ResolverError, socket.gaierror if the name does not exist, or OSError if this host lacks resources.
+    `is_verified` means that TLS will check the name, so an address of any age is safe to use. Failures raise
+    ResolverError, socket.gaierror if the name does not exist, or OSError if this host is out of resources.
     """
 
     def __init__(self, clock: Clock, lookup: Callable[[str], tuple[str, ...]] = system_lookup) -> None:
@@ -141,7 +144,7 @@ class Names:
         if is_address(host):
             return Answer((host,))
         job, until_s = self._jobs.join(host.lower()), time.monotonic() + LOOKUP_S
-        # Polled: a callback for each caller would pile up on a lookup that hangs.
+        # Poll, because a callback for each caller would pile up on a lookup that hangs.
         pause_s = 0.001
         while not (answer := self._answer(host, job, until_s, is_verified=is_verified)):
             await asyncio.sleep(min(pause_s, job.fresh_for_s or _POLL_S))  # noqa: TID251 - see above
@@ -149,7 +152,7 @@ class Names:
         return answer
 
     def _answer(self, host: str, job: Job, until_s: float, *, is_verified: bool) -> Answer | None:
-        """The rule. None means: go on waiting."""
+        """The fresh or last known answer, or None if the caller should keep waiting."""
         if job.fresh_for_s:
             return None
         is_done = job.future.done()
@@ -175,7 +178,7 @@ class Names:
         families = set(map(_family, fresh.addresses))
         lacking = tuple(one for one in old.addresses if _family(one) not in families)
         if families and lacking and fresh.at_boot - old.at_boot < UNVERIFIED_S:
-            # getaddrinfo does not say that it has failed for one family, which may be the only usable one.
+            # getaddrinfo does not report a failure for just one family, which may be the only usable one.
             half = ADDRESSES_MAX // 2
             self._keep(name, _Known(fresh.addresses[:half] + lacking[:half], old.at_boot))
             if has_address(name, _family(lacking[0])) is not False:
@@ -211,7 +214,7 @@ class Names:
         self._saved = known
 
     def restore(self, content: bytes) -> None:
-        """Take in what `save` wrote, except where a newer answer is known. Raises ValueError if damaged."""
+        """Load the output of `save`, keeping any newer answers. Raises ValueError if it is damaged."""
         if len(content) > SAVED_BYTES_MAX:
             raise ValueError("it is too large")
         try:
@@ -241,7 +244,7 @@ def _family(address: str) -> int:
 
 
 def _key(name: str) -> str:
-    """The host of a channel can be a secret, so it is not saved."""
+    """The hash of a name. The name itself is not saved, because the host of a channel can be a secret."""
     return hashlib.sha256(name.lower().encode(errors="replace")).hexdigest()
 
 
@@ -252,4 +255,4 @@ def _is_same(known: _Known, saved: _Known | None) -> bool:
 
 
 NAMES: Final = Names(SystemClock())
-"""One for the process, like the resolver that it stands before."""
+"""The whole process shares this instance, as it shares the system's resolver."""

@@ -1,4 +1,4 @@
-"""Reads the file of a private certificate authority, in the forms in which people save one."""
+"""Reads the file of a private certificate authority, in any of the common formats."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The proxy that the environment names for our own requests: channels, watchdog pings and AWS.
 
-Loopback never goes through it, as in Go's programs: at the proxy it would mean another machine. Probes and
-the traffic between peers ignore these variables.
+As in Go programs, loopback traffic bypasses the proxy, where the same address would mean another machine.
+Probes and the traffic between peers ignore these variables.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ def resolved_here(url: str) -> set[str]:
     try:
         proxy = proxy_for(url)
         hops = [proxy or url, *([url] if proxy and urlsplit(proxy).scheme in RESOLVING_HERE else [])]
-        # With an unescaped "/" in its password, a part of the proxy's login passes for its host.
+        # If the proxy's password has an unescaped "/", part of the login is mistaken for the host.
         if proxy and "@" in proxy and "@" not in urlsplit(proxy).netloc:
             return set()
         return {host for hop in hops if (host := urlsplit(hop).hostname)}
@@ -61,6 +61,6 @@ def resolved_here(url: str) -> set[str]:
 
 def proxy_name(proxy: str) -> str:
     """A proxy as messages name it: "the proxy proxy.example.com:3128", without its login."""
-    # Not urlsplit: it takes the start of a password with an unescaped "/" or "#" for the host.
+    # urlsplit would mistake the start of a password with an unescaped "/" or "#" for the host.
     address = proxy.rpartition("@")[2].rpartition("://")[2].rstrip("/")
     return f"the proxy {address}" if _HOST_AND_PORT.fullmatch(address) else "the proxy"

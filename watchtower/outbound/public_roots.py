@@ -1,4 +1,4 @@
-"""Notices when variables of the environment have replaced the public certificate authorities."""
+"""Detects environment variables that replace the public certificate authorities."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from watchtower.outbound import files
 
 _SYSTEM: Final = ssl.get_default_verify_paths()
 _PUBLIC: Final = ((DEFAULT_CA_BUNDLE_PATH,), (_SYSTEM.openssl_cafile, _SYSTEM.openssl_capath))
-"""What is trusted without the variables: by requests, and by OpenSSL."""
+"""The paths that requests and OpenSSL each trust when the variables are not set."""
 
 
 def warnings(environ: Mapping[str, str]) -> Iterator[str]:
@@ -32,7 +32,10 @@ def warnings(environ: Mapping[str, str]) -> Iterator[str]:
 
 
 def _has_public(*paths: str) -> bool:
-    """Half of them will do: the lists of browsers and systems differ, and change over the years."""
+    """Whether `paths` contain at least half of the public roots.
+
+    Half is enough, because the lists of browsers and systems differ and change over the years.
+    """
     trusted = files.certificates(*paths)
     lists = map(_public, _PUBLIC)
     return any(public and 2 * len(public & trusted) >= len(public) for public in lists)

@@ -1,4 +1,4 @@
-"""Makes aiohttp resolve names by the rules of this package. It tries the addresses side by side itself."""
+"""Makes aiohttp resolve names by the rules of this package. aiohttp itself races the addresses."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from watchtower.outbound.sockets import failed_last, note_failure
 
 
 class Resolver(AbstractResolver):
-    """For a connector. TLS is taken to verify every name with `is_tls`, else those of the https `urls`."""
+    """The resolver for an aiohttp connector.
+
+    With `is_tls`, TLS is assumed to verify every name; otherwise only the names of the https `urls`.
+    """
 
     def __init__(self, *urls: str | URL, is_tls: bool = False) -> None:
         parsed = [URL(url) for url in urls]
@@ -23,7 +26,7 @@ class Resolver(AbstractResolver):
         self._is_tls = is_tls
         self._waiting: set[str] = set()
         self._given: dict[str, tuple[str, int, str]] = {}
-        """By host: the first address, the port, and the resolver's trouble."""
+        """The first address, the port and the resolver problem for each host."""
 
     async def resolve(self, host: str, port: int = 0, family: int = 0) -> list[ResolveResult]:  # noqa: ARG002 - our connectors take every family
         """The addresses of `host`. Raises OSError."""
@@ -36,7 +39,7 @@ class Resolver(AbstractResolver):
         except OSError:
             self._waiting.discard(host)
             raise
-        # Not when it is cancelled: `why` follows the timeout.
+        # A cancelled lookup leaves the host in the set, because `why` is called after the timeout.
         self._waiting.discard(host)
         addresses = failed_last(answer.addresses, port)
         self._given[host] = addresses[0], port, answer.trouble
@@ -59,11 +62,11 @@ class Resolver(AbstractResolver):
         address, port, trouble = self._given.get(host, ("", 0, ""))
         if address:
             note_failure(address, port)
-        # Addresses that fail in different ways make one error without a number.
+        # If the addresses fail in different ways, aiohttp raises one error without an errno.
         other = (
             "no connection at any address" if isinstance(error, ClientConnectorError) else "no valid answer"
         )
         return at_last_known(network_phrase(error) or other, trouble)
 
     async def close(self) -> None:
-        """It holds nothing."""
+        """Do nothing, because this resolver holds no resources."""

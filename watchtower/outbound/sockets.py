@@ -20,11 +20,11 @@ from typing import Final
 
 NEXT_ADDRESS_AFTER_S: Final = 0.25
 _ALL_BEGUN_S: Final = 1.5
-"""Many addresses follow one another faster, so that the last one still has time."""
+"""All attempts start within this time, so that the last of many addresses still has time to connect."""
 SEGMENT_BYTES: Final = 1_200
-"""Fits the smallest MTU of IPv6 (RFC 8200, 5), and so passes the tunnels that drop large packets."""
+"""This size fits the minimum MTU of IPv6 (RFC 8200, 5), so it passes tunnels that drop large packets."""
 SMALL_SEGMENT_BYTES: Final = 536
-"""What every host must accept (RFC 9293, 3.7.1)."""
+"""The segment size that every host must accept (RFC 9293, 3.7.1)."""
 SPARE_DESCRIPTORS: Final = 8
 OUT_OF_DESCRIPTORS: Final = (errno.EMFILE, errno.ENFILE)
 
@@ -47,20 +47,20 @@ def failed_last(addresses: Sequence[str], port: int) -> list[str]:
 
 
 def limit_segments(sock: socket.socket, size_bytes: int) -> None:
-    """Before connecting: announce a segment size, to which both ends keep."""
+    """Announce a maximum segment size, which both ends respect. Call this before connecting."""
     with suppress(OSError):  # macOS allows it only after connecting
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, size_bytes)
 
 
 def keep_spare_descriptors() -> None:
-    """Hold descriptors that `connect` gives up when the process has no others. Call it again and again."""
+    """Reserve descriptors that `connect` releases when the process has no others. Call this regularly."""
     with suppress(OSError):
         while len(_spare) < SPARE_DESCRIPTORS:
             _spare.append(os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC))
 
 
 def addresses_of(host: str) -> tuple[str, ...]:
-    """What the system's resolver says now, best first. Raises as getaddrinfo does."""
+    """The addresses of `host` from the system's resolver, best first. Raises as getaddrinfo does."""
     found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     scoped = (f"{one[0]}%{one[-1]}" if len(one) == 4 and one[-1] else str(one[0]) for *_, one in found)
     return tuple(dict.fromkeys(scoped))
@@ -80,7 +80,7 @@ def is_own_address(literal: str) -> bool:
 def connect(
     addresses: Sequence[str], port: int, timeout_s: float, segment_bytes: int = SEGMENT_BYTES
 ) -> socket.socket:
-    """A connected socket with that timeout. Raises the OSError that says most, or TimeoutError."""
+    """A connected socket with that timeout. Raises the most informative OSError, or TimeoutError."""
     waiting, errors = _interleaved(addresses), list[OSError]()
     pause_s = min(NEXT_ADDRESS_AFTER_S, min(_ALL_BEGUN_S, timeout_s / 2) / len(waiting))
     until_s = time.monotonic() + timeout_s
@@ -100,14 +100,14 @@ def connect(
         finally:
             for key in selector.get_map().values():
                 key.data.close()
-    # That this host has no route for one family says little about the others.
+    # A missing route for one address family says little about the other addresses.
     raise min(
         errors, key=lambda one: (not isinstance(one, ConnectionError), not isinstance(one, TimeoutError))
     )
 
 
 def _interleaved(addresses: Sequence[str]) -> list[str]:
-    """The families in turn, so that a broken one costs a single pause."""
+    """The addresses with alternating families, so that a broken family costs only one delay."""
     first = [one for one in addresses if (":" in one) == (":" in addresses[0])]
     other = [one for one in addresses if one not in first]
     return [one for one in chain.from_iterable(zip_longest(first, other)) if one]

@@ -1,4 +1,4 @@
-"""Threads for blocking work that may hang, some of them started ahead for a host that can start no more."""
+"""Threads for blocking work that may hang. Some start in advance, in case the host runs out of threads."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from concurrent.futures import Future
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 FRESH_S: Final = 1.0
-"""How long a fresh answer is waited for when an earlier one could serve."""
+"""How long to wait for a fresh result when an earlier one is available."""
 
 _T = TypeVar("_T")
 
@@ -33,7 +33,7 @@ class Threads:
         self._count = self._idle = self._kept = 0
 
     def keep(self, count: int) -> None:
-        """Have `count` threads from now on, also while they are idle."""
+        """Keep `count` threads running from now on, even while they are idle."""
         with self._changed:
             self._kept = count
             self._changed.notify_all()
@@ -84,14 +84,14 @@ class Threads:
 
 
 class Job(NamedTuple):
-    """Work that has begun. After `fresh_until_s` on the monotonic clock, an earlier result may serve."""
+    """Work that has started. After `fresh_until_s` (monotonic), an earlier result may be used instead."""
 
     future: Future[None]
     fresh_until_s: float
 
     @property
     def fresh_for_s(self) -> float:
-        """How much longer its result is waited for."""
+        """How much longer to wait for the result."""
         return 0.0 if self.future.done() else max(0.0, self.fresh_until_s - time.monotonic())
 
 
@@ -108,7 +108,7 @@ class Jobs(Generic[_Key]):
         self._running: dict[_Key, Job] = {}
 
     def join(self, key: _Key) -> Job:
-        """The job that runs for `key`, else a new one."""
+        """The running job for `key`, or a new one if there is none."""
         with self._lock:
             self._running = {known: job for known, job in self._running.items() if not job.future.done()}
             if key not in self._running:

@@ -12,7 +12,7 @@ from watchtower.outbound.proxies import proxy_for, proxy_name
 
 RESOLV_CONF: Final = Path("/etc/resolv.conf")
 _BEHIND_STUB: Final = {"127.0.0.53": Path("/run/systemd/resolve/resolv.conf")}
-"""systemd-resolved lists the nameservers that it asks."""
+"""The file in which systemd-resolved lists its upstream nameservers."""
 _CHARS_MAX: Final = 65_536
 _ANYWHERE: Final = ("https://anywhere.invalid/", "http://anywhere.invalid/")
 

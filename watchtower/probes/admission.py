@@ -26,8 +26,8 @@ class Admission:
     A probe that waits for its host does not block probes of other hosts. A hanging probe causes no load, so
     it frees its host slot after HOST_HELD_S: all services of a dead host then fail within seconds.
 
-    Probes that time out can hold every slot for long. So the last slots are a reserve, which a priority may
-    use only while it holds fewer slots than are free.
+    Probes that time out can occupy every slot for a long time. The last slots are therefore a reserve, which
+    a priority may use only while it holds fewer slots than are free.
     """
 
     def __init__(self, bound: int, per_host: int) -> None:
@@ -48,11 +48,14 @@ class Admission:
         self._reserve = bound // SHARE
 
     def has_room_for(self, count: int) -> bool:
-        """Whether nothing waits and so many more probes may run, so that their order does not matter."""
+        """Whether nothing is queued and `count` more probes may run, so their order does not matter."""
         return not self.waiting and len(self._running) + count <= self._bound
 
     def admit(self, due: Due, host: str, priority: Priority, now_boot: float) -> bool:
-        """After `has_room_for`: take the slots for a probe without queuing it. False if its host is busy."""
+        """Take the slots for a probe without queuing it; False if its host is busy.
+
+        Call `has_room_for` first.
+        """
         if not self._has_room(host):
             return False
         self._hold(due, host, self._lanes[priority], now_boot)

@@ -188,7 +188,7 @@ def reason_of(error: ssl.SSLError) -> str:
 
 
 def client_refused(error: ssl.SSLError, *, got_server_cert: bool, has_client_cert: bool) -> str:
-    """Describe `error` if the server rejected or missed our client certificate; otherwise "".
+    """Describe `error` if the server rejected our client certificate or requires one; otherwise "".
 
     Before TLS 1.3 the same alert also means that there is no common cipher. In that case the server does not
     send its own certificate first.

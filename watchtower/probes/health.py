@@ -3,8 +3,8 @@
 An unhealthy peer votes unknown instead of down, but only on the failures that its trouble can explain. It
 recovers after two successful reference checks, or some seconds after the lag or the clock step.
 
-Lag counts only in the process that probes. Where workers do, the peer's own loop cannot falsify a result by
-being late. It only has to read what has arrived meanwhile before it reports.
+Lag counts only in the process that runs the probes. When workers run them, lag in the peer's own event loop
+cannot distort a result. The peer only has to read the results that arrived in the meantime before it reports.
 """
 
 from __future__ import annotations
@@ -36,17 +36,19 @@ PAUSED_S: Final = 5.0
 CATCH_UP_S: Final = 3.0
 """After a pause of its loop, a peer has this long to read the results of its workers."""
 BEHIND_S_MAX: Final = 30.0
-"""A peer that is too busy to catch up reports what it has read, until that is as old as a stale result."""
+"""A peer that is too busy to catch up reports the results it has read, until they are this old and so
+stale."""
 CLOCK_STEP_S: Final = 5.0
 STEP_REMEMBERED_S: Final = 30.0
 RECOVER_AFTER_CHECKS: Final = 2
 REPORT_AFTER_S: Final = 5.0
-"""A problem affects votes at once, but is reported only if it lasts this long. One lag spike does not."""
+"""A problem affects votes at once, but is reported only if it lasts this long, which one lag spike does
+not."""
 _LATE: Final = "its own event loop was "
 _BEHIND: Final = f"its probe results come more than {BEHIND_S_MAX:.0f} s late"
 CHECK_WAIT_S: Final = 3.0
 CHECK_WAIT_LATE_S: Final = 10.0
-"""How long a failure waits for its reference check, and how long while the loop that runs it is late."""
+"""How long a failure waits for its reference check: normally, and while the event loop is lagging."""
 
 EVERY_S: Final = 5.0
 AT_MOST_EVERY_S: Final = 0.5
@@ -58,7 +60,7 @@ _SHORTAGES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 class Reach(Enum):
     """The outcome of a reference check.
 
-    UNRESOLVED: no target has an address to try. NO_SOCKET: this process cannot try.
+    UNRESOLVED means that no target has an address. NO_SOCKET means that this process cannot open a socket.
     """
 
     REACHED = auto()
@@ -72,12 +74,12 @@ OnCheck = Callable[[Reach, float, str], None]
 
 
 class Cause(Enum):
-    """The kinds of a peer's own trouble."""
+    """The kinds of local problems that a peer can have."""
 
     PROCESS = auto()
-    """A worker has ended, or a process lacks descriptors, ports, threads or memory."""
+    """A worker has exited, or a process is out of descriptors, ports, threads or memory."""
     FILE = auto()
-    """A PEM file hangs. The probes that need it are inconclusive by themselves."""
+    """Reading a PEM file hangs. The probes that need the file already return inconclusive results."""
     LAG = auto()
     PAUSE = auto()
     """No result has come for seconds, so whatever the peer knows may be outdated."""
@@ -101,18 +103,18 @@ _EXPLAINED_BY: Final[dict[ResultKind | Basis, frozenset[Cause]]] = {
     ResultKind.RESET: _NO_CONNECTION | {Cause.LAG},  # servers hang up on slow clients
     ResultKind.TLS: _NO_CONNECTION | {Cause.CLOCK},
 }
-"""Other failures are those of _NO_CONNECTION. For what the resolver explains, see Result.without_lookup."""
+"""All other failures default to _NO_CONNECTION. For resolver problems, see Result.without_lookup."""
 
 
 def explanations(result: Result, service: Service) -> frozenset[Cause]:
-    """The kinds of own trouble that could have caused this failed result."""
+    """The kinds of local problems that could have caused this failed result."""
     if service.kind == "exec":
-        return frozenset(Cause)  # what a program relies on is not known
+        return frozenset(Cause)  # a program may depend on anything
     is_condition = result.kind is ResultKind.CONDITION
     causes = _EXPLAINED_BY.get(result.basis if is_condition else result.kind, _NO_CONNECTION)
     if service.target.is_proxied():
-        causes |= _NO_NETWORK  # a proxy without a way out answers with an error page
-    # A warning is an answer: the service is not among those that this peer alone sees down.
+        causes |= _NO_NETWORK  # a proxy that has lost its uplink responds with an error page
+    # A warning implies a response, so the service is not among those that only this peer sees down.
     return causes - _ANY_FAILURE if is_condition and result.opinion is Opinion.DEGRADED else causes
 
 
@@ -173,12 +175,12 @@ class Health:
     def awaits_check(self, since_boot: float, now: Instant) -> bool:
         """Whether a failure from `since_boot` still waits for a reference check that began after it."""
         wait_s = CHECK_WAIT_LATE_S if now.boot < self._late_until_boot else CHECK_WAIT_S
-        # A later lag must not take back a vote that has stopped waiting.
+        # Later lag must not withdraw a vote that has already stopped waiting.
         self._given_up_boot = max(self._given_up_boot, now.boot - wait_s)
         return since_boot > max(self._checked_boot, self._given_up_boot)
 
     def is_catching_up(self, now: Instant) -> bool:
-        """Whether the votes are old because results wait to be read, and that is no trouble yet."""
+        """Whether the votes are outdated because of unread results, and CATCH_UP_S has not yet passed."""
         is_behind = self._behind_s(now) > PAUSED_S
         self._behind_since_boot = min(self._behind_since_boot, now.boot) if is_behind else math.inf
         return is_behind and now.boot - self._behind_since_boot < CATCH_UP_S
@@ -195,7 +197,7 @@ class Health:
         return late if now.boot < self._paused_until_boot and not have_workers_probed else ""
 
     def troubles(self, now: Instant) -> dict[Cause, str]:
-        """Every current trouble with its description, the one to name first."""
+        """Every current problem with its description, the most important first."""
         late = f"{_LATE}{self._late_s:.1f} s late" if now.boot < self._late_until_boot else ""
         workers = Cause.FILE if is_hung_file(self.trouble.reason) else Cause.PROCESS
         found = (
@@ -215,14 +217,17 @@ class Health:
         return next(iter(self.troubles(now).values()), "")
 
     def lasting_reason(self, now: Instant) -> str:
-        """The reason once it has lasted REPORT_AFTER_S, or at once without a descriptor; else ""."""
+        """Why this peer is unhealthy, once that has lasted REPORT_AFTER_S; otherwise "".
+
+        A shortage of descriptors is reported at once.
+        """
         reasons = self.troubles(now).values()
         if not reasons:
             self._since_boot = 0.0
         elif not self._since_boot:
             self._since_boot = now.boot
         if Cause.PROCESS in self._reference_bad:
-            return self.reason(now)  # it accepts no connection either, and the alert should say why
+            return self.reason(now)  # the peer accepts no connections either, and the alert should say why
         due_boot = self._since_boot + REPORT_AFTER_S
         return next((one for one in reasons if self._seen_boot(one, now) >= due_boot), "")
 
@@ -236,8 +241,9 @@ class Health:
 class Reference:
     """Checks that this peer's network works: any one reference target must accept a TCP connection.
 
-    Without configured targets the other peers are used. A single peer without targets is not checked.
-    While a lookup is slow or gets no answer, the previous addresses serve: the network is in question here.
+    Without configured targets the other peers are used. A single peer without targets is not checked. While a
+    lookup is slow or gets no answer, the previous addresses are used, because this check is about the network
+    and not the resolver.
     """
 
     def __init__(self, settings: Settings, clock: Clock, on_check: OnCheck) -> None:
@@ -319,7 +325,10 @@ class Reference:
 
 
 async def _connect_in_time(sock: socket.socket, address: AddressInfo) -> None:
-    """Raises OSError. The kernel decides: a late loop may run the timer before it sees the answer."""
+    """Connect within TIMEOUT_S. Raises OSError.
+
+    The state of the socket decides, because a lagging loop may run the timer before it sees the connection.
+    """
     try:
         async with asyncio.timeout(TIMEOUT_S):
             await connect(sock, address[4])
@@ -330,7 +339,7 @@ async def _connect_in_time(sock: socket.socket, address: AddressInfo) -> None:
 
 
 async def _any(attempts: list[Coroutine[None, None, bool]]) -> bool:
-    """Run the attempts side by side until one succeeds. If none does, the first exception is raised."""
+    """Run the attempts concurrently until one succeeds. If none does, the first exception is raised."""
     tasks = [asyncio.create_task(attempt) for attempt in attempts]
     try:
         for finished in asyncio.as_completed(tasks):

@@ -16,7 +16,7 @@ from watchtower.core.targets import Target
 from watchtower.probes.probe import Observation, ProbeRun
 
 Probe = Callable[[Any, Any, ProbeRun], Awaitable[Observation]]
-"""Takes the target, the Tools and the run."""
+"""A probe function, which takes the target, the Tools and the run."""
 _JSON_PATH: Final = re.compile(r"json(?:\.[^.\[\]\"]+|\[\d{1,6}\]|\[\"[^\"]{1,100}\"\])*", re.ASCII)
 _PATH_FIX: Final = 'write it like json.db.state, json.items[0].name or json["a key"]'
 
@@ -27,11 +27,11 @@ class Field(Struct, frozen=True):
     name: str
     type: Literal["status", "duration", "seconds", "number", "text", "ip", "loose", "answers", "enum"]
     doc: str = ""
-    """What it is compared with, for the reference; by default the type."""
+    """The values that the field is compared with, for the reference. The default is the type."""
     read_value: Callable[[str], str] = str
-    """For an `enum`: normalizes a value, or raises InvalidValue."""
+    """The function that normalizes the value of an `enum`, or raises InvalidValue."""
     read_name: Callable[[str], str] | None = None
-    """For a family such as `header.<name>`: normalizes the name of a member, or raises InvalidValue."""
+    """The function that normalizes a name in a family such as `header.<name>`, or raises InvalidValue."""
 
 
 class ProbeKind(Struct, frozen=True, kw_only=True, eq=False):
@@ -42,10 +42,10 @@ class ProbeKind(Struct, frozen=True, kw_only=True, eq=False):
     """The function, or the name of a module with a function `probe`, imported on first use."""
     schemes: tuple[str, ...] = ()
     driver_schemes: tuple[str, ...] = ()
-    """Further schemes, as the URLs of applications have them. Help and errors do not list them."""
+    """Additional schemes that applications use in their URLs. Help and errors do not list them."""
     parse_url: Callable[[str], Target] | None = None
     selector: Key | None = None
-    """A key that is named like the kind, stands in place of `url`, and whose value is the target.
+    """A key that is named after the kind, replaces `url`, and has the target as its value.
 
     If the kind has URLs too, they are a short form that takes none of the kind's keys, unless
     `url_takes_keys`.
@@ -64,10 +64,10 @@ class ProbeKind(Struct, frozen=True, kw_only=True, eq=False):
     descriptors: int = 1
     processes: int = 0
     stores_answers: bool = False
-    """Whether a probe only judges an answer that is fetched on a schedule of its own.
+    """Whether a probe only evaluates a stored answer, which is fetched on a separate schedule.
 
-    One worker then has all these services, and so the store and the rate limit. A long interval is shortened,
-    because it would save no request and delay the news.
+    A single worker then runs all these services, so it owns the store and the rate limit. A long interval is
+    shortened, because it would save no requests and only delay the detection of a change.
     """
 
     syntax: tuple[str, ...] = ()

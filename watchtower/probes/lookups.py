@@ -1,7 +1,7 @@
-"""Tells a slow name from a slow resolver.
+"""Distinguishes a slow name from a slow resolver.
 
 One slow name is the fault of its service. So when a lookup is slow or gets no answer, the peer looks up a few
-other names, several times. Only if none of them is quick each time is the resolver at fault.
+other names, several times. The resolver is at fault only if none of them is consistently fast.
 """
 
 from __future__ import annotations
@@ -23,16 +23,17 @@ from watchtower.supervision import TaskSupervisor
 
 SAMPLE_MAX: Final = 4
 CONTROL: Final = "example.com"
-"""Looked up in every check, as all configured names may be in one broken zone. Stub resolvers pass it on."""
+"""Every check includes this name, because all configured names may be in one broken zone. Stub resolvers
+forward it."""
 _ANSWERED_BY_STUBS: Final = (".invalid", ".localhost")
 PAUSE_S: Final = 0.5
 AGAIN_AFTER_S: Final = 2.0
 ROUNDS: Final = 3
-"""One quick lookup can be luck: with `options rotate`, every second one misses a dead nameserver."""
+"""One fast lookup can be luck: with `options rotate`, every other lookup avoids a dead nameserver."""
 ROUNDS_TO_RECOVER: Final = 20
-"""Far more, so that a resolver which loses a share of the questions does not flap."""
+"""Recovery takes far more rounds, so that a resolver that drops some queries does not flap."""
 RELAPSES_MAX: Final = 5
-"""Each check that finds it unreliable must be made up for by a good one, up to this many."""
+"""Each check that finds the resolver unreliable must be offset by a good check, up to this many."""
 _WAITS: Final = 5
 
 SILENT: Final = "its resolver answers for no name"
@@ -58,7 +59,7 @@ class Lookups:
         self._names: dict[str, None] = {}
 
     def reload(self, settings: Settings) -> None:
-        """Take the names of the services that this peer probes."""
+        """Collect the host names of the services that this peer probes."""
         self._name_of = {one.name: name for one in settings.probed_by(settings.me) if (name := _name(one))}
         names = dict.fromkeys(self._name_of.values())
         if names.keys() != self._names.keys():  # the new names may need no nameserver
@@ -75,13 +76,13 @@ class Lookups:
             self._names[name] = self._names.pop(name)
 
     def note_overdue(self, service: str) -> None:
-        """A probe takes long. If its lookup is the reason, the check is done before its result arrives."""
+        """Request a check for an overdue probe, so that it finishes before a slow lookup does."""
         self.is_check_due |= service in self._name_of and not self.fault
 
     def begin_check(self) -> tuple[str, ...]:
         """The names to look up: those most likely to be quick, from as many domains as possible."""
         self.is_check_due = False
-        # A name without a dot says little, as Docker answers for containers without asking a nameserver.
+        # A name without a dot proves little: Docker resolves container names without a nameserver.
         names = [name for name in reversed(self._names) if not name.endswith(_ANSWERED_BY_STUBS)]
         dotted = [name for name in names if "." in name]
         by_domain: dict[tuple[str, ...], str] = {}
@@ -93,13 +94,13 @@ class Lookups:
     def note_check(self, fault: str, began_boot: float) -> None:
         """Record the outcome of a check that began at `began_boot`."""
         if fault and not (self.fault or self._has_hindered):
-            return  # no probe has missed it: all names may be in /etc/hosts
+            return  # no probe was affected: all names may be in /etc/hosts
         if fault == UNRELIABLE:
             self._relapses = min(self._relapses + 1, RELAPSES_MAX)
         elif not fault and self._relapses:
             self._relapses -= 1
             fault = UNRELIABLE if self._relapses else ""
-        if fault or self.fault:  # it may have lasted until this check
+        if fault or self.fault:  # the fault may have lasted until this check
             self._faulty_boot = began_boot
         if not fault:
             self._working_boot, self._has_hindered = began_boot, self.is_check_due
@@ -134,7 +135,7 @@ class ResolverCheck:
         self._answered: set[str] = set()
 
     def check_if_due(self) -> None:
-        """Check now if a probe has given a reason."""
+        """Check the resolver now if a probe has made that necessary."""
         if self._lookups.is_check_due:
             self._wake.set()
 
@@ -154,7 +155,7 @@ class ResolverCheck:
         quick, have_all_ended = await self._quick_names(names)
         if not quick:
             return SILENT if have_all_ended else SLOW
-        # One name at a time, so that a resolver with a rate limit gets few questions.
+        # Look up one name at a time, so that a rate-limited resolver gets few queries.
         for name in quick:
             if await self._stays_quick(name):
                 return ""
@@ -189,24 +190,27 @@ class ResolverCheck:
 
 
 async def wait_in_parts(lookups: Collection[asyncio.Task[None]], timeout_s: float) -> None:
-    """Wait for lookups. A stall of this process uses up only one part, and is not held against them."""
+    """Wait for lookups in several steps, so that a stall of this process uses up only one step."""
     for _ in range(_WAITS):
         if not all(lookup.done() for lookup in lookups):
             await asyncio.wait(lookups, timeout=timeout_s / _WAITS)
 
 
 def _forms(name: str) -> tuple[str, ...]:
-    """With the search domains, as probes ask, and with a final dot, which /etc/hosts does not answer."""
+    """The forms of `name` to look up.
+
+    The plain form uses the search domains, as probes do. The form with a final dot bypasses /etc/hosts.
+    """
     return (name, f"{name}.") if "." in name and not name.endswith(".") else (name,)
 
 
 async def responds(resolver: Resolver, name: str) -> bool:
-    """An `Ask` for the system's resolver. A lookup that this process cannot start is not held against it."""
+    """Whether the system's resolver responds. A lookup that this process cannot start counts as True."""
     try:
         await resolver.lookup(name, 0)
     except socket.gaierror as error:
         return error.errno not in NO_ANSWER
-    except UnicodeError:  # no nameserver was asked
+    except UnicodeError:  # no nameserver was queried
         return False
     except OSError:
         return True

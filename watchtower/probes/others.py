@@ -18,7 +18,7 @@ from watchtower.probes.track import Track
 SUSPECTS_PER_S: Final = 50
 DISSENT_AT_LEAST: Final = 3
 BACKLOG_FROM: Final = 25
-"""A peer whose report has so many new down votes may have more than fitted into it."""
+"""A peer whose report has this many new down votes may have more that did not fit into it."""
 
 
 class Others:
@@ -37,7 +37,7 @@ class Others:
         """Services on which a new vote of another peer contradicts our latest result."""
 
     def follow(self, state: State) -> list[str]:
-        """Take a new state, and return the services that it may concern."""
+        """Record a new state, and return the services that it may affect."""
         before, self._state = self._state, state
         names = with_changed_incidents(before, state)
         if state.peers is before.peers and state.gate == before.gate:
@@ -90,7 +90,8 @@ class Others:
     def dissent(self) -> str:
         """A reason if this peer sees most of its services down while most other peers see them up.
 
-        A peer that is still writing a storm into the log may agree already, though its row does not.
+        A peer that is still writing a burst of failures to the log may already agree, although its row does
+        not show that yet.
         """
         is_open = not self._backlogged.isdisjoint(self._defaults)
         if is_open or len(self._seen_alone) < max(DISSENT_AT_LEAST, len(self._tracks) / 2):
@@ -99,7 +100,7 @@ class Others:
 
 
 def is_plainly_up(vote: Vote) -> bool:
-    """Up and not suspect: a peer that is still confirming a failure does not contradict us."""
+    """Whether the vote is up and not suspect. A peer still confirming a failure does not contradict us."""
     return vote.opinion is Opinion.UP and not vote.suspect
 
 

@@ -1,7 +1,7 @@
 """Checks, before probing starts, that this process has the permissions and files that its services need.
 
-A missing permission is a configuration error, never a verdict on a service. A missing program or file may
-exist on the other peers, so it is only a warning.
+A missing permission is a configuration error and never affects the status of a service. A missing program or
+file may exist on the other peers, so it is only a warning.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def _unreadable_authorities(settings: Settings) -> Iterator[str]:
 
 
 def _unusable(ca: str, cert: str, key: str) -> list[tuple[str, str]]:
-    """Keys that name a file, and what is wrong with it."""
+    """The keys that name an unusable file, each with the reason."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     found = []
     if ca:

@@ -46,7 +46,7 @@ _FACTS: Final = {
     "time.login": "login",
     "time.query": "query",
 }
-"""Condition field -> the phase that it measures."""
+"""The phase that each condition field measures."""
 
 LIMIT_S: Final = 0.1
 """CPU time for all conditions of one probe together."""
@@ -54,7 +54,7 @@ LIMIT_S: Final = 0.1
 _HUNG: Final = ": it does not respond"
 SHORTAGE_REMEMBERED_S: Final = 10.0
 HANG_REMEMBERED_S: Final = 900.0
-"""A read that still hangs counts from one probe to the next, but not for ever: its service may be removed."""
+"""A hanging read is remembered between probes, but not for ever, because its service may be removed."""
 SLOW_LOOKUP_S: Final = 0.5
 """A working resolver seldom takes this long, and none gives up on a nameserver in less than a second."""
 
@@ -86,7 +86,8 @@ class Observation(Struct, frozen=True, kw_only=True):
     is_server_error: bool = False
     warnings: tuple[str, ...] = ()
     unmet_kind: ResultKind = ResultKind.CONDITION
-    """The kind of failure if a condition is unmet; another if the server only says that it got no answer."""
+    """The kind of failure for an unmet condition. It differs if the server only reports an upstream
+    failure."""
 
 
 class ProbeRun:
@@ -218,7 +219,7 @@ def socket_factory(info: tuple[int, int, int, str, tuple[Any, ...]]) -> socket.s
 
 
 def format_address(address: tuple[Any, ...]) -> str:
-    """`192.0.2.1:80` or `[2001:db8::1]:80`."""
+    """Format a socket address as `192.0.2.1:80` or `[2001:db8::1]:80`."""
     return endpoint_text(address[0], address[1])
 
 
@@ -318,7 +319,7 @@ class Resources:
         return self._hung
 
     def reason(self, now_boot: float) -> str:
-        """The current shortage, else a file that hangs, or ""."""
+        """The message for the current shortage or, failing that, for a hanging file; otherwise ""."""
         if now_boot - self._shortage_boot < SHORTAGE_REMEMBERED_S:
             return self._shortage
         remembered_s = SHORTAGE_REMEMBERED_S if self._is_read() else HANG_REMEMBERED_S
@@ -326,5 +327,5 @@ class Resources:
 
 
 def is_hung_file(reason: str) -> bool:
-    """Whether this reason of `Resources` is a file, which hinders only the probes that need it."""
+    """Whether this reason from `Resources` is a hanging file, which affects only the probes that need it."""
     return reason.endswith(_HUNG)

@@ -65,7 +65,7 @@ class Prober:
         self._probes: dict[type[Target], Probe] = {}
 
     def prepare(self, services: Iterable[Service]) -> None:
-        """Import the kinds of `services`. Among running probes that would block the loop for seconds."""
+        """Import the kinds of `services` in advance, because that can block the loop for seconds."""
         for service in {type(one.target): one for one in services}.values():
             self._preload(service)
 
@@ -84,7 +84,7 @@ class Prober:
         return self._tools.resources
 
     def report_programs(self, on_change: Callable[[tuple[int, ...]], None]) -> None:
-        """Pass on the process groups of the running programs whenever one has started or exited."""
+        """Call `on_change` with the running process groups whenever a program starts or exits."""
         self._tools.children.on_change = on_change
 
     async def find(self, host: str, port: int) -> str:
@@ -137,13 +137,13 @@ async def run_probe(probe: Probe, service: Service, tools: Tools, deadline_boot:
     if result.opinion is Opinion.UP or not (run.is_lookup_unanswered or run.lookup_s >= SLOW_LOOKUP_S):
         return result
     other = _without_lookup(service, observed, run, result)
-    if run.local_error and other and other.opinion is Opinion.UNKNOWN:  # the lookup has had no thread
+    if run.local_error and other and other.opinion is Opinion.UNKNOWN:  # the lookup got no thread
         result = other = replace(other, text=clean(run.local_error))
     return replace(result, without_lookup=other)
 
 
 def _without_lookup(service: Service, observed: Observation, run: ProbeRun, result: Result) -> Result | None:
-    """What the probe shows apart from its slow or unanswered lookup; None if that is the same."""
+    """The result without the effect of a slow or unanswered lookup; None if it would be the same."""
     has_no_address = run.is_lookup_unanswered and result.kind in _NO_ADDRESS
     if has_no_address or result.kind is ResultKind.TIMEOUT:
         return replace(result, opinion=Opinion.UNKNOWN, kind=ResultKind.INCONCLUSIVE)
@@ -208,7 +208,7 @@ def _evaluate(service: Service, observed: Observation, now_wall: float) -> Failu
 
 
 def _basis(failed: Sequence[Unmet], conditions: Sequence[Condition], facts: Mapping[str, Any]) -> Basis:
-    """What the `failed` ones among `conditions` test. One on content outweighs all others."""
+    """The aspect that the `failed` conditions test. A condition on content outweighs all others."""
     left = {one for one in failed if one.is_certain}
     for basis in (Basis.TRANSPORT, Basis.DATE) if left else ():
         alike = [one for one in conditions if basis in map(_basis_of, one.clauses)]
@@ -237,7 +237,7 @@ def _condition_failure(failed: Sequence[Unmet], opinion: Opinion, basis: Basis) 
 
 
 def _as_many_as_fit(texts: Sequence[str]) -> str:
-    """`status 500 (expected 200); json.db is "down" (expected up) (and 3 more)`."""
+    """Join as many texts as fit, as in `status 500 (expected 200) (and 3 more)`."""
     for left_out in range(len(texts)):
         more = f" (and {left_out} more)" if left_out else ""
         text = "; ".join(texts[: len(texts) - left_out]) + more

@@ -1,4 +1,4 @@
-"""The votes that a peer may alert on without a quorum. Pure."""
+"""The votes that a peer may alert on without a majority. Pure."""
 
 from __future__ import annotations
 
@@ -34,7 +34,8 @@ class Proof:
 
     A failure may be caused by this peer's own network. It counts once something else has responded during it:
     a configured reference target, or any service except the other peers. If nothing responds, the peer
-    reports that it is cut off. A response from this machine's loopback proves only failures there.
+    reports that it is cut off. A response over loopback confirms only the failures of other loopback
+    services.
     """
 
     def __init__(self) -> None:
@@ -58,7 +59,7 @@ class Proof:
         is_local = is_near and not target.is_proxied()
         (self._local.add if is_local else self._local.discard)(result.service)
         if result.kind in _ANSWERED and target.proves_network:
-            # The error page of a proxy on this machine may be its own.
+            # A proxy on this machine may have generated the error page itself.
             if is_local or (is_near and result.opinion is Opinion.DOWN):
                 self._local_answer_boot = now_boot
             else:
@@ -67,7 +68,7 @@ class Proof:
         if not since_boot:
             self._proven.pop(result.service, None)
         elif self._answered_boot >= since_boot or (is_local and self._local_answer_boot >= since_boot):
-            # Still failing after something else has responded.
+            # The service still fails after something else has responded.
             self._proven[result.service] = since_boot
 
     def votes(

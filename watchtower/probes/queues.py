@@ -14,14 +14,15 @@ from watchtower.core.settings import PEER_PREFIX, Settings
 class Priorities:
     """The priority of each service. It needs no channels, which a worker is not given.
 
-    Causes and peers take turns of their own, so they do not wait behind a storm for the same receivers.
+    Dependencies and peers get their own turns, so they do not wait behind a burst of failures that have the
+    same receivers.
     """
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.needs = {name: one.needs for name, one in settings.services.items() if one.needs}
         self.causes: dict[str, Severity] = {}
-        """The services that others need, directly or not, with the highest severity of those."""
+        """The services that others need, directly or not, each with its dependents' highest severity."""
         self._known: dict[str, tuple[Severity, tuple[str, ...]]] = {}
         self._distinct: dict[object, tuple[Severity, tuple[str, ...]]] = {}
         for name in sorted(self.needs, key=lambda one: settings.services[one].severity.rank):
@@ -67,7 +68,7 @@ class ServiceQueue(SubjectQueue):
 
 
 class PacedQueue(ServiceQueue):
-    """Lets `per_s` services out in a second, and up to `burst` at once after a quiet time."""
+    """A queue that releases `per_s` services per second, and up to `burst` at once after being idle."""
 
     def __init__(self, priorities: Priorities, *, per_s: int, burst: int) -> None:
         super().__init__(priorities)
@@ -75,11 +76,11 @@ class PacedQueue(ServiceQueue):
         self._spent_until_boot = -math.inf
 
     def allowance(self, now_boot: float) -> int:
-        """How many may leave now."""
+        """The number of services that may be released now."""
         return round(min(self._burst, (now_boot - self._spent_until_boot) * self._per_s))
 
     def due(self, now_boot: float) -> Iterator[str]:
-        """As `drain`, within the allowance."""
+        """Remove and yield services as `drain` does, up to the allowance."""
         self._spent_until_boot = max(self._spent_until_boot, now_boot - self._burst / self._per_s)
         for _, name in zip(range(self.allowance(now_boot)), self.drain(), strict=False):
             self._spent_until_boot += 1 / self._per_s

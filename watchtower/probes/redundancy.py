@@ -40,9 +40,9 @@ REDUNDANCY: Final = (REPLICAS, LAG, *FAILOVER)
 class Redundancy(Struct, frozen=True, kw_only=True):
     """What would be left if the primary failed now.
 
-    `replicas`: working copies besides the primary. `lag_s`: of the slowest connected replica, 0 without one.
-    `successor`: who would take over. `note`: why replicas are not counted. `failover_note`: why the failover
-    is not automatic.
+    `replicas` counts the working copies besides the primary. `lag_s` is the lag of the slowest connected
+    replica, or 0 if there is none. `successor` is the member that would take over. `note` says why replicas
+    are not counted, and `failover_note` why the failover is not automatic.
     """
 
     replicas: int
@@ -72,7 +72,7 @@ class LogPositions:
         self._samples: list[tuple[int, float]] = []
 
     def add(self, position: int, now_boot: float) -> None:
-        """Record the end of the log. One that has become shorter is another log."""
+        """Record the end of the log. If the position has moved back, the log is treated as a new one."""
         if self._samples and position < self._samples[-1][0]:
             self._samples.clear()
         if not self._samples or position > self._samples[-1][0]:
@@ -81,7 +81,7 @@ class LogPositions:
             del self._samples[1 : _SAMPLES_MAX // 2 : 2]  # a long lag needs less precision
 
     def lag_s(self, position: int, now_boot: float) -> float:
-        """For how long, at least, the log has been longer than `position`."""
+        """A lower bound on the time for which the log has been ahead of `position`."""
         return next((now_boot - seen_boot for end, seen_boot in self._samples if end > position), 0.0)
 
 
@@ -110,7 +110,7 @@ def kept_facts(conditions: Sequence[Condition], facts: Mapping[str, Any]) -> dic
         return known
     if known.get("replicas") == 0:
         return {**known, "finding": RedundancyLoss.NO_REPLICA.value}
-    # Promotion by hand is no loss where nothing else was asked for.
+    # A manual failover counts as a loss only if a condition requires another kind.
     too_little = ("none", "manual") if is_watched(failed, ("failover",)) else ("none",)
     loss = RedundancyLoss.NO_FAILOVER if known.get("failover") in too_little else RedundancyLoss.REDUCED
     return {**known, "finding": loss.value}

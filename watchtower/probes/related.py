@@ -63,7 +63,7 @@ class DependencyProbes:
             self._schedule(names, priority, now)
 
     def _not_repeated(self, names: Iterable[str], now: Instant) -> list[str]:
-        """Each service at most once in DEPENDENCY_REPEAT_S."""
+        """The `names` that have had no extra probe within DEPENDENCY_REPEAT_S."""
         while self._probed_boot and next(iter(self._probed_boot.values())) <= now.boot - DEPENDENCY_REPEAT_S:
             self._probed_boot.popitem(last=False)
         due = [name for name in names if name not in self._probed_boot]
@@ -71,7 +71,7 @@ class DependencyProbes:
         return due
 
     def _schedule(self, names: list[str], priority: Priority, now: Instant) -> None:
-        """Each priority is paced by itself, so that a cause does not wait for thousands of recoveries."""
+        """Pace each priority separately, so that a dependency does not wait for thousands of recoveries."""
         in_s = max(0.0, self._free_boot.get(priority, 0.0) - now.boot)
         names = names[: max(0, causes.PROBES_MAX - round(in_s * causes.PROBES_PER_S))]
         for begin in range(0, len(names), DEPENDENCY_BATCH):

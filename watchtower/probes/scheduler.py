@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 WAKE_AT_LEAST_S: Final = 0.1
 """While probes run, the scheduler measures event loop lag, so it must wake more often than LAG_MAX_S."""
 IDLE_S_MAX: Final = 5.0
-"""Timers stand still while the host is suspended, so a longer one would delay the probes afterwards."""
+"""Timers stop while the host is suspended, so a longer sleep would delay the probes after it resumes."""
 LAG_MAX_S: Final = 0.25
 LAG_MAX_SHARE: Final = 0.1
 LOOKUPS_MAX: Final = 16
@@ -182,7 +182,7 @@ class Scheduler:
         return is_admitted
 
     def _skip(self, due: Due) -> None:
-        """Leave out a probe while another of its service runs. An extra one on either side is no overload."""
+        """Skip a probe whose service is being probed. That is overload only if both probes are regular."""
         running = self._in_flight.get(due.name)
         self.stats.skipped_total += running is not None and not running.is_extra and not due.is_extra
 

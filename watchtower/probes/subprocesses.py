@@ -249,7 +249,7 @@ def end_orphans(of: int, groups: Iterable[int] = ()) -> None:
 
 
 def _signal_group(group: int, number: signal.Signals) -> None:
-    # macOS answers EPERM for a group of which only zombies are left.
+    # macOS returns EPERM for a group that has only zombies left.
     with contextlib.suppress(ProcessLookupError, PermissionError):
         os.killpg(group, number)
 
@@ -276,7 +276,7 @@ def _spawn(argv: list[str], env: Mapping[str, str], stdout: int, stderr: int) ->
 
 @contextlib.contextmanager
 def _ignored_signals_caught() -> Iterator[None]:
-    """A program inherits that a signal is ignored, but gets the default action for one that is caught."""
+    """Catch ignored signals for a moment, so that a new program does not inherit them as ignored."""
     may_set = threading.current_thread() is threading.main_thread()
     ignored = [one for one in _BACK_TO_DEFAULT if may_set and signal.getsignal(one) is signal.SIG_IGN]
     for number in ignored:
@@ -289,15 +289,16 @@ def _ignored_signals_caught() -> Iterator[None]:
 
 
 def _has_exited(process: subprocess.Popen[bytes]) -> bool:
-    """Leaves the program unreaped, so that the id of its group stays taken.
+    """Whether the program has exited. It is left unreaped, so that its group ID cannot be reused.
 
-    Python on macOS can do that only from 3.13 on. Before, the id is taken while the group has members.
+    On macOS this requires Python 3.13. With older versions the ID is reserved only while the group has
+    members.
     """
     if hasattr(os, "waitid"):
         try:
             return os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
         except ChildProcessError:
-            process.returncode = 255  # reaped elsewhere: Popen would take that for a success
+            process.returncode = 255  # it was reaped elsewhere, which Popen would report as success
     return process.poll() is not None
 
 

@@ -48,7 +48,7 @@ from watchtower.process import module_command
 log = logging.getLogger(__name__)
 
 TICK_S: Final = 0.25
-"""Silence is counted in such steps once a batch is overdue. A late loop takes only one."""
+"""Once a batch is overdue, silence is counted in steps of this length. A stall of our loop counts as one."""
 UNRESPONSIVE_S: Final = SEND_AT_LEAST_EVERY_S + 1.5
 STARTUP_S: Final = 20.0
 """Time allowed until the first batch: imports are slow on a busy machine."""
@@ -66,7 +66,7 @@ EXIT_POLL_S: Final = 0.01
 STACK_DUMP_S: Final = 0.1
 RSS_BYTES_MAX: Final = 512 * 1024 * 1024
 RSS_BYTES_PER_PROBE: Final = 256 * 1024
-"""Added per concurrent probe, for a response body decompressed and as text."""
+"""The extra allowance per concurrent probe, for a response body held both decompressed and as text."""
 _NO_BATCH: Final = Batch(sent_boot=0.0, stats=ProbeStats())
 COMMAND: Final = module_command("watchtower.probes.worker")
 
@@ -116,10 +116,10 @@ class Workers:
         )
 
     def trouble(self) -> Trouble:
-        """The most lasting problem of any worker. `is_stalled` is set only if none of them sends results."""
+        """The longest-lasting problem of any worker. `is_stalled` is set only if none sends results."""
         troubles = [supervisor.trouble() for supervisor in self._supervisors]
         named = [one for one in troubles if one.reason]
-        # A file explains least, so it must not hide the trouble of another worker.
+        # A hanging file explains the fewest failures, so it must not hide another worker's problem.
         named = [one for one in named if not is_hung_file(one.reason)] or named
         worst = max(named, key=lambda one: one.ended_boot or math.inf, default=Trouble())
         return Trouble(
@@ -293,7 +293,7 @@ class Supervisor:
         return process.reason
 
     def _check(self, process: _Process, batch: Batch) -> None:
-        """Judge the worker by its own times: how late this process reads a batch says nothing about it."""
+        """Check the worker's health by its own timestamps, because this process may read a batch late."""
         if self._trouble.is_stalled:  # the first batch of a new process
             self._set_trouble(Trouble(reason=self._trouble.reason))
         gap_s = batch.sent_boot - (process.latest or batch).sent_boot
@@ -302,7 +302,7 @@ class Supervisor:
         if batch.lag_s > LATE_S or gap_s > PAUSED_S:
             what = "results came" if batch.dropped_total > self._latest.dropped_total else "worker was"
             before = self.trouble()
-            # A lag that replaces other trouble must not keep that from being reported.
+            # Lag that replaces another problem must not prevent that problem from being reported.
             is_short = not self.is_paused and (not before.reason or before.ended_boot is not None)
             reason = f"its probe {what} more than {LATE_S:.0f} s late"
             self._set_trouble(
@@ -340,7 +340,7 @@ class Supervisor:
 
 
 class _Process:
-    """One worker process with its pipe and latest batch. The end of the pipe announces its exit."""
+    """One worker process with its pipe and latest batch. A closed pipe signals that it has exited."""
 
     def __init__(self, on_batch: Callable[[_Process, Batch], None]) -> None:
         self._on_batch = on_batch

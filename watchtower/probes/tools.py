@@ -36,14 +36,15 @@ if TYPE_CHECKING:
     from watchtower.probes.net.nameservers import Finder
 
 ROOTS_WAIT_S: Final = 5.0
-"""Probes then begin without the system's roots, so that a hung disk stops only those that verify."""
+"""After this long, probes start without the system's roots, so that a hung disk stops only those that
+verify certificates."""
 _Memory = TypeVar("_Memory")
 
 
 class Tools:
-    """Passed to every probe function. `link_up(peer)` is whether the cluster link to `peer` is up.
+    """The shared resources of all probes. `link_up(peer)` is whether the cluster link to `peer` is up.
 
-    `storage_path` is given in a peer, and not for a single probe.
+    `storage_path` is set in a running peer, and empty for a one-off probe.
     """
 
     def __init__(self, clock: Clock, me: str, link_up: Callable[[str], bool], storage_path: str = "") -> None:
@@ -84,7 +85,7 @@ class Tools:
         thread = threading.Thread(target=load, name="roots", daemon=True)
         try:
             thread.start()
-        except RuntimeError:  # no thread is to be had
+        except RuntimeError:  # no thread can be started
             load()
         else:
             thread.join(ROOTS_WAIT_S)
@@ -130,14 +131,14 @@ class Tools:
         return context
 
     def memory(self, target: Target, create: Callable[[], _Memory]) -> _Memory:
-        """What the probes of `target` keep from one to the next."""
+        """The state that is kept between the probes of `target`."""
         memory: _Memory | None = self._memories.get(target)
         if memory is None:
             memory = self._memories[target] = create()
         return memory
 
     def shared(self, create: Callable[[Tools], _Memory]) -> _Memory:
-        """What all probes of a kind share. Its coroutine `close` is awaited at the end."""
+        """The object that all probes of a kind share. Its `close` coroutine is awaited at shutdown."""
         if create not in self._shared:
             self._shared[create] = create(self)
         shared: _Memory = self._shared[create]

@@ -23,7 +23,8 @@ STALE_AFTER_INTERVALS: Final = 3
 STALE_AFTER_AT_LEAST_S: Final = 30.0
 _BADNESS: Final = {Opinion.UNKNOWN: 0, Opinion.UP: 0, Opinion.DEGRADED: 1, Opinion.DOWN: 2}
 VOIDED_RECHECKS: Final = 3
-"""A failing service is probed again so often after a lost lookup, or its alert would wait for an interval."""
+"""How many times a failing service is rechecked after a lost lookup. Without these rechecks, its alert
+would be delayed by an interval."""
 
 
 class _Streak:
@@ -64,9 +65,9 @@ class Track:
         self._settled_wall = 0.0
         self._probed_boot = self.failure_began_boot = now_boot
         self.voided = ""
-        """The fault of the resolver, from when it voids a probe until the opinion is confirmed again."""
+        """The resolver fault that invalidated a probe. It is cleared when the opinion is confirmed again."""
         self.slow_lookup_boot = math.inf
-        """The start of the first of the latest probes that would not have failed but for their lookups."""
+        """The start of the current streak of probes that failed only because of their lookups."""
         self._last: Result | None = None
         self._evidence: Result | None = None
         self._inconclusive = ""
@@ -75,7 +76,7 @@ class Track:
         self._same_findings = self._voided_count = 0
         self._is_steady = False
         self._down_vote: Vote | None = None
-        """Kept until the next result, because without a quorum all of them are read every second."""
+        """The down vote is cached until the next result: without a majority it is read every second."""
 
     @property
     def is_failing(self) -> bool:
@@ -99,7 +100,7 @@ class Track:
 
     @property
     def explanations(self) -> frozenset[Cause]:
-        """The kinds of own trouble that could have caused the failure that the vote shows."""
+        """The kinds of local problems that could have caused the failure that the vote shows."""
         seen = self._shown()
         if seen is None or seen.opinion is Opinion.UP:  # an overdue probe
             return frozenset(Cause)
@@ -132,7 +133,7 @@ class Track:
             return self.service.confirm.recheck_s if is_repeated else None
         self._voided_count = 0
         if seen is self.opinion and self._is_steady and not result.finding and result.kind is ResultKind.OK:
-            # Nearly all results: the service stays up, and no streak needs to grow.
+            # This is by far the most common case: the service stays up, and no streak needs to grow.
             self._last, self._probed_boot, self._inconclusive, self.voided = result, now_boot, "", ""
             return None
         is_same = self._last is not None and self._last.finding == result.finding
@@ -174,7 +175,7 @@ class Track:
             self._evidence = result
 
     def _is_other_finding(self, result: Result) -> bool:
-        """Another finding is notified, so it needs as many probes as a failure does."""
+        """Whether the finding has changed. A change is notified, so it is confirmed like a failure."""
         return self._evidence is not None and self._evidence.finding != result.finding
 
     def _supported(self) -> tuple[Opinion, _Streak]:

@@ -1,7 +1,8 @@
 """The votes that differ from this peer's row in the ledger, and which of them the next report carries. Pure.
 
-A hint is a vote that changes no status: a new suspicion, or an explicit up where up is the default. In a
-storm they would triple the log, so they are paced, and most are overtaken by the confirmed vote.
+A hint is a vote that changes no status: a new suspicion, or an explicit up where up is the default. In a mass
+failure hints would triple the size of the log, so they are rate-limited, and most are superseded by the
+confirmed vote.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from watchtower.probes.queues import PacedQueue, Priorities, ServiceQueue
 
 VOTES_MAX: Final = 400
 VOTES_BYTES_MAX: Final = 48_000
-"""Leaves a quarter of a log entry for the other fields."""
+"""This leaves a quarter of a log entry for the other fields."""
 _VOTE_BYTES_MAX: Final = 6 * EVIDENCE_TEXT_MAX + 300
 """No vote is larger: JSON spends at most six bytes on a character, and the rest is names and numbers."""
 HINTS_PER_S: Final = 25
@@ -35,7 +36,7 @@ HINTS_AT_LEAST: Final = 5
 
 
 class Unreported:
-    """Holds names only. A vote is made when it is reported, so it is never out of date."""
+    """The names of the services to report. Votes are computed when reported, so they are never outdated."""
 
     def __init__(self, priorities: Priorities) -> None:
         self._causes = priorities.causes
@@ -49,7 +50,7 @@ class Unreported:
             self._hints.discard(name)
             return
         is_failing = new is not None and (sees_trouble(new) or new.opinion is Opinion.UNKNOWN)
-        # A suspicion holds back the alerts of dependents, and the end of an incident.
+        # A suspicion delays the alerts of dependents and the resolution of an incident.
         has_effect = is_failing and (name in self._causes or state.service(name).open)
         is_hint = new is not None and not has_effect and _is_hint(old, new, default)
         queue, other = (self._hints, self._needed) if is_hint else (self._needed, self._hints)
@@ -60,7 +61,7 @@ class Unreported:
         """Remove and yield the services to report, the most urgent first."""
         if self._needed or self._hints.allowance(now_boot) >= HINTS_AT_LEAST:
             hints = self._hints.due(now_boot)
-            # A few go ahead, or a backlog would keep the other peers from hearing of a new failure.
+            # A few hints go first, or a backlog would hide a new failure from the other peers.
             yield from chain(islice(hints, HINTS_AT_LEAST), self._needed.drain(), hints)
 
 
@@ -79,7 +80,7 @@ def _essence(vote: Vote | None) -> tuple[Opinion, ResultKind, bool, str] | None:
 
 
 def fitting(votes: Iterable[tuple[str, Vote | None]]) -> dict[str, Vote | None]:
-    """The leading `votes` that fit into one report. It reads none that it does not return."""
+    """The leading `votes` that fit into one report. The remaining votes are not consumed."""
     taken: dict[str, Vote | None] = {}
     left = VOTES_BYTES_MAX
     for name, vote in votes:

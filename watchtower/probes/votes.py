@@ -36,16 +36,17 @@ from watchtower.probes.track import STALE_AFTER_AT_LEAST_S, Track
 from watchtower.probes.unreported import VOTES_MAX, Unreported, fitting
 
 _UNKNOWN_ALONE: Final = (Cause.NETWORK, Cause.REFERENCE_NAMES, Cause.DISSENT)
-"""Without a quorum the other peers are no measure, so Proof judges the network instead."""
+"""Without a majority the other peers are not a usable reference, so Proof assesses the network instead."""
 
 COMPARED_MAX: Final = 200
 """DNS services whose answers are reported. Each explicit vote costs time in every evaluation."""
 
 _DUE_AFTER_S: Final = REPORT_EVERY_S - 0.25
-"""An idle peer asks once a second, and its previous report was applied a moment after such a tick."""
+"""An idle peer checks once a second whether a report is due, and its previous report was applied just
+after such a tick."""
 
 REASON_MAX: Final = 200
-"""The ledger keeps no more. A longer reason would differ from the row for ever."""
+"""The ledger truncates reasons to this length, so a longer one would differ from the row for ever."""
 
 
 class Vantage:
@@ -58,13 +59,13 @@ class Vantage:
         self._reported_boot = 0.0
         # Services that failed while no reference target was reachable.
         self._unproven = PacedQueue(Priorities(settings), per_s=SUSPECTS_PER_S, burst=SUSPECTS_PER_S)
-        # The own trouble that the votes were last made under.
+        # The local problems at the time when the votes were last computed.
         self._troubles: dict[Cause, str] = {}
-        # Services whose probes the resolver has voided.
+        # Services whose probes were invalidated by a resolver fault.
         self._voided: dict[str, None] = {}
         self._proof = Proof()
         self.foreign_data = self.slow_disk = ""
-        """Reported like a reason for being unhealthy, but no result is voided."""
+        """These are reported like a reason for being unhealthy, but they invalidate no result."""
         self.note_loop_lag = self._health.note_loop_lag
         self.lookups = self._health.lookups
         self.reload(settings, now)
@@ -92,10 +93,11 @@ class Vantage:
         self._notable = {name: None for name, track in self._tracks.items() if not track.is_plain}
         self._exceptions: dict[str, None] = {}
         self._pending: set[str] = set()
-        # Heaps: of the earliest time at which each result can be stale, and of failures that await a check.
+        # These heaps hold the earliest time at which each result can become stale, and the failures that
+        # await a reference check.
         self._expiries = sorted((track.fresh_until_boot, name) for name, track in self._tracks.items())
         self._unchecked: list[tuple[float, str]] = []
-        # What the votes were last compared with.
+        # The row that the votes were last compared with.
         self._listed: Mapping[str, Vote] = {}
         self._default, self._has_findings = Opinion.UP, False
         # The previous report may get lost, so its votes are compared again.
@@ -131,7 +133,8 @@ class Vantage:
             track.take(early, now.boot)
             return Recheck(service=result.service, in_s=pause_s)
         if track.opinion is Opinion.DOWN and _is_unready_peer(track.service, result):
-            # It is alive again. A vote that stood until it is ready would then be held against it.
+            # The peer is alive again. A down vote that remained until it is ready would then count against
+            # it.
             track = self._tracks[result.service] = Track(track.service, now.boot)
         result, is_open = self._judge_lookup(result, track, now)
         in_s = track.take(result, now.boot)
@@ -176,7 +179,7 @@ class Vantage:
         self._health.trouble = trouble
 
     def note_foreign_data(self, finding: str) -> None:
-        """Report that this peer runs on another peer's volume, or "". It voids no result."""
+        """Report that this peer runs on another peer's volume; "" clears it. Results stay valid."""
         self.foreign_data = finding
 
     def failing(self) -> tuple[str, ...]:
@@ -188,11 +191,11 @@ class Vantage:
         return self._health.reason(now)
 
     def is_only_resolver_at_fault(self, now: Instant) -> bool:
-        """Whether this peer is unhealthy for no other reason."""
+        """Whether the resolver is the only reason why this peer is unhealthy."""
         return self._health.troubles(now).keys() - {Cause.REFERENCE_NAMES} == {Cause.RESOLVER}
 
     def own_votes(self, asked: Iterable[str], now: Instant) -> OwnVotes:
-        """The votes to alert on without a quorum; for `asked` see OwnVotes."""
+        """The votes to alert on without a majority; for `asked` see OwnVotes."""
         troubles = {one: why for one, why in self._health.troubles(now).items() if one not in _UNKNOWN_ALONE}
         unhealthy_reason = next(iter(troubles.values()), "")
         if self._health.trouble.is_stalled or Cause.PAUSE in troubles or self._health.is_catching_up(now):
@@ -293,7 +296,7 @@ class Vantage:
             self._touched[heapq.heappop(self._unchecked)[1]] = None
 
     def _touched_votes(self, now: Instant) -> dict[str, Vote]:
-        """The votes that may have changed since the previous call. Updates what is counted of all votes."""
+        """The votes that may have changed since the previous call. This also updates the totals."""
         self._touch_due(now)
         for name in self._touched:
             self._others.compare(self._tracks[name])
@@ -355,7 +358,7 @@ class Vantage:
         return changes
 
     def _desired(self, name: str, now: Instant, vote: Vote | None = None) -> Vote | None:
-        """What our row should list for a service, if anything. Pass its `vote` if that is at hand."""
+        """The vote that our row should list for a service, if any. Pass `vote` if it is already known."""
         track = self._tracks.get(name)
         if track is None:
             return None

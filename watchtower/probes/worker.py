@@ -52,9 +52,9 @@ SEND_EVERY_S: Final = 0.1
 SEND_AT_LEAST_EVERY_S: Final = 1.0
 MEASURE_EVERY_S: Final = 5.0
 BATCH_AT: Final = 200
-"""This many results are sent early: a large batch would block the peer's event loop."""
+"""A batch is sent early once it has this many results: a large one would block the peer's event loop."""
 BUFFERED_BYTES_MAX: Final = 4 * 1024 * 1024
-"""Buffered while the peer does not read. Further results are dropped and counted."""
+"""The most that is buffered while the peer does not read. Further results are dropped and counted."""
 LOG_RECORDS_MAX: Final = 50
 LINE_MAX: Final = 2_000
 TRACE_MAX: Final = 8_000
@@ -186,7 +186,7 @@ class Worker:
         self._flush.set()
 
     def _on_fatal(self, reason: str) -> None:
-        """Exit, so that the peer starts another worker. No further batch will carry the log."""
+        """Exit with the tracebacks, since no batch will carry them. The peer starts another worker."""
         self._fatal = "\n".join((reason, *(line.trace for line in self._logs if line.trace)))
         self._stopping.set()
 

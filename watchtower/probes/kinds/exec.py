@@ -42,7 +42,7 @@ _READ_MAX: Final = 16_384
 _NUMBER: Final = (
     r"[+-]?(?:[0-9]{1,20}(?:[.,\u066b][0-9]{0,20})?|[.,\u066b][0-9]{1,20})(?:[eE][+-]?[0-9]{1,3})?"
 )
-"""With the decimal point of any locale."""
+"""A number with the decimal separator of any locale."""
 _BOUND: Final = rf"(?:{_NUMBER}|~)"
 _RANGE: Final = rf"(?:@?(?:{_BOUND}:(?:{_NUMBER})?|:?{_NUMBER}))?"
 _METRIC: Final = re.compile(
@@ -50,7 +50,7 @@ _METRIC: Final = re.compile(
     rf"(?P<value>U|{_NUMBER})(?P<unit>[^\s\d;'\"=.,+-]{{0,16}})"
     rf"(?:;(?P<warn>{_RANGE})(?:;(?P<crit>{_RANGE})(?:;(?P<low>(?:{_NUMBER})?)"
     rf"(?:;(?P<high>(?:{_NUMBER})?))?)?)?)?;?(?=\s|$)"
-    # Some locales separate thousands by a blank; do not accept the first part as the number.
+    # Some locales separate thousands with a space; do not accept the first part as the number.
     r"(?!\s+[0-9][^\s=]*(?:\s|$))"
 )
 _REFUSED: Final = re.compile(r"(?:'(?P<quoted>(?:[^']|'')*)'|\S)\S*")
@@ -101,12 +101,12 @@ class ExecTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", ta
         return self.program
 
     def invocation(self) -> tuple[list[str], dict[str, str]]:
-        """The words of the command, and `env`."""
+        """The argument vector and the configured environment variables."""
         argv = [self.program, *(argument.reveal() for argument in self.arguments)]
         return argv, {name: value.reveal() for name, value in self.env}
 
     def missing_program(self) -> str:
-        """The path, and what is wrong with it."""
+        """The path of the program and why it cannot be run, or ""."""
         reason = _no_program(self.program)
         return reason and f"{self.program} {reason}"
 
@@ -141,7 +141,7 @@ class _Command(ListOf):
 
 
 def parse_exec_target(text: str) -> ExecTarget:
-    """Target of `exec:/path/to/plugin -w 5`, split into arguments as by a shell."""
+    """Parse `exec:/path/to/plugin -w 5`, split into arguments as by a shell."""
     command = text.partition(":")[2]
     command = command.removeprefix("//") if command.startswith("///") else command
     try:

@@ -34,11 +34,11 @@ class IcmpTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", ta
     size: Annotated[int, Key(count(16, 1400), "bytes of data in each echo request")] = 56
 
     def instance(self) -> str:
-        """ICMP has no ports."""
+        """The host alone, because ICMP has no ports."""
         return self.host
 
     def unsupported(self) -> tuple[str, str] | None:
-        """A process that may not open an ICMP socket."""
+        """The error and its fix if this process may not open an ICMP socket."""
         return (
             None
             if may_ping()
@@ -47,7 +47,7 @@ class IcmpTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", ta
 
 
 def parse_icmp_target(text: str) -> IcmpTarget:
-    """Target of `icmp://host`."""
+    """Parse `icmp://host`."""
     if split_url(text).port is not None:
         raise InvalidValue("ICMP has no ports", "write it like icmp://host")
     host_and_port(text, 1)

@@ -73,15 +73,15 @@ class LoginTarget(Trusting, frozen=True, kw_only=True):
     tls: bool = False
     server_name: ServerName = ""
     more_hosts: tuple[Endpoint, ...] = ()
-    """Tried in this order if the first host fails."""
+    """The hosts to try, in order, if the first one fails."""
     ssl_mode: str = ""
-    """What the URL says about TLS, in libpq's words; "never" for `tls: false`."""
+    """The TLS mode of the URL, by its name in libpq; "never" for `tls: false`."""
 
     default_user: ClassVar[str] = ""
     tls_hint = "set `tls: true`, or write rediss:// or amqps://"
 
     def with_keys(self, keys: Keys) -> Self:
-        """Fills in the default user. Keys can ask for more verification than the URL does."""
+        """Apply the keys and the default user. Keys can require more verification than the URL does."""
         implied: dict[str, Any] = {"user": self.user or self.default_user}
         if self.ssl_mode and keys.get("ca"):
             implied["verify"] = True
@@ -93,7 +93,7 @@ class LoginTarget(Trusting, frozen=True, kw_only=True):
         return super().with_keys({**implied, **keys})
 
     def conflicts(self, keys: Keys) -> Iterator[Conflict]:
-        """Settings both in the URL and in a key."""
+        """Report settings that are both in the URL and in a key."""
         for name in ("user", "password", "ca", "cert", "key"):
             if name in keys and getattr(self, name):
                 yield name, f"the URL has a {name} of its own", "keep one of the two"
@@ -115,7 +115,7 @@ class LoginTarget(Trusting, frozen=True, kw_only=True):
         return replace(pems_of(self), names="any") if checks_ca_only else pems_of(self)
 
     def may_reveal_password(self, connection: Connection) -> bool:
-        """Whether a database that asks for the password itself gets it."""
+        """Whether the password may be sent to a database that requests it in clear text."""
         return connection.is_secured or (self.ssl_mode in ("disable", "allow", "prefer") and not self.ca)
 
 

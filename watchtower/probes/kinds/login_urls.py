@@ -1,4 +1,4 @@
-"""The URLs of databases and brokers, as applications have them: with several hosts and a driver's options.
+"""The URLs of databases and brokers as applications write them, with several hosts and driver options.
 
 An option becomes a field of the target, so a file that it names goes through `allow` like that of a key.
 An unknown one is refused, because a misspelled `sslmode` would switch verification off. Errors quote nothing:
@@ -76,7 +76,7 @@ SSL_MODES: Final = {
     **dict.fromkeys(("required", "no-verify", "skip-verify"), "require"),
     **dict.fromkeys(("verify_identity", "true", "1"), "verify-full"),
 }
-"""The words of all drivers, and libpq's for each."""
+"""The TLS modes of all drivers, each mapped to its name in libpq."""
 
 
 def parse_login_url(text: str, port: int, example: str, options: Mapping[str, Option]) -> tuple[Fields, str]:
@@ -178,7 +178,7 @@ def _unknown(number: int, word: str, names: Mapping[str, str]) -> InvalidValue:
 
 
 def _plain(word: str) -> str:
-    """Drivers write `ssl-mode`, `ssl_mode` and `sslMode`."""
+    """Normalize an option, because drivers write `ssl-mode`, `ssl_mode` and `sslMode`."""
     return re.sub("[-_ ]", "", word.lower())
 
 

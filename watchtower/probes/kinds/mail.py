@@ -46,14 +46,14 @@ class MailTarget(Trusting, frozen=True, kw_only=True):
     tls_hint = "set `starttls: true`, or write smtps:// or imaps://"
 
     def conflicts(self, keys: Keys) -> Iterator[Conflict]:
-        """STARTTLS inside TLS."""
+        """Report `starttls` on a connection that already uses TLS."""
         if self.tls and keys.get("starttls"):
             what = "smtps:// and imaps:// speak TLS from the first byte on, there is nothing to start"
             yield "starttls", what, "remove it, or write smtp:// or imap://"
         yield from super().conflicts(keys)
 
     def uses_tls(self) -> bool:
-        """By the scheme, or after the greeting."""
+        """Whether TLS is used, from the start or after STARTTLS."""
         return self.tls or self.starttls
 
 
@@ -66,14 +66,14 @@ class ImapTarget(MailTarget, frozen=True, kw_only=True, tag="imap"):
 
 
 def parse_smtp_target(text: str) -> SmtpTarget:
-    """Target of `smtp://host[:25]` or `smtps://host[:465]`."""
+    """Parse `smtp://host[:25]` or `smtps://host[:465]`."""
     over_tls = text.lower().startswith("smtps:")
     host, port = host_and_port(text, 465 if over_tls else 25)
     return SmtpTarget(host=host, port=port, tls=over_tls)
 
 
 def parse_imap_target(text: str) -> ImapTarget:
-    """Target of `imap://host[:143]` or `imaps://host[:993]`."""
+    """Parse `imap://host[:143]` or `imaps://host[:993]`."""
     over_tls = text.lower().startswith("imaps:")
     host, port = host_and_port(text, 993 if over_tls else 143)
     return ImapTarget(host=host, port=port, tls=over_tls)

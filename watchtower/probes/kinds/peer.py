@@ -1,7 +1,8 @@
 """Another peer: whether its HTTP server responds, and whether the cluster link to it is up.
 
-No valid response is down; a response without the link is degraded. A peer that responds "not ready" is alive,
-so the result is unknown: its reports show whether it works. The response is untrusted like any other.
+Without a valid response the peer is down; with a response but no link it is degraded. A peer that responds
+"not ready" is alive, so the result is unknown: its reports show whether it works. The response is untrusted
+like any other.
 """
 
 from __future__ import annotations
@@ -76,4 +77,4 @@ def _unready(answer: http.Answer) -> Failure:
     return Failure(Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, clean(f"not ready: {shown}"))
 
 
-KIND: Final = ProbeKind(target=PeerTarget, probe=probe, cost_ms=0.25)  # not measured: as HTTP
+KIND: Final = ProbeKind(target=PeerTarget, probe=probe, cost_ms=0.25)  # assumed to equal HTTP; not measured

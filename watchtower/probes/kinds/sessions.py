@@ -1,4 +1,4 @@
-"""Reaching a database or broker as a driver does: one host after the other, with TLS if the server wants it.
+"""Connects to a database or broker as a driver does: host by host, with TLS if the server requires it.
 
 Only the login is repeated. The query runs once, on the first server that accepts the login.
 """
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 IN_THE_CLEAR: Final = "asks for the password in the clear; use TLS, or permit it with `?sslmode=disable`"
 _LAST_SHARE: Final = 0.9
-"""Of the remaining time, for a last attempt: the earlier failures must still be reported."""
+"""The share of the remaining time for a last attempt. The rest is needed to report the earlier failures."""
 _REASONS_SHOWN: Final = 3
 
 
@@ -100,7 +100,7 @@ async def open_session(
     server = _server(target, endpoint, login)
     if target.tls or not login.starttls or target.ssl_mode in ("never", "disable"):
         return await _attempt(server, tools, run, login, over_tls=target.tls, verify=target.verify)
-    # Remembered, so that the server does not log a refused login at every probe.
+    # The need for TLS is remembered, so that the server does not log a refused login at every probe.
     key, verify = (target, endpoint), target.verify and bool(target.ca)
     over_tls = target.ssl_mode == "prefer" or key in tools.wants_tls
     try:
@@ -114,7 +114,7 @@ async def open_session(
         async with asyncio.timeout(run.left_s() * _LAST_SHARE):
             session = await _attempt(server, tools, run, login, over_tls=not over_tls, verify=verify)
     except FAILURES:
-        # What happened over TLS says more than "TLS is required".
+        # The error over TLS is more informative than "TLS is required".
         if not over_tls and run.ssl_object is not None:
             raise
         run.enter(phase)
@@ -173,7 +173,7 @@ def failure_at(endpoint: Endpoint, error: BaseException, target: LoginTarget, ru
 
 
 def _combined(failures: Sequence[Failure]) -> Failure:
-    """Unknown if this peer could not ask one of the hosts: that one may work."""
+    """Combine the failures. The result is unknown if a host could not be probed, since it may work."""
     shown = sorted(failures, key=lambda one: one.opinion is not Opinion.UNKNOWN)[:_REASONS_SHOWN]
     text = "; ".join(one.text for one in shown)
     return replace(shown[0], text=clean(f"all {len(failures)} hosts fail: {text}", EVIDENCE_TEXT_MAX))

@@ -55,7 +55,7 @@ def redundancy_of(replicas: Sequence[Replica], notes: Sequence[str] = ()) -> Red
 
 
 def aurora_redundancy(instances: Sequence[Record]) -> Redundancy:
-    """From Aurora's list of instances. Its readers share the writer's storage, and follow no log."""
+    """The redundancy of Aurora's instances. Its readers share the writer's storage and replay no log."""
     if not instances:
         raise ProtocolError("Aurora lists no instances to this user; use an `rds` service")
     readers = []

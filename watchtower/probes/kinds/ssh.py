@@ -38,7 +38,7 @@ class SshTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", tag
 
 
 def parse_ssh_target(text: str) -> SshTarget:
-    """Target of `ssh://host[:22]`."""
+    """Parse `ssh://host[:22]`."""
     host, port = host_and_port(text, 22)
     return SshTarget(host=host, port=port)
 

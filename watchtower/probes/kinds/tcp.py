@@ -52,7 +52,7 @@ class TcpTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", tag
 
 
 def parse_tcp_target(text: str) -> TcpTarget:
-    """Target of `tcp://host:port`."""
+    """Parse `tcp://host:port`."""
     host, port = host_and_port(text, None)
     return TcpTarget(host=host, port=port)
 

@@ -55,7 +55,7 @@ class TlsTarget(Trusting, frozen=True, kw_only=True, tag="tls"):
 
 
 def parse_tls_target(text: str) -> TlsTarget:
-    """Target of `tls://host[:443]`."""
+    """Parse `tls://host[:443]`."""
     host, port = host_and_port(text, 443)
     return TlsTarget(host=host, port=port)
 
@@ -100,7 +100,7 @@ KIND: Final = ProbeKind(
     schemes=("tls",),
     parse_url=parse_tls_target,
     fields=(*TLS_TIMES, *CERTIFICATE, IP),
-    cost_ms=0.81,  # not measured: as HTTPS
+    cost_ms=0.81,  # assumed to equal HTTPS; not measured
     syntax=("tls://host[:443]",),
     succeeds="a valid certificate",
 )

@@ -20,7 +20,7 @@ from watchtower.probes.net.dns import CONCLUSIVE, Answer, Mode, Question, ask, q
 from watchtower.probes.probe import Failure, ProbeRun, format_address
 
 WAIT_MAX_S: Final = 3.0
-"""Resolvers have long turned to another nameserver by then."""
+"""By this time a resolver would long since have tried another nameserver."""
 _NEXT_SERVER_AFTER_S: Final = 0.25
 _NO_ROUTE: Final = (errno.ENETUNREACH, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 _NO_IPV4: Final = "no IPv4 route from this peer"
@@ -33,7 +33,10 @@ _RCODES: Final = {
 
 
 class Server(Struct, frozen=True, order=True):
-    """One address of a nameserver. Without an address, `problem` says why; `is_skipped` as in Reply."""
+    """One address of a nameserver.
+
+    If there is no address, `problem` says why. `is_skipped` means that the cause may lie with this peer.
+    """
 
     name: str
     address: str
@@ -50,7 +53,7 @@ class Server(Struct, frozen=True, order=True):
 
 
 class Reply(Struct, frozen=True):
-    """A server's answer, or the `problem`. `is_skipped`: the cause may lie with this peer."""
+    """A server's answer, or the `problem`. `is_skipped` means that the cause may lie with this peer."""
 
     server: Server
     answer: Answer | None = None
@@ -61,7 +64,7 @@ class Reply(Struct, frozen=True):
 
 
 def is_authoritative(answer: Answer) -> bool:
-    """Whether the server speaks for the zone."""
+    """Whether the server is authoritative for the zone."""
     return answer.is_authoritative
 
 
@@ -86,7 +89,8 @@ async def ask_all(
         for server in servers
     )
     replies = await asyncio.gather(*races)
-    # Many hosts have an IPv6 route that leads nowhere, so silence counts only beside an IPv6 response.
+    # Many hosts have an IPv6 route that leads nowhere, so a timeout over IPv6 counts only if another IPv6
+    # address has responded.
     over_ipv6 = [reply for reply in replies if ":" in reply.server.address]
     has_ipv4 = any(one not in over_ipv6 and one.problem != _NO_IPV4 for one in replies)
     if has_ipv4 and all(one.is_skipped or one.kind in _SILENT for one in over_ipv6):
@@ -97,7 +101,10 @@ async def ask_all(
 
 
 def _attempts(query: Question) -> tuple[Question, ...]:
-    """Datagrams get lost, and some firewalls drop EDNS. Signatures cannot be had without it."""
+    """The queries to try in turn, because datagrams get lost and some firewalls drop EDNS.
+
+    The last one omits EDNS, unless it requests signatures, which require EDNS.
+    """
     return query, query, question(query.name, query.kind, has_edns=query.mode == "signed", mode=query.mode)
 
 
@@ -129,7 +136,7 @@ async def _race(
 
 
 def main_failure(failed: Sequence[Reply]) -> Reply:
-    """The reply that stands for all. It is a skipped one if that server might have answered."""
+    """The reply that represents all failures. A skipped server wins if it might have answered."""
     return min(_unasked(failed) or failed, key=lambda reply: (reply.is_skipped, reply.kind in _SILENT))
 
 
@@ -167,7 +174,7 @@ def _unreached(server: Server, error: OSError) -> Reply:
 
 
 def missing_route(address: str) -> str:
-    """Says that this host has no route to `address`, or is "". Connecting a UDP socket sends nothing."""
+    """A message if this host has no route to `address`, or "". Connecting a UDP socket sends nothing."""
     family, text = (socket.AF_INET6, _NO_IPV6) if ":" in address else (socket.AF_INET, _NO_IPV4)
     try:
         with socket.socket(family, socket.SOCK_DGRAM) as route:
@@ -195,7 +202,7 @@ def outage(replies: Sequence[Reply]) -> Failure | None:
 
 def _unasked(replies: Sequence[Reply]) -> list[Reply]:
     asked = {reply.server for reply in failing(replies)}
-    # A peer without IPv4 judges a nameserver by its IPv6 address, if it has one.
+    # A peer without IPv4 assesses a nameserver by its IPv6 address, if it has one.
     judged = {(server.name, _NO_IPV4) for server in asked if server.name}
     return [
         one
@@ -207,14 +214,14 @@ def _unasked(replies: Sequence[Reply]) -> list[Reply]:
 
 
 def lost(replies: Sequence[Reply]) -> str:
-    """`1 of 4 nameservers fails: ...`, or "" if all answer. Each address counts as one."""
+    """A warning that names the failing nameservers, or "" if all answer. Each address counts as one."""
     failed, asked = failing(replies), sum(not reply.is_skipped for reply in replies)
     verb = "fails" if len(failed) == 1 else "fail"
     return f"{len(failed)} of {asked} nameservers {verb}: {_problems(failed)}" if failed else ""
 
 
 def skipped(replies: Sequence[Reply]) -> str:
-    """The servers that this peer could not ask, and why; or ""."""
+    """The servers that this peer could not query, and why; or ""."""
     return _problems([reply for reply in replies if reply.is_skipped])
 
 

@@ -25,7 +25,7 @@ _LDAP_LENGTH_MAX: Final = 4_096
 _LDAP_RESULT: Final = re.compile(
     rb"\x02\x01\x01\x78(?:[\x00-\x7f]|\x81.|\x82..|\x84....)\x0a\x01(.)", re.DOTALL
 )
-"""Message 1, an extended response, its result code."""
+"""The pattern for the result code in the extended response to message 1."""
 _REPLY: Final = re.compile(r"(?P<code>[1-5][0-9][0-9])(?P<more>[ -]|$)(?P<text>.*)", re.DOTALL)
 
 Greet = Callable[[Connection], Awaitable[str]]
@@ -33,7 +33,7 @@ Greet = Callable[[Connection], Awaitable[str]]
 
 
 async def greet_smtp(connection: Connection) -> str:
-    """220, in one line or several."""
+    """Read the 220 greeting, which may have several lines."""
     code, lines = await _reply(connection, "SMTP")
     if code != "220":
         raise RefusalError(f"greets with {quoted(lines[0])}")
@@ -41,7 +41,7 @@ async def greet_smtp(connection: Connection) -> str:
 
 
 async def greet_imap(connection: Connection) -> str:
-    """`* OK` or `* PREAUTH`; `* BYE` is a refusal."""
+    """Read the greeting `* OK` or `* PREAUTH`. `* BYE` is a refusal."""
     line = await connection.line()
     words = line.split(" ", 2)
     if words[0] != "*" or len(words) < 2 or words[1].upper() not in {"OK", "PREAUTH", "BYE"}:
@@ -52,7 +52,7 @@ async def greet_imap(connection: Connection) -> str:
 
 
 async def starttls_smtp(connection: Connection) -> str:
-    """Greeting, EHLO, STARTTLS."""
+    """Read the greeting, then send EHLO and STARTTLS."""
     greeting = await greet_smtp(connection)
     literal = f"IPv6:{connection.local_ip}" if ":" in connection.local_ip else connection.local_ip
     await connection.send_line(f"EHLO [{literal}]")
@@ -67,7 +67,7 @@ async def starttls_smtp(connection: Connection) -> str:
 
 
 async def starttls_imap(connection: Connection) -> str:
-    """Greeting, STARTTLS, and any untagged lines before the reply."""
+    """Read the greeting, send STARTTLS, and skip any untagged lines before the reply."""
     greeting = await greet_imap(connection)
     await connection.send_line("a STARTTLS")
     for _ in range(REPLY_LINES_MAX):
@@ -82,7 +82,7 @@ async def starttls_imap(connection: Connection) -> str:
 
 
 async def starttls_pop3(connection: Connection) -> str:
-    """Greeting, STLS."""
+    """Read the greeting and send STLS."""
     greeting = await connection.line()
     if greeting.startswith("-ERR"):
         raise RefusalError(f"greets with {quoted(greeting)}")
@@ -96,7 +96,7 @@ async def starttls_pop3(connection: Connection) -> str:
 
 
 async def starttls_ftp(connection: Connection) -> str:
-    """Greeting, AUTH TLS."""
+    """Read the greeting and send AUTH TLS."""
     code, lines = await _reply(connection, "FTP")
     if code != "220":
         raise RefusalError(f"greets with {quoted(lines[0])}")
@@ -106,7 +106,7 @@ async def starttls_ftp(connection: Connection) -> str:
 
 
 async def starttls_xmpp(connection: Connection) -> str:
-    """Stream header, features, `starttls` (RFC 6120, 5)."""
+    """Open the stream, read its features and send `starttls` (RFC 6120, 5)."""
     await connection.send(_XMPP_STREAM.format(name=connection.name).encode())
     offered = await _xml_until(connection, b"</stream:features>")
     if b"urn:ietf:params:xml:ns:xmpp-tls" not in offered:
@@ -131,7 +131,7 @@ async def _xml_until(connection: Connection, end: bytes) -> bytes:
 
 
 async def starttls_ldap(connection: Connection) -> str:
-    """The request for StartTLS, and its result."""
+    """Send the StartTLS request and check its result."""
     await connection.send(_LDAP_TLS)
     head = await connection.exactly(2)
     length = head[1]

@@ -36,9 +36,10 @@ _META_BYTES: Final = 1_024
 
 
 class Body(Struct, frozen=True, kw_only=True):
-    """A response body. `cut` is why `raw` is not all of it, or "": a truncated body cannot prove absence.
+    """A response body. `cut` says why `raw` is incomplete, or is "".
 
-    `searched` says for a long body whether the value of a clause is in it, or why that is not known.
+    A truncated body cannot prove that a text is absent. For a long body, `searched` says whether the value of
+    each clause was found, or why that is not known.
     """
 
     raw: bytes
@@ -47,7 +48,7 @@ class Body(Struct, frozen=True, kw_only=True):
 
 
 class BodyReader:
-    """Takes the pieces of one body, of which it keeps `kept_max` bytes."""
+    """Receives one body in chunks, and keeps up to `kept_max` bytes of it."""
 
     def __init__(
         self, encodings: list[str], content_type: str, kept_max: int, lines: Sequence[Condition]
@@ -57,7 +58,8 @@ class BodyReader:
         self._decompressor: Decompressor | None = None
         self._kept: list[bytes] = []
         self._undecoded = bytearray()
-        """The input until it has yielded a byte. It may not be compressed, and still show a keyword."""
+        """The raw input, kept until decompression yields a byte. It may turn out to be uncompressed, and
+        can then still be searched."""
         self._received_bytes = self._bytes = 0
         self._search: _Search | None = None
         self._damage = ""
@@ -65,7 +67,7 @@ class BodyReader:
         """No more of the body is wanted."""
 
     def feed(self, data: bytes) -> None:
-        """Take the next bytes as they came over the network."""
+        """Process the next bytes received from the network."""
         self._received_bytes += len(data)
         if not self._codings or self._damage:
             self._take(data)
@@ -84,7 +86,7 @@ class BodyReader:
         self.is_done |= self._received_bytes > 2 * (SEARCHED_BYTES_MAX if self._search else self._kept_max)
 
     def body(self, *, is_whole: bool) -> Body:
-        """What has come so far. `is_whole`: the transfer was not ended because of its duration."""
+        """The body so far. `is_whole` is False if the transfer was stopped because it took too long."""
         cut = self._damage or ("" if is_whole else "the answer has no end")
         if self._bytes > SEARCHED_BYTES_MAX:
             cut = f"only its first {SEARCHED_BYTES_MAX // 1_048_576} MiB are searched"
@@ -129,7 +131,7 @@ class _Search:
 
     @property
     def is_done(self) -> bool:
-        """Whether the time is up, or the rest of the body cannot change any line."""
+        """Whether the time is up, or the rest of the body cannot change the outcome of any condition."""
         found = self._search.found
         return self._left_s <= 0 or all(
             all(one in found for one in line) or any(one in found and not one.negated for one in line)

@@ -46,7 +46,7 @@ _SUBJECT_MAX: Final = 60
 _NAMES_MAX: Final = 3
 CIPHERS: Final = "DEFAULT:@SECLEVEL=2"
 LEGACY_CIPHERS: Final = "ALL:@SECLEVEL=0"
-"""Also used for libcurl, so that all kinds of probes accept the same servers."""
+"""libcurl gets the same cipher lists, so that all kinds of probes accept the same servers."""
 _LEGACY_SERVER_CONNECT: Final = 0x4
 """SSL_OP_LEGACY_SERVER_CONNECT, which has a name from Python 3.12 on."""
 _CACHE_SIZE: Final = 1_024
@@ -119,7 +119,7 @@ class Certificate(Struct, frozen=True, kw_only=True):
         return _NOT_YET_VALID if any(one.begins_wall > now_wall for one in chain) else 0
 
     def details(self) -> dict[str, float | str]:
-        """As `kept`, plus names and chain, for a rejected certificate."""
+        """The facts of `kept` plus the names and the chain, for a rejected certificate."""
         chain = " < ".join(one.subject for one in (self, *self.above))
         return {"cert.names": listed(self.names, _NAMES_MAX), **self.kept(), "cert.chain": clean(chain)}
 
@@ -155,7 +155,7 @@ class Trust(ssl.SSLContext):
     """The service's CA file; "" for the system's roots."""
 
     def wrap_bio(self, *args: Any, **kwargs: Any) -> ssl.SSLObject:
-        """Called at the moment when TCP is connected and TLS begins."""
+        """Record the start of the handshake. This is called as soon as TCP is connected."""
         run = CURRENT.get()
         if run is not None:
             # OpenSSL copies the ALPN list into each object, so one context serves every protocol.
@@ -340,7 +340,7 @@ def authorities(ca_file: str, roots: Roots) -> Authorities:
 
 @lru_cache(64)
 def _stamp(path: str, _period: float) -> tuple[int, int]:
-    """Not read at each probe, which would then wait for the disk."""
+    """The modification time and size of a file, cached so that probes do not wait for the disk."""
     found = Path(path).stat()
     return found.st_mtime_ns, found.st_size
 
@@ -490,7 +490,7 @@ def _weak(code: int, seen: Certificate | None) -> str:
 
 
 def length(seconds: float) -> str:
-    """`30 days`, `5 hours`, `10 min`."""
+    """Format a duration, as in `30 days`, `5 hours` or `10 min`."""
     return f"{seconds / _DAY_S:.0f} days" if seconds > 2 * _DAY_S else span(seconds)
 
 

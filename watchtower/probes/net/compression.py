@@ -1,4 +1,4 @@
-"""Undoes a Content-Encoding as the body arrives, in pieces of bounded size."""
+"""Decodes a Content-Encoding as the body arrives, in chunks of bounded size."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any, Final
 PIECE_BYTES: Final = 65_536
 _CODINGS_MAX: Final = 3
 _FRAMES_MAX: Final = 10_000
-"""Frames of zstd, or members of gzip. An empty one costs time, and counts towards no other limit."""
+"""The limit on zstd frames or gzip members. An empty one costs time, but counts towards no other limit."""
 _GZIP: Final = b"\x1f\x8b"
 _UNCOMPRESSED: Final = frozenset({"", "identity", "none", "utf-8", "utf8", "binary", "8bit", "aws-chunked"})
 """Only `identity` is standard, but servers send the others, and browsers ignore them."""
@@ -21,7 +21,7 @@ class CompressionError(Exception):
 
 
 class Decompressor:
-    """Undoes `codings`, of which the last was applied last. Raises CompressionError."""
+    """Decodes `codings`, given in the order in which they were applied. Raises CompressionError."""
 
     def __init__(self, codings: list[str], bytes_max: int) -> None:
         if len(codings) > _CODINGS_MAX or not _DECODERS.keys() >= set(codings):
@@ -53,7 +53,7 @@ def codings_of(values: list[str]) -> list[str]:
 
 
 class _Deflate:
-    """gzip or zlib, whose names servers confuse. Some also send `deflate` bare, without a header."""
+    """A decoder for gzip and zlib, which servers mix up. Some also send raw `deflate`, without a header."""
 
     def __init__(self, *, may_be_bare: bool = False) -> None:
         self._may_be_bare = may_be_bare

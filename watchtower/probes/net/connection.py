@@ -28,16 +28,16 @@ _CHUNK_BYTES: Final = 16_384
 LINE_BYTES_MAX: Final = 4_096
 READ_BYTES_MAX: Final = 16_384
 ANSWER_BYTES_MAX: Final = 262_144
-"""Replaces READ_BYTES_MAX after `Connection.begin`, for the login and our own queries together."""
+"""This replaces READ_BYTES_MAX after `Connection.begin`, for the login and our own queries together."""
 RESULT_BYTES_MAX: Final = 16 * 2**20
-"""For the result of the user's query, which is counted and not kept."""
+"""The limit for the result of the user's query, which is counted but not kept."""
 MESSAGES_MAX: Final = 200_000
 """Each row is a message, and takes some microseconds."""
 SHOWN_MAX: Final = 80
 IDLE_S: Final = 0.5
 """A response without a terminator is complete after this long without data."""
 _IDLE_SHARE: Final = 0.25
-"""The largest share of the timeout that is spent waiting for that."""
+"""The largest share of the timeout that is spent on the wait of IDLE_S."""
 _SPARE_SHARE: Final = 0.05
 """A long wait leaves this much of the timeout, or a busy peer would turn an unmet `warn` into a timeout."""
 _SPARE_S: Final = 0.1
@@ -45,9 +45,9 @@ _SPARE_S: Final = 0.1
 Read = TypeVar("Read")
 
 THREADS: Final = 128
-"""Started as needed. Behind a dead first nameserver they make 25 lookups a second."""
+"""Threads are started as needed. If the first nameserver is dead, they manage 25 lookups a second."""
 THREAD_WAIT_S: Final = 1.0
-"""In a longer queue, each probe would get its thread too late for the lookup, and none would succeed."""
+"""With a longer wait, each probe would get its thread too late for the lookup, and none would succeed."""
 ADDRESSES_MAX: Final = 8
 _CACHE_SIZE: Final = 4_096
 
@@ -96,14 +96,14 @@ class Connection:
             self._is_in_result = False
 
     def count_message(self) -> None:
-        """Raises LocalError after too many."""
+        """Count a message. Raises LocalError beyond MESSAGES_MAX."""
         self._messages += 1
         if self._messages > MESSAGES_MAX:
             raise LocalError(f"the probe reads at most {MESSAGES_MAX:,} rows: ask for less")
 
     @property
     def is_secured(self) -> bool:
-        """True over TLS."""
+        """Whether the connection uses TLS."""
         return self._tls is not None
 
     @property
@@ -196,7 +196,7 @@ class Connection:
             await asyncio.get_running_loop().sock_sendall(self._socket, data)
 
     def close_with_line(self, line: str) -> None:
-        """As `close_with`, for a line."""
+        """Call `close_with` with `line` and CRLF."""
         self.close_with(line.encode() + b"\r\n")
 
     def close_with(self, data: bytes) -> None:
@@ -236,7 +236,8 @@ async def read_unless_idle(
 ) -> Read | None:
     """Return the result of `read`, or None if no data arrives. Raises TimeoutError near the deadline.
 
-    Data that `is_awaited` has time until then instead. A vain wait does not count towards the response time.
+    With `is_awaited`, the wait lasts until just before the deadline. A wait that yields no data does not
+    count towards the response time.
     """
     idle_s, left_s = min(IDLE_S, run.budget_s * _IDLE_SHARE), run.left_s() - _SPARE_S
     if is_awaited:
@@ -395,7 +396,7 @@ class Resolver:
 
 
 async def _result_if_started(future: Future[list[AddressInfo]]) -> list[AddressInfo]:
-    """Raises TimeoutError if the lookup gets no thread in time."""
+    """Wait for the result of a lookup. Raises TimeoutError if it gets no thread in time."""
     awaited = asyncio.wrap_future(future)
     try:
         await asyncio.wait([awaited], timeout=THREAD_WAIT_S)

@@ -198,7 +198,7 @@ class Engine:
 
 
 class _PortableEpoll:
-    """The interface of epoll on a system without it. Where there is one, `selectors` only costs time."""
+    """An emulation of epoll for systems without it. Elsewhere, `selectors` would only add overhead."""
 
     def __init__(self) -> None:
         self._selector = selector = selectors.DefaultSelector()

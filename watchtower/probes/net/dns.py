@@ -37,12 +37,12 @@ from watchtower.probes.failures import LOCAL_ERRORS, ProtocolError
 from watchtower.probes.net.connection import ADDRESSES_MAX, AddressInfo, Resolver, is_address, readable
 
 PAYLOAD_BYTES: Final = 1_232
-"""The EDNS buffer size that passes everywhere without fragments (DNS flag day 2020)."""
+"""The EDNS buffer size that avoids fragmentation on all networks (DNS flag day 2020)."""
 CONCLUSIVE: Final = ("NOERROR", "NXDOMAIN")
 """The response codes that show which records exist."""
 
 _SHOWN_MAX: Final = 64
-"""Records displayed. Conditions see all of them, which may be thousands."""
+"""The number of records that are displayed. Conditions see all of them, which may be thousands."""
 _WITHOUT_EDNS: Final = ("FORMERR", "NOTIMP", "BADVERS")
 _ID_BYTES: Final = 2
 _HEADER_BYTES: Final = 12
@@ -54,7 +54,8 @@ _CACHED_BYTES_MAX: Final = 4_096
 _TYPES: Final = {"": ("AAAA", "A"), "4": ("A",), "6": ("AAAA",)}
 
 Mode = Literal["recursive", "unchecked", "direct", "signed"]
-"""To a resolver, with or without its DNSSEC validation; to a nameserver, without or with signatures."""
+"""How a query is sent. The first two modes go to a resolver, with and without its DNSSEC validation. The
+last two go to an authoritative nameserver, without and with signatures."""
 _FLAGS: Final = {"recursive": dns.flags.RD, "unchecked": dns.flags.RD | dns.flags.CD}
 
 
@@ -97,7 +98,10 @@ class Answer(Struct, frozen=True, kw_only=True):
         return self.aliases[-1] if self.aliases else ""
 
     def within(self, zone: str) -> Answer:
-        """What a resolver believes of it. The server may have an old copy of the zone behind a CNAME."""
+        """The part of the answer that a resolver would accept from a nameserver of `zone`.
+
+        The server may have an outdated copy of the zone that a CNAME points into.
+        """
         for count, name in enumerate(self.aliases, 1):
             if zone != "." and not f".{name}".endswith(f".{zone}"):
                 return replace(self, rcode="NOERROR", records=(), shown="", aliases=self.aliases[:count])
@@ -124,7 +128,7 @@ def _configured(*_stamp: int) -> tuple[tuple[str, int], ...]:
 
 
 def host_and_port(server: str, default_port: int = 53) -> tuple[str, int]:
-    """`host`, `host:port`, `[v6]:port` or a bare v6 address."""
+    """Parse `host`, `host:port`, `[v6]:port` or a bare IPv6 address."""
     host, colon, port = server.rpartition(":")
     if not colon or server.endswith("]") or (":" in host and not host.startswith("[")):
         return server.strip("[]"), default_port
@@ -239,7 +243,7 @@ def _to_answer(response: dns.message.Message, mode: Mode) -> Answer:
     if not isinstance(response, dns.message.QueryMessage):
         raise ProtocolError("the answer is to another kind of question")
     cnames, found = _chain(response) if rcode in CONCLUSIVE and response.answer else ([], None)
-    # A nameserver may answer with a loop, but a resolver has to fail at it.
+    # An authoritative nameserver may return a loop, but a resolver must report a failure instead.
     if mode == "recursive" and any(one.name == cnames[-1][0].target for one in cnames):
         raise ProtocolError("the CNAMEs in the answer form a loop")
     records = tuple(map(_format_record, found)) if found and rcode == "NOERROR" else ()
@@ -264,9 +268,9 @@ def _to_answer(response: dns.message.Message, mode: Mode) -> Answer:
 
 
 def _chain(response: dns.message.QueryMessage) -> tuple[list[RRset], RRset | None]:
-    """The CNAMEs from the name that was asked for, each once, and the records at their end.
+    """The chain of CNAMEs from the queried name, without repeats, and the records at its end.
 
-    dnspython's own function calls a loop or a chain of 16 a malformed message.
+    dnspython's own function rejects a loop, or a chain of 16, as a malformed message.
     """
     asked, cnames = response.question[0], []
     rrsets = {(one.name, one.rdtype): one for one in response.answer if one.rdclass == asked.rdclass}

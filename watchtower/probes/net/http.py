@@ -56,7 +56,7 @@ _SUPPRESS_CONNECT_HEADERS: Final = 265
 _CA_KEPT_S: Final = 600
 """How long libcurl caches a CA file."""
 _CURVES: Final = "X25519:P-256:P-384:P-521"
-"""No post-quantum key share: it makes every handshake a tenth more expensive."""
+"""Post-quantum key shares are left out, because they make every handshake a tenth more expensive."""
 _VERSIONS: Final = {
     "1.1": pycurl.CURL_HTTP_VERSION_1_1,
     "2": pycurl.CURL_HTTP_VERSION_2TLS,
@@ -326,7 +326,7 @@ def _request_options(request: HttpRequest) -> list[Option]:
     target = request.target
     options: list[Option] = [(pycurl.URL, f"{request.url}{request.mark}")]
     if "/." not in request.url.raw_path and (target.proxy is None or request.is_tls):
-        # libcurl would write the escapes of a URL in capitals.
+        # libcurl would convert the percent escapes of a URL to upper case.
         options.append((pycurl.REQUEST_TARGET, request.url.raw_path_qs + request.mark))
     if target.http_version == "2" and not request.is_tls:
         options.append((pycurl.HTTP_VERSION, pycurl.CURL_HTTP_VERSION_2_PRIOR_KNOWLEDGE))

@@ -1,7 +1,8 @@
 """Finds the zone of a name and its nameservers, by following referrals from the root servers.
 
-The zone's parent is asked every time. Only the way to the parent and the addresses of nameservers without
-glue are remembered, which spares the root servers. A server is believed only about names in its own zone.
+The zone's parent is queried every time. Only the path to the parent and the addresses of nameservers without
+glue are cached, which reduces the load on the root servers. A server is trusted only for names in its own
+zone.
 """
 
 from __future__ import annotations
@@ -34,17 +35,17 @@ ROOTS: Final = (
     "199.7.83.42", "192.58.128.30", "192.36.148.17", "199.7.91.13", "192.203.230.10", "202.12.27.33",
     "192.33.4.12", "170.247.170.2", "198.97.190.53", "192.112.36.4",
 )  # fmt: skip
-"""From IANA's root hints."""
+"""The addresses from IANA's root hints."""
 REMEMBERED_MAX_S: Final = 300.0
 SERVERS_MAX: Final = 64
 ALIASES_MAX: Final = 11
 """Unbound's default for `max-query-restarts`."""
 TOO_MANY_ALIASES: Final = f"a loop, or more than {ALIASES_MAX} CNAMEs in a row"
 _SILENCE_MIN_S: Final = 0.3
-"""A shorter wait for a nameserver shows nothing."""
+"""A timeout after a shorter wait does not prove that a nameserver is down."""
 _STEP_MAX_S: Final = 2.0
 _STEPS_MAX: Final = 400
-"""Referrals can name ever new nameservers whose addresses need further referrals."""
+"""Without a limit, referrals could keep naming new nameservers whose addresses need further referrals."""
 _NESTING_MAX: Final = 3
 _REMEMBERED_MAX: Final = 10_000
 
@@ -57,7 +58,7 @@ class DiscoveryError(LocalError):
 
 
 class UnresolvableError(DiscoveryError):
-    """No resolver gets an answer: all nameservers of a zone on the way fail, or the CNAMEs have no end."""
+    """No resolver can get an answer: all nameservers of a zone on the path fail, or the CNAMEs never end."""
 
     def __init__(self, reason: str, kind: ResultKind = ResultKind.DNS) -> None:
         super().__init__(reason)
@@ -272,7 +273,7 @@ class Finder:
         return tuple(sorted(known.union(*found)))
 
     async def _addresses(self, host: str, search: _Search, pending: tuple[str, ...] = ()) -> list[Server]:
-        """The addresses of a nameserver, or one Server that says why there are none."""
+        """The addresses of a nameserver, or a single Nameserver that says why there are none."""
         known = self._hosts.get(host)
         if known and self._clock.now().boot < known[1]:
             return known[0]
@@ -313,7 +314,7 @@ class Finder:
             if answer.records or not name:
                 return replace(reply, answer=replace(answer, aliases=aliases, ttl=ttl))
 
-    # ---- Closed networks, where only the system's resolver knows the way
+    # ---- Closed networks, where only the system's resolver can find the nameservers
 
     async def _from_system(self, name: Name, search: _Search) -> Zone | None:
         answer = await self._ask_system(name_text(name), "SOA", search)
@@ -326,7 +327,7 @@ class Finder:
         hosts = _host_names(await self._ask_system(name_text(apex), "NS", search))[:SERVERS_MAX]
         found = await asyncio.gather(*(self._system_addresses(host, search) for host in hosts))
         servers = tuple(server for some in found for server in some)
-        # The firewall that hides the root servers may hide these too, which is no outage.
+        # A firewall that blocks the root servers may block these servers too, which is not an outage.
         with contextlib.suppress(DiscoveryError):
             query = question(name_text(apex), "SOA", mode="direct")
             if servers and (await ask_first(servers, query, search.step_s())).answer:
@@ -334,7 +335,10 @@ class Finder:
         return None
 
     async def _ask_system(self, name: str, kind: str, search: _Search) -> Answer | None:
-        """None if it fails, or if root servers are configured: names then stay with those."""
+        """The answer of the system's resolver, or None if it fails.
+
+        The resolver is not used if root servers are configured, so that names are sent only to those.
+        """
         servers = [] if self._settings.roots else [Server("", *server) for server in system_servers()]
         with contextlib.suppress(DiscoveryError):
             if servers:

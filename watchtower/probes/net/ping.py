@@ -31,7 +31,7 @@ _AT_ONCE: Final = 64
 _DATAGRAM_BYTES: Final = 2_048
 _NO_PERMISSION: Final = (errno.EACCES, errno.EPERM, errno.EPROTONOSUPPORT, errno.ESOCKTNOSUPPORT)
 _UNREACHABLE: Final = (errno.ENETUNREACH, errno.EHOSTUNREACH, errno.EHOSTDOWN, errno.ENETDOWN)
-# linux/icmp.h and linux/icmpv6.h; a set bit of a filter holds that type back.
+# The values are from linux/icmp.h and linux/icmpv6.h. A set bit in a filter blocks that type.
 _ICMP_FILTER: Final = (255, 1, struct.pack("=I", ~(1 << 0 | 1 << 3 | 1 << 11) & 0xFFFFFFFF))
 _ICMP6_TYPES: Final = (1, 3, 129)
 _ICMP6_FILTER: Final = (
@@ -60,7 +60,7 @@ class NotPermittedError(Exception):
 
 
 class _Family(Struct, frozen=True, kw_only=True):
-    """What is different between ICMP and ICMPv6."""
+    """The values that differ between ICMP and ICMPv6."""
 
     protocol: int
     request: int
@@ -314,7 +314,7 @@ def _packet(kind: int, ident: int, sequence: int, data: bytes) -> bytes:
 
 
 def _checksum(packet: bytes) -> int:
-    """RFC 1071. ICMPv6 and unprivileged sockets compute theirs themselves and overwrite it."""
+    """The checksum of RFC 1071. For ICMPv6 and unprivileged sockets, the kernel overwrites it."""
     even = packet + b"\0" * (len(packet) % 2)
     total: int = sum(struct.unpack(f"!{len(even) // 2}H", even))
     while total >> 16:

@@ -44,7 +44,7 @@ class Server(Struct, frozen=True, kw_only=True):
     pems: Pems = NO_PEMS
     alpn: tuple[str, ...] = ()
     is_optional: bool = False
-    """Go on without TLS if the server offers none."""
+    """Whether to continue without TLS if the server does not offer it."""
 
 
 async def connect(

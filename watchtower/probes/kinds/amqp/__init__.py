@@ -71,18 +71,18 @@ class AmqpTarget(LoginTarget, frozen=True, kw_only=True, tag="amqp"):
     default_user = "guest"
 
     def with_keys(self, keys: Keys) -> Self:
-        """A new broker accepts `guest` with the password `guest`, from its own host."""
+        """Apply the keys, and default the password of `guest`, which a new broker accepts locally."""
         target = super().with_keys(keys)
         is_guest = target.user == "guest" and target.password is None
         return replace(target, password=Secret("guest")) if is_guest else target
 
     def secrets(self) -> tuple[str, ...]:
-        """The password: names of queues and nodes come from the broker, and are shown."""
+        """The password. It is masked because queue and node names from the broker are shown."""
         return (self.password.reveal(),) if self.password else ()
 
 
 def parse_amqp_target(text: str) -> AmqpTarget:
-    """Target of `amqp://[user[:password]@]host[:5672][/vhost]`, amqps:// over TLS."""
+    """Parse `amqp://[user[:password]@]host[:5672][/vhost]`, amqps:// over TLS."""
     over_tls = text.lower().startswith("amqps:")
     login, path = parse_login_url(
         text, 5671 if over_tls else 5672, "amqp://user@host/vhost, with / in it as %2F", _OPTIONS

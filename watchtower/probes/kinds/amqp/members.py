@@ -25,7 +25,7 @@ from watchtower.probes.redundancy import Redundancy, unreadable
 from watchtower.probes.tools import Tools
 
 _PAGE_SIZE: Final = 500
-"""The most that RabbitMQ allows."""
+"""The largest page size that RabbitMQ allows."""
 _PAGES_MAX: Final = 20
 _READS_JSON: Final = (Condition(text="json exists", clauses=(Clause(field="json", op="exists", value=""),)),)
 """An HTTP request reads a large body only for a condition on it."""
@@ -94,7 +94,10 @@ async def read_counts(target: AmqpTarget, tools: Tools, run: ProbeRun) -> dict[s
 
 
 async def read_redundancy(target: AmqpTarget, tools: Tools, run: ProbeRun) -> dict[str, Any]:
-    """The facts of the weakest queue. The broker has answered, so a failure here only makes them unknown."""
+    """The facts of the least redundant queue.
+
+    The broker has already responded, so a failure here only makes them unknown.
+    """
     with auxiliary_run(tools.clock, run.left_s() * 0.8) as auxiliary:
         auxiliary.conditions = _READS_JSON
         try:
@@ -118,7 +121,7 @@ async def read_redundancy(target: AmqpTarget, tools: Tools, run: ProbeRun) -> di
 
 
 def of_queue(queue: Queue, running: Collection[str]) -> Redundancy | None:
-    """The redundancy of a queue; None if its members are not reported, as for seconds after its creation."""
+    """The redundancy of a queue; None if its members are not reported, as happens just after creation."""
     name = f"queue {shortened(queue.name)}"
     if queue.type == "classic":
         others = sorted(set(queue.synchronised_slave_nodes or ()).intersection(running))
@@ -128,12 +131,12 @@ def of_queue(queue: Queue, running: Collection[str]) -> Redundancy | None:
     elif not queue.members:
         return None
     else:
-        # `online` is a statistic of the leader, and stays as it was when there is none.
+        # The leader reports `online`, so the value goes stale while there is no leader.
         online = set(queue.members if queue.online is None else queue.online).intersection(running)
         note = f"{name} has {len(online)} of {len(queue.members)} members online"
         if 2 * (len(online) - 1) <= len(queue.members):
             return _without_replica(note + ", too few to elect another leader" * (len(online) > 1))
-        # During an election one of them is about to lead.
+        # During an election, one of the online members is about to become the leader.
         others = sorted(online - {queue.leader or queue.node})[: len(online) - 1]
     return Redundancy(replicas=len(others), failover="automatic", successor=listed(others, 4), note=note)
 

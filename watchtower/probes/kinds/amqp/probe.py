@@ -90,7 +90,10 @@ async def _open_channel(connection: Connection) -> None:
 
 
 async def _declare(connection: Connection, name: str) -> dict[str, Any] | None:
-    """The facts of a queue. None, with the channel closed, without the permission that 4.2.6 began to ask."""
+    """The facts of a queue, or None if the user has no permission on it.
+
+    RabbitMQ requires a permission since 4.2.6. The channel is closed after such a refusal.
+    """
     # A passive declaration is refused if the queue does not exist.
     await _send(connection, 1, _Declare(queue=name, passive=True))
     try:

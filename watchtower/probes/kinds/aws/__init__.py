@@ -1,4 +1,4 @@
-"""The kinds `rds`, `elasticache` and `nat`: what the API of AWS says about a resource and its redundancy."""
+"""The kinds `rds`, `elasticache` and `nat`: the state and redundancy of a resource, from the AWS API."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ _DAY_S: Final = 86_400.0
 
 
 async def probe(target: AwsTarget, tools: Tools, run: ProbeRun) -> Observation:
-    """Trouble with the API says nothing about the resource, so it is unknown."""
+    """Look up the resource. An API error says nothing about the resource, so the result is unknown."""
     kind = cast("Kind", target.__struct_config__.tag)
     run.local_error, run.is_shortage_shared = "AWS did not answer within the timeout", False
     try:

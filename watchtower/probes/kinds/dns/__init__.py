@@ -64,7 +64,7 @@ class DnsTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", tag
         return AUTHORITATIVE in self.servers or bool(self.nameservers)
 
     def conflicts(self, keys: Keys) -> Iterator[Conflict]:
-        """An IPv6 address needs the type PTR, and the two ways to query exclude each other."""
+        """Report conflicting keys: an IPv6 address needs PTR, and the two query modes are exclusive."""
         for name, is_in_url in (("servers", bool(self.servers)), ("type", self.type != "A")):
             if is_in_url and name in keys:
                 yield name, "the URL sets this already", "remove one of the two"
@@ -82,21 +82,24 @@ class DnsTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", tag
         return self.name
 
     def status_check(self) -> StatusCheck:
-        """At least one record."""
+        """The default check, which requires at least one record."""
         return StatusCheck(
             condition="answers exists", is_made_by=_checks_status, error="NXDOMAIN", other_error="NXDOMAIN"
         )
 
 
 def _checks_status(clause: Clause) -> bool:
-    """A name that does not exist meets `not answers contains ...`; `not answers exists` asks for that."""
+    """Whether `clause` tests that the name exists.
+
+    A missing name satisfies `not answers contains ...` by accident, but `not answers exists` by intent.
+    """
     if clause.field == "answers":
         return clause.op == "exists" or not is_negative(clause)
     return clause.field in ("dns.rcode", "ttl")
 
 
 def parse_dns_target(text: str) -> DnsTarget:
-    """Target of `dns:name`, `dns://server[:port]/name?type=AAAA`."""
+    """Parse `dns:name`, `dns://server[:port]/name?type=AAAA`."""
     body, _, query = text.partition(":")[2].partition("?")
     server, name = "", body
     if body.startswith("//"):

@@ -10,7 +10,7 @@ from typing import Final
 from watchtower.core.formatting import clean, listed
 
 Content = frozenset[str]
-"""The records of one answer, or the words for an empty one."""
+"""The records of one answer, or a label such as NODATA for an empty one."""
 _SHOWN_MAX: Final = 60
 _STEADY_AFTER: Final = 3
 _STEADY_AFTER_MAX: Final = 48
@@ -29,7 +29,7 @@ class Memory:
         return now_boot - min(self._since_boot.values(), default=now_boot)
 
     def steady(self, content: Content) -> str:
-        """The answer as text once it has repeated itself, else "".
+        """The answer as text once it has been seen several times in a row; otherwise "".
 
         Each early change doubles the repeats that are needed, so rotating answers do not fill the log.
         """
@@ -50,7 +50,7 @@ def content_text(content: Content) -> str:
 
 
 def disagreement(samples: Mapping[str, Sequence[Content]]) -> dict[str, Content]:
-    """What each server answers if they disagree, else nothing.
+    """The answer of each server if the servers disagree; otherwise an empty mapping.
 
     If a server varies its own answer, the records are weighted or rotate. Servers then disagree only if they
     have no record in common.
@@ -62,7 +62,7 @@ def disagreement(samples: Mapping[str, Sequence[Content]]) -> dict[str, Content]
 
 
 def difference_text(seen: Mapping[str, Content]) -> str:
-    """`192.0.2.9 at ns3; 192.0.2.10 at ns1 and 2 more`, the minority first, without the shared records."""
+    """Describe the records that differ, minority first: `192.0.2.9 at ns3; 192.0.2.10 at ns1 and 2 more`."""
     servers: dict[Content, list[str]] = {}
     for server, content in seen.items():
         servers.setdefault(content, []).append(server)
@@ -74,5 +74,5 @@ def difference_text(seen: Mapping[str, Content]) -> str:
 
 
 def is_behind(serial: int, other: int) -> bool:
-    """Serial numbers wrap around (RFC 1982)."""
+    """Whether `serial` is older than `other`. Serial numbers wrap around (RFC 1982)."""
     return 0 < (other - serial) % 2**32 < 2**31

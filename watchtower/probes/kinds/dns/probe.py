@@ -53,7 +53,7 @@ _BOGUS: Final = {
     11: "no DNSKEY is a zone key",
     12: "the proof of absence is missing",
 }
-"""By extended error code (RFC 8914)."""
+"""Explanations by extended error code (RFC 8914)."""
 
 
 class Reply(Struct, frozen=True, kw_only=True):
@@ -95,7 +95,10 @@ def _steady(target: DnsTarget, answer: Answer, tools: Tools) -> dict[str, str]:
 
 
 def _content(answer: Answer, rdtype: str) -> Content:
-    """What is compared. Of a CNAME only the target: some servers add its records, and some do not."""
+    """The part of an answer that is compared.
+
+    For a CNAME this is only the target, because some servers add the target's records and others do not.
+    """
     if answer.alias and (answer.rrsets or not answer.records):
         first = next((one for one in answer.rrsets if one.rdtype == dns.rdatatype.CNAME), None)
         return frozenset({f"CNAME {name_text(first[0].target) if first else answer.alias}"})
@@ -146,7 +149,7 @@ def _empty_answer(reply: Reply, rdtype: str) -> Failure:
 async def _query(
     query: Question, servers: Sequence[tuple[str, int]], tools: Tools, run: ProbeRun
 ) -> Reply | Failure:
-    """The first conclusive reply, else the last reply, else the reason why there was none."""
+    """The first conclusive reply. Failing that, the last reply, or the reason why there was none."""
     share_s = 0.95 * run.left_s() / (ROUNDS * max(len(servers), 1))
     outcome: Reply | Failure = Failure(
         Opinion.DOWN, ResultKind.DNS, "this machine has no DNS server configured"
@@ -174,7 +177,7 @@ async def _query(
 async def _exchange(
     query: Question, server: tuple[str, int], within_s: float, tools: Tools, run: ProbeRun
 ) -> Reply:
-    """One question to one server. Raises FAILURES and DNSException."""
+    """Send one query to one server. Raises FAILURES and DNSException."""
     until_s = run.elapsed_s() + within_s
     found = await _address(server, within_s, tools)
     run.address = format_address(found[4])
@@ -185,7 +188,10 @@ async def _exchange(
 
 
 async def _why_bogus(query: Question, answer: Answer, server: AddressInfo, within_s: float) -> str:
-    """A resolver says why it fails, or else shows it by answering once its validation is turned off."""
+    """Why the resolver's DNSSEC validation failed, or "".
+
+    A resolver either reports the reason, or reveals it by answering once validation is turned off.
+    """
     if answer.rcode != "SERVFAIL" or not query.has_edns:
         return ""
     if said := next((_BOGUS[code] for code in answer.errors if code in _BOGUS), ""):
@@ -273,7 +279,7 @@ async def _disagreement(
 
 
 def _prevailing(answers: dict[authoritative.Server, Answer], rdtype: str, run: ProbeRun) -> Reply:
-    """The most frequent answer. In a tie the best: a change that is half done is no outage."""
+    """The most frequent answer. The best one wins a tie, because a half-finished change is not an outage."""
     replies = {_content(one, rdtype): Reply(server=at.address, answer=one) for at, one in answers.items()}
     counts = Counter(_content(answer, rdtype) for answer in answers.values())
     tied = [reply for content, reply in replies.items() if counts[content] == max(counts.values())]
@@ -310,7 +316,7 @@ async def _followed(
 async def _resolve(
     answer: Answer, target: DnsTarget, replies: Sequence[authoritative.Reply], tools: Tools, run: ProbeRun
 ) -> Answer:
-    """The end of the CNAMEs. Named nameservers come first: the roots do not know their private zones."""
+    """Follow the CNAMEs. Configured nameservers come first: the roots do not know their private zones."""
     named = [one.server for one in replies if one.answer] if target.nameservers else []
     is_open = bool(answer.alias) and not answer.records
     while is_open and len(answer.aliases) <= ALIASES_MAX:

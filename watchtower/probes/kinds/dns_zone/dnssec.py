@@ -49,14 +49,14 @@ class BogusError(Exception):
 
 
 class Validity(Struct, frozen=True, order=True):
-    """The period of a signature."""
+    """The validity period of a signature."""
 
     ends_wall: float
     begins_wall: float
 
 
 class Chain(Struct, frozen=True):
-    """The DS records of a zone; None if unknown. `gap`: why they do not lead to a trust anchor."""
+    """The DS records of a zone, or None if unknown. `gap` says why they do not lead to a trust anchor."""
 
     ds: tuple[Any, ...] | None
     gap: str = ""
@@ -68,7 +68,7 @@ def records(answer: Answer, name: Name, kind: RdataType) -> RRset | None:
 
 
 def signatures(answer: Answer, name: Name, kind: RdataType) -> list[Any]:
-    """The RRSIG records that cover them, the longest-lived first."""
+    """The RRSIG records that cover one name and type, the longest-lived first."""
     found = (one for one in answer.rrsets if (one.name, one.rdtype, one.covers) == (name, RRSIG, kind))
     return sorted(next(found, ()), key=lambda one: -one.expiration)[:_RECORDS_MAX]
 
@@ -110,9 +110,10 @@ def verify_keys(answer: Answer, zone: Name, ds: Sequence[Any], now_wall: float) 
 
 
 def unshared_key(servers: Mapping[str, tuple[RRset, Sequence[Any]]]) -> str:
-    """Given the keys and signatures of each server: which one lacks the key that another signs with, or "".
+    """A warning if one server does not publish the key that another signs with; otherwise "".
 
-    A resolver keeps the keys of one server, and checks the answers of all with them (RFC 8901, 3).
+    `servers` has the keys and signatures of each server. A resolver caches the keys of one server, and
+    validates the answers of all servers with them (RFC 8901, 3).
     """
     published = {
         label: {(key.algorithm, dns.dnssec.key_id(key)) for key in islice(keys, _RECORDS_MAX)}

@@ -1,6 +1,7 @@
 """The zone probe: every nameserver's serial and signatures, and the delegation at the parent.
 
-What makes the zone unusable is down. What resolvers can work around by asking another server is a warning.
+A fault that makes the zone unusable counts as down. A fault that resolvers can work around by querying
+another server is a warning.
 """
 
 from __future__ import annotations
@@ -54,14 +55,14 @@ class _Check:
         self._target, self._run = target, run
         self._name = dns.name.from_text(target.name)
         self._named = [server for server in target.servers if server != AUTHORITATIVE]
-        # A private zone may have a public namesake, whose delegation says nothing about it.
+        # A public zone may have the same name as a private one, and its delegation is then irrelevant.
         self._asks_parent = not self._named or bool(target.dns.roots)
         self._finder, self._memory = tools.finder(target.dns), tools.memory(target, Memory)
         self._tested = {clause.field for condition in run.conditions for clause in condition.clauses}
         self.replies: list[Reply] = []
         self.notes: list[str] = []
         self.warnings: dict[str, str] = {}
-        """By their cause, which stays the same while times in the text change."""
+        """The warnings by cause. The cause stays the same while the times in the text change."""
         self.facts: dict[str, Any] = {}
         self.kept: dict[str, float | str] = {}
 
@@ -118,7 +119,7 @@ class _Check:
             for server, answer in answers.items()
             for soa in dnssec.records(answer, self._name, SOA) or ()
         }
-        # Independent providers name different primaries, and count their serials apart.
+        # Independent providers name different primaries, and their serials are unrelated.
         behind = {
             server: soa.serial
             for server, soa in soas.items()
@@ -152,7 +153,7 @@ class _Check:
             (sorted(set(zone.listed) - set(zone.delegated)), "in the zone"),
         )
         if parts := [f"{listed(names, 2)} only {where}" for names, where in sides if names]:
-            # First, because it explains lame servers.
+            # This warning comes first, because it explains lame servers.
             self.warnings = {"delegation": f"wrong delegation: {'; '.join(parts)}", **self.warnings}
         self.notes.append("delegation matches")
 

@@ -1,6 +1,7 @@
 """The registration of a domain: the target and its keys.
 
-registries.py asks and stores, rdap.py reads the answers, registration.py has the rules, probe.py the result.
+registries.py queries the registries and stores their answers, rdap.py parses the answers, registration.py has
+the rules, and probe.py builds the result.
 """
 
 from __future__ import annotations
@@ -33,11 +34,11 @@ class DomainTarget(Trusting, frozen=True, kw_only=True, tag="domain"):
     ] = "https://data.iana.org/rdap/dns.json"
     proxy: Proxy = None
 
-    proves_network = False  # nearly every result is made of a stored answer
+    proves_network = False  # nearly every result comes from a stored answer
     has_findings = True
 
     def conflicts(self, keys: Keys) -> Iterator[Conflict]:
-        """Only one key can decide which server is asked."""
+        """Report conflicting keys. Only one key can select the RDAP server."""
         yield from super().conflicts(keys)
         if "rdap" in keys and "bootstrap" in keys:
             yield "bootstrap", "`rdap` already names the server", "remove one of the two"
@@ -55,7 +56,10 @@ class DomainTarget(Trusting, frozen=True, kw_only=True, tag="domain"):
 
 
 def registered_domain(host: str, *, is_public: bool = False) -> str:
-    """`example.co.uk` for `www.example.co.uk`; "" for an address, and with `is_public` for `nas.lan`."""
+    """The registered domain of `host`, such as `example.co.uk` for `www.example.co.uk`.
+
+    It is "" for an IP address and, with `is_public`, for a private name such as `nas.lan`.
+    """
     try:
         name = _plain(host)
     except InvalidValue:

@@ -1,4 +1,4 @@
-"""The probe of a domain: judges the stored registration, so its interval causes no queries."""
+"""The domain probe. It evaluates the stored registration, so its interval causes no queries."""
 
 from __future__ import annotations
 
@@ -18,7 +18,11 @@ _WAIT_S: Final = 2.0
 
 
 async def probe(target: DomainTarget, tools: Tools, run: ProbeRun) -> Observation:
-    """A peer stays up while the registry is silent. A single probe has no week to wait, and is unknown."""
+    """Evaluate the stored registration.
+
+    In a peer, the service stays up for a week while the registry does not respond. A one-off probe cannot
+    wait that long, so its result is unknown.
+    """
     is_single = tools.folder is None
     wait_s = run.left_s() * 0.9 if is_single else min(run.left_s() / 4, _WAIT_S)
     known = await tools.shared(Registries).registration(target, wait_s)
@@ -39,7 +43,7 @@ async def probe(target: DomainTarget, tools: Tools, run: ProbeRun) -> Observatio
     return Observation(
         text=known.expiry(now_wall) + f"; the last query failed: {known.error}" * bool(known.error),
         facts={
-            # As of the answer, so that a silent registry cannot make a condition fail.
+            # Measure from the time of the answer, so that an unresponsive registry cannot fail a condition.
             "domain.expires": known.expires_wall - known.read_wall if known.expires_wall else math.inf,
             "domain.status": status,
         },

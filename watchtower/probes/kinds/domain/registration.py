@@ -1,4 +1,4 @@
-"""What a peer knows about the registration of a domain, what follows from it, and when to ask again.
+"""What a peer knows about the registration of a domain, the resulting status, and when to query again.
 
 Only an answer can make a domain down. A date that passes while the registry is silent is a warning, because
 the domain may have been renewed.
@@ -27,10 +27,12 @@ _OUT_OF_DNS: Final = ("server hold", "client hold", "redemption period", "pendin
 
 
 class Registration(Struct, frozen=True, kw_only=True):
-    """`domain` is the registry's last answer, at `answered_wall`; until the first, that is the first query.
+    """The stored state of one domain.
 
-    `expires_wall` was read at `read_wall`, from the registrar if that was asked. `error` is why the last
-    query got no answer, and `failures` counts such queries in a row.
+    `domain` is the registry's last answer, received at `answered_wall`. Until the first answer,
+    `answered_wall` is the time of the first query. `expires_wall` was read at `read_wall`, from the registrar
+    if it was queried. `error` says why the last query got no answer, and `failures` counts such queries in a
+    row.
     """
 
     answered_wall: float
@@ -43,13 +45,13 @@ class Registration(Struct, frozen=True, kw_only=True):
     due_wall: float = 0.0
 
     def is_due(self, now_wall: float) -> bool:
-        """Also true after the clock was set back."""
+        """Whether the next query is due. It is also due after the clock was set back."""
         return not 0 < self.due_wall - now_wall <= PAUSE_MAX_S
 
     def answered(
         self, name: str, domain: Domain, registrar_wall: float | None, now_wall: float
     ) -> Registration:
-        """With the registry's answer and the registrar's date, which is None if the registrar was silent."""
+        """A copy with the registry's answer. `registrar_wall` is None if the registrar did not respond."""
         new = replace(self, domain=domain, answered_wall=now_wall, error="", failures=0)
         is_unchanged = self.domain is not None and self.domain.expires_wall == domain.expires_wall
         is_registrars = is_unchanged and self.expires_wall != domain.expires_wall
@@ -67,7 +69,7 @@ class Registration(Struct, frozen=True, kw_only=True):
         )
 
     def unanswered(self, error: str, wait_s: float, now_wall: float) -> Registration:
-        """After a query without an answer. `wait_s` is how long the server asks to be left alone."""
+        """A copy that records a failed query. `wait_s` is the delay that the server has requested."""
         pause_s = max(wait_s, min(_RETRY_S[0] * 4 ** min(self.failures, 9), _RETRY_S[1]))
         since_wall = min(self.answered_wall, now_wall)
         return replace(
@@ -83,7 +85,7 @@ class Registration(Struct, frozen=True, kw_only=True):
         if self.domain is None:
             return ""
         if not self.domain.is_registered:
-            # Registries answer 404 during their own trouble too, so a paid domain only gets a warning.
+            # Registries also return 404 during their own outages, so a paid domain only gets a warning.
             return "" if self.expires_wall > self.answered_wall else "the domain is not registered"
         is_expired = 0 < self.expires_wall <= self.read_wall
         expired = f"the domain expired on {_day(self.expires_wall)}" if is_expired else ""
@@ -103,7 +105,7 @@ class Registration(Struct, frozen=True, kw_only=True):
         return found
 
     def expiry(self, now_wall: float) -> str:
-        """`the domain expires in 12 days, on 2027-03-01`."""
+        """Describe the expiry, as in `the domain expires in 12 days, on 2027-03-01`."""
         if not self.expires_wall:
             return "the domain is registered; its registry publishes no expiry date"
         if (left_s := self.expires_wall - now_wall) <= 0:

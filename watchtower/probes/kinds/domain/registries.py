@@ -1,7 +1,7 @@
-"""Asks the registries in the background, within their rate limits, and keeps the answers in the data folder.
+"""Queries the registries in the background, within their rate limits, and stores the answers on disk.
 
-Without the file, every restart would query all domains, forget a warning while the registry is silent, and
-begin the week without an answer anew.
+Without that file in the data folder, every restart would query all domains, forget a warning while the
+registry does not respond, and restart the week that a registry may go without answering.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ log = logging.getLogger(__name__)
 
 FILE: Final = "domains/registrations.json"
 QUERY_EVERY_S: Final = 20.0
-"""For each server. Three peers behind one address then stay below ten queries a minute."""
+"""The pause between queries to one server. Three peers behind one address stay below ten queries a minute."""
 _TIMEOUT_S: Final = 30.0
 _THROTTLED_S: Final = 3_600.0
 """The pause after a 429 without Retry-After."""
@@ -84,9 +84,9 @@ class Registries:
             self._tasks.once("storing the registrations", self._store(tools.folder / FILE))
 
     async def registration(self, target: DomainTarget, wait_s: float) -> Registration | None:
-        """What is known. The file, and a query that this call begins, are each awaited for `wait_s`."""
+        """The known registration. Waits up to `wait_s` each for the file and for a query that it starts."""
         await wait_event(self._loaded, wait_s)
-        self._loaded.set()  # a disk that hangs is waited for once
+        self._loaded.set()  # wait only once for a disk that hangs
         key = f"{target.name} {target.rdap or target.bootstrap}"
         known = self._known.get(key)
         if key not in self._asking and (known is None or known.is_due(self._tools.clock.now().wall)):
@@ -114,7 +114,10 @@ class Registries:
         self._changed.set()
 
     async def _registrars_date(self, domain: rdap.Domain, server: str, target: DomainTarget) -> float | None:
-        """Around the expiry only the registrar knows what was paid: registries add a year on their own."""
+        """The registrar's expiry date; 0 if it does not apply, None if the registrar does not respond.
+
+        Around the expiry only the registrar knows what was paid, because registries add a year automatically.
+        """
         now_wall = self._tools.clock.now().wall
         left_s = domain.expires_wall - now_wall
         # Not every registry that has just added a year shows it in the status.
@@ -130,7 +133,7 @@ class Registries:
         return paid_wall if paid_wall > now_wall - _GRACE_S else 0.0
 
     async def _server_of(self, target: DomainTarget, last: str) -> str:
-        """The registry's server. The `last` one serves while the list cannot be read."""
+        """The registry's server. The `last` one is used while the list cannot be read."""
         source = replace(target, name="")
         async with self._list_turn:
             until_boot, servers = self._lists.get(source, (0.0, ""))
@@ -169,7 +172,7 @@ class Registries:
                 raise _NoAnswerError(f"{host}: {error}", wait_s) from None
 
     async def _get(self, url: str, target: DomainTarget) -> Answer:
-        """Raises ProtocolError with the reason for every failure."""
+        """Fetch `url`. Every failure raises ProtocolError with the reason."""
         is_configured = url.startswith(target.rdap or target.bootstrap)
         request = HttpTarget(
             url=url,
@@ -190,7 +193,7 @@ class Registries:
 
     async def _store(self, path: Path) -> None:
         """Read the file, then write it after each change."""
-        with suppress(OSError, ValueError):  # the registries are asked again
+        with suppress(OSError, ValueError):  # the registries are then queried again
             content = await asyncio.wrap_future(self._threads.submit(path.read_bytes))
             stored = msgspec.json.decode(content, type=dict[str, Registration])
             oldest_wall = self._tools.clock.now().wall - _FORGET_S
@@ -208,7 +211,7 @@ class Registries:
 
 
 def _host(url: str) -> str:
-    """Also checks a URL that a server has sent."""
+    """The host and port of `url`. The URL is validated, because a server may have sent it."""
     try:
         host, port = url_endpoint(parse_http_url(url)[0]) or ("", 0)
     except (InvalidValue, ValueError):

@@ -39,7 +39,7 @@ class GrpcTarget(Trusting, frozen=True, kw_only=True, tag="grpc"):
     tls_hint = "write grpcs://"
 
     def status_check(self) -> StatusCheck:
-        """SERVING."""
+        """The default check, which requires SERVING."""
         return StatusCheck(
             condition="grpc.status == SERVING",
             is_made_by=_checks_status,
@@ -49,14 +49,17 @@ class GrpcTarget(Trusting, frozen=True, kw_only=True, tag="grpc"):
 
 
 def _checks_status(clause: Clause) -> bool:
-    """NOT_SERVING comes with the code OK, so a clause on the code counts only if OK fails it."""
+    """Whether `clause` tests the serving status.
+
+    NOT_SERVING comes with the code OK, so a clause on the code counts only if OK fails it.
+    """
     if clause.field == "grpc.code":
         return judge(Condition(text="", clauses=(clause,)), {"grpc.code": "OK"}) is not None
     return clause.field == "grpc.status"
 
 
 def parse_grpc_target(text: str) -> GrpcTarget:
-    """Target of `grpc://host:port[/service]` or `grpcs://host[:443][/service]`."""
+    """Parse `grpc://host:port[/service]` or `grpcs://host[:443][/service]`."""
     parts = split_url(text)
     over_tls = parts.scheme == "grpcs"
     if parts.username is not None or parts.query or parts.fragment:

@@ -47,7 +47,8 @@ _SERVER_ERRORS: Final = (
     "UNAVAILABLE",
     "DATA_LOSS",
 )
-"""Statuses and codes. UNIMPLEMENTED is none: a server without a health service may work well."""
+"""The statuses and codes that are server errors. UNIMPLEMENTED is not among them, because a server without
+a health service may work well."""
 
 
 async def probe(target: GrpcTarget, tools: Tools, run: ProbeRun) -> Observation:
@@ -159,7 +160,7 @@ def _request_headers(target: GrpcTarget, left_s: float, user_agent: str) -> list
         (":authority", f"{host}:{target.port}"),
         ("te", "trailers"),
         ("content-type", "application/grpc"),
-        # One second more than the deadline, so that a timeout is always reported by the probe.
+        # Add a second to the deadline, so that a timeout is always reported by the probe.
         ("grpc-timeout", f"{round((left_s + 1) * 1000)}m"),
         ("user-agent", user_agent),
     ]
@@ -212,7 +213,7 @@ def _error_name(code: h2.errors.ErrorCodes | int | None) -> str:
 
 
 def _answer(response: _Response) -> Answer:
-    """The Answer that headers, message and trailers make. Raises ProtocolError and RefusalError."""
+    """Decode the headers, message and trailers. Raises ProtocolError and RefusalError."""
     status, kind = response.headers.get(":status", ""), response.headers.get("content-type", "")
     code = response.headers.get("grpc-status", "")
     if not code and status != "200":

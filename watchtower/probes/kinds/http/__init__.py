@@ -107,7 +107,7 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
     hidden: tuple[Secret, ...] = ()
 
     def with_keys(self, keys: Keys) -> Self:
-        """Basic and bearer authentication become a header."""
+        """Apply the keys. Basic and bearer authentication become a header."""
         fields = dict(keys)
         auth, headers = fields.pop("auth", {}), list(self.headers)
         if "bearer" in auth:
@@ -120,7 +120,7 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
         return replace(self, digest=auth.get("digest"), oauth2=auth.get("oauth2"), **fields)
 
     def conflicts(self, keys: Keys) -> Iterator[Conflict]:
-        """More than one source of credentials, and what does not work with a proxy or HTTP/3."""
+        """Report multiple sources of credentials, and keys that do not work with a proxy or HTTP/3."""
         methods, headers = list(keys.get("auth", ())), list(authorization_conflicts(keys))
         if "auth" in keys and not methods:
             yield (
@@ -144,7 +144,7 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
             yield "http_version", "HTTP/3 does not work through a proxy", "remove one of the two"
 
     def endpoint(self) -> tuple[str, int] | None:
-        """`address` overrides the URL."""
+        """The host and port to connect to. `address` overrides the URL."""
         of_url, (host, port) = url_endpoint(self.url), self.address
         return (host, port or of_url[1]) if host and of_url else of_url
 
@@ -156,23 +156,23 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
         yield proxy_password(self.proxy)
 
     def status_check(self) -> StatusCheck:
-        """2xx or 3xx."""
+        """The default check, which requires a status of 2xx or 3xx."""
         return STATUS_CHECK
 
     def uses_tls(self) -> bool:
-        """By the scheme."""
+        """Whether the scheme is https."""
         return self.url.startswith("https:")
 
     def is_proxied(self) -> bool:
-        """By `proxy`."""
+        """Whether `proxy` is set."""
         return self.proxy is not None
 
     def is_resolved_elsewhere(self) -> bool:
-        """By the proxy, or by `resolver`."""
+        """Whether the proxy or the configured `resolver` resolves the host."""
         return self.proxy is not None or bool(self.resolver)
 
     def unsupported(self) -> tuple[str, str] | None:
-        """An HTTP version that libcurl was built without."""
+        """The error and its fix if libcurl was built without the configured HTTP version."""
         if self.http_version not in _FEATURES:
             return None
         import pycurl  # noqa: PLC0415 - six megabytes, which a peer with workers needs only for this
@@ -201,7 +201,7 @@ def header_secrets(headers: Headers) -> Iterator[str]:
 
 
 def _secret_parts(name: str, value: str) -> Iterator[str]:
-    """The value, the password of basic authentication, cookies without their names."""
+    """The secrets in one header: its value, the password of basic authentication, or the cookie values."""
     if name.lower() == "cookie":
         yield from (pair.partition("=")[2] for pair in value.split(";"))
         return
@@ -213,7 +213,7 @@ def _secret_parts(name: str, value: str) -> Iterator[str]:
 
 
 def parse_http_target(text: str) -> HttpTarget:
-    """Target of an http(s) URL; user info becomes an Authorization header."""
+    """Parse an http(s) URL; user info becomes an Authorization header."""
     url, credentials = parse_http_url(text)
     headers = (("Authorization", credentials),) if credentials is not None else ()
     return HttpTarget(url=url, headers=headers)

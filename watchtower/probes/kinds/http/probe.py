@@ -65,7 +65,7 @@ from watchtower.probes.tools import Tools
 
 EARLY_MS: Final = 5
 SPARE_S: Final = 0.2
-"""An endless response is evaluated as it is this long before the deadline."""
+"""This long before the deadline, an endless response is evaluated as received so far."""
 _STREAMS: Final = (
     "text/event-stream",
     "multipart/x-mixed-replace",
@@ -80,7 +80,7 @@ _STREAMS: Final = (
 _PAGES: Final = ("text/html", "text/css", "text/xml", "text/javascript", "image/", "font/")
 """Content types that always end, however slowly, and are read in full."""
 _EITHER: Final = "application/"
-"""Either documents or streams: endless only while they keep growing."""
+"""These types may be documents or streams, so they count as endless only while they keep growing."""
 _FAMILIES: Final = {"": socket.AF_UNSPEC, "4": socket.AF_INET, "6": socket.AF_INET6}
 _HOP_MAX: Final = 80
 _LOGINS: Final = ("Basic", "Digest", "Bearer", "Negotiate", "NTLM")
@@ -206,7 +206,7 @@ def _with_earliest(now: Certificate | None, before: Certificate | None) -> Certi
 
 
 async def _authorized(request: HttpRequest, tools: Tools, run: ProbeRun) -> HttpRequest:
-    """The request with its OAuth2 token, if it needs one. Raises OwnFaultError if none can be obtained."""
+    """The request with its OAuth2 token, if it needs one. Raises LocalError if none can be obtained."""
     oauth2 = request.target.oauth2
     if oauth2 is None:
         return request
@@ -277,7 +277,7 @@ async def _addresses(
         run.enter("")
         return found
     infos = await resolver.lookup(host, port, _FAMILIES[ip])
-    # A link-local address is only good with its scope.
+    # A link-local address is usable only with its scope.
     return [
         f"{where[0]}%{where[3]}" if len(where) == 4 and where[3] else str(where[0])
         for _, _, _, _, where in infos
@@ -335,7 +335,7 @@ def _is_enough(request: HttpRequest, easy: Easy, tools: Tools, run: ProbeRun) ->
     is_timed = not clauses or any(clause.field in ("time", "time.transfer") for clause in clauses)
     is_timed |= _has_type(_EITHER, easy) and not _needs_body(run)
     if not all(map(_is_settled, clauses)) or (is_timed and not _has_type(_STREAMS, easy)):
-        return False  # only for a declared stream is the duration irrelevant
+        return False  # the duration is irrelevant only for a declared stream
     certificate = _certificate(request, easy, tools)
     try:
         answer = _answer(request, easy, status, (), certificate, is_whole=False)

@@ -68,8 +68,9 @@ if TYPE_CHECKING:
 GOODBYE: Final = b"\x01\x00\x00\x00\x01"
 _TLS: Final = 0x800
 _WANTED: Final = 0x1 | 0x4 | 0x8 | 0x200 | 0x2000 | 0x8000 | 0x20000 | 0x80000
-"""Long password, long flag, a database (an empty name is none), protocol 4.1, transactions, 20 bytes of
-scramble, several results, authentication plugins. The same before and after TLS begins."""
+"""The capability flags: long password, long flag, a database (an empty name means none), protocol 4.1,
+transactions, a 20-byte scramble, multiple results and authentication plugins. They are the same before and
+after TLS begins."""
 _UTF8: Final = 45
 _PACKET_MAX: Final = 0x1000000
 _STEPS_MAX: Final = 5
@@ -128,7 +129,7 @@ class MysqlTarget(LoginTarget, frozen=True, kw_only=True, tag="mysql"):
 
 
 def parse_mysql_target(text: str) -> MysqlTarget:
-    """Target of `mysql://[user[:password]@]host[:3306][,...][/database][?options]`, or mariadb://."""
+    """Parse `mysql://[user[:password]@]host[:3306][,...][/database][?options]`, or mariadb://."""
     fields, path = parse_login_url(text, 3306, "mysql://user@host/database", _OPTIONS)
     fields.setdefault("database", read_identifier(path) if path else "")
     # Without `ssl-mode`, the strictest of the older options counts.
@@ -294,7 +295,10 @@ async def _select(connection: Connection, query: str) -> list[Record]:
 
 
 async def _query(connection: Connection, query: str, *, keeps_all: bool) -> _Result:
-    """The last result that has columns, else the last: CALL ends with one that has none."""
+    """Run `query` and return its last result with columns or, failing that, its last result.
+
+    CALL ends with an extra result that has no columns.
+    """
     await _send(connection, 0, b"\x03" + query.encode())
     found, status = _Result([], []), _MORE_RESULTS
     while status & _MORE_RESULTS:
@@ -340,7 +344,7 @@ def _switch(body: bytes) -> tuple[str, bytes]:
 
 
 def _full_answer(plugin: str, password: bytes, connection: Connection, target: MysqlTarget) -> bytes:
-    """For a server that needs the password itself, as MySQL 8 does at the first login after a restart."""
+    """The reply to a server that needs the password itself, as MySQL 8 does once after a restart."""
     if plugin in _KEY_REQUESTS:
         return password + b"\0" if connection.is_secured or not password else _KEY_REQUESTS[plugin]
     if plugin not in _CLEAR_TEXT:
@@ -361,7 +365,7 @@ def _encrypted(password: bytes, scramble: bytes, pem: bytes) -> bytes:
 
 
 def _proof(plugin: str, password: bytes, scramble: bytes) -> bytes:
-    """What shows that we know the password."""
+    """The response that proves that we know the password."""
     if plugin == _ED25519:
         return sign(password, scramble)
     if not password:
@@ -414,7 +418,7 @@ def _length(data: bytes) -> tuple[int, int]:
 
 
 def _version(text: str) -> str:
-    """MariaDB prefixes its version with `5.5.5-` for old replicas."""
+    """The product and its version. MariaDB prefixes its version with `5.5.5-` for old replicas."""
     parts = text.removeprefix("5.5.5-").split("-")
     name = "MariaDB" if "MariaDB" in parts else "MySQL"
     return f"{name} {parts[0]}"[:SHOWN_MAX]

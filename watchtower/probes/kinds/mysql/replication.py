@@ -1,7 +1,8 @@
 """The replicas of MySQL and MariaDB, and the members of Galera and Group Replication.
 
-A primary goes on listing a replica that hangs or has stopped applying, so each replica is asked itself.
-One that is cut off reports no lag until its network timeout, so its position is compared with the primary's.
+A primary keeps listing a replica that hangs or has stopped applying changes, so each replica is queried
+directly. A disconnected replica reports no lag until its network timeout, so its position is compared with
+the primary's.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ Connect = Callable[[Endpoint, ProbeRun], AbstractAsyncContextManager[Select]]
 
 _VARIABLES: Final = """show global variables where variable_name in
     ('server_id', 'version', 'wsrep_provider', 'group_replication_group_name', 'aurora_version')"""
-# Compared with the newest row, because now() depends on the time zone of the session.
+# Timestamps are compared with the newest row, because now() depends on the session's time zone.
 _AURORA: Final = """select server_id, session_id, round(replica_lag_in_milliseconds) as lag_ms,
     timestampdiff(second, last_update_timestamp,
         (select max(last_update_timestamp) from information_schema.replica_host_status)) as silent_s
@@ -52,12 +53,12 @@ _GALERA: Final = """show global status where variable_name in
 _GROUP: Final = """select member_state, member_id = @@server_uuid as is_self
     from performance_schema.replication_group_members"""
 _DENIED: Final = ("(1045)", "(1142)", "(1227)")
-"""How the message of a missing privilege ends."""
+"""The endings of the error messages for a missing privilege."""
 _OLD_WORDS: Final = {"master": "source", "slave": "replica"}
 
 
 class Dialect(Struct, frozen=True):
-    """The statements for the replica's status, the list of replicas and the end of the log; and a grant."""
+    """The statements that read replica status, replicas and log position, and the grant for the first."""
 
     status: str
     replicas: str
@@ -66,7 +67,7 @@ class Dialect(Struct, frozen=True):
 
 
 def dialect_of(version: str) -> Dialect:
-    """MySQL renamed the statements in 8.0.22 and 8.2, and removed the old ones in 8.4."""
+    """The dialect of a version. MySQL renamed statements in 8.0.22 and 8.2; 8.4 removed the old names."""
     if "mariadb" in version.lower():
         return Dialect("show all slaves status", "show slave hosts", "show master status", "SLAVE MONITOR")
     release = tuple(map(int, re.findall(r"[0-9]{1,4}", version)[:3]))
@@ -77,7 +78,7 @@ def dialect_of(version: str) -> Dialect:
 
 
 class _Status(Struct, frozen=True):
-    """What a server says of itself: its id, and a row for each source that it replicates from."""
+    """A server's own status: its ID, and a row for each source that it replicates from."""
 
     server_id: str
     channels: Sequence[Record]
@@ -98,11 +99,11 @@ class Replication:
         variables = _by_name(await select(_VARIABLES))
         dialect = dialect_of(variables.get("version", ""))
         if not self._hosts:
-            # An Aurora that follows another server by its binary log is judged as that server's replica.
+            # An Aurora that follows another server's binary log is treated as that server's replica.
             if "aurora_version" in variables and not await _unless_denied(select(dialect.status)):
                 return aurora_redundancy(await select(_AURORA)).facts()
             return await _cluster(select, variables) or await _without_hosts(select, dialect)
-        if variables.get("server_id", "") != self._server_id:  # the name leads to another server now
+        if variables.get("server_id", "") != self._server_id:  # the name now points to another server
             self._server_id, self._positions = variables.get("server_id", ""), LogPositions()
         if log_end := await _unless_denied(select(dialect.log_end)):
             self._positions.add(_position(only(log_end), "file", "position"), self._clock.now().boot)
@@ -118,13 +119,13 @@ class Replication:
                 raise answer
             if isinstance(answer, str):
                 replicas.append(Replica(name=name, problem=answer))
-            elif answer.server_id not in seen:  # neither the primary itself nor a second name of a replica
+            elif answer.server_id not in seen:  # skip the primary itself and aliases of a replica
                 seen.add(answer.server_id)
                 replicas.append(self._replica(name, answer, asked_boot))
         return replicas
 
     async def _ask(self, endpoint: Endpoint, budget_s: float) -> _Status | str:
-        """The status of a replica, or its problem. Raises RefusalError if it may well be working."""
+        """The status of a replica, or its problem. Raises RefusalError if its state cannot be determined."""
         with auxiliary_run(self._clock, budget_s) as run:
             try:
                 async with asyncio.timeout(budget_s), self._connect(endpoint, run) as select:
@@ -150,7 +151,7 @@ class Replication:
 
 
 def replica_of(name: str, channel: Record, unreceived_s: float = 0.0) -> Replica:
-    """Judge a row of the replica's status. Error texts are left out, because they quote data."""
+    """Evaluate a row of the replica's status. Error texts are left out, because they quote data."""
     for thread, verb in (("io", "receive"), ("sql", "apply")):
         if channel.get(f"replica_{thread}_running") != "Yes":
             error = number(channel, f"last_{thread}_errno")
@@ -164,7 +165,7 @@ async def _without_hosts(select: Select, dialect: Dialect) -> dict[str, Any]:
     """The facts of a replica, or of a primary that has none. Raises RefusalError for other servers."""
     registered = await _unless_denied(select(dialect.replicas))
     if registered:
-        # Whoever may replicate can register any address, so the login is not sent there.
+        # Any user with replication rights can register any address, so the login is not sent there.
         names = [shortened(format_address((row.get("host") or "?", row.get("port")))) for row in registered]
         raise RefusalError(f"set `replica_hosts`; the server lists {listed(names, 3)}")
     if channels := await _channels(select, dialect):
@@ -192,7 +193,7 @@ async def _cluster(select: Select, variables: Record) -> dict[str, Any] | None:
 
 
 def galera(status: Record) -> Redundancy:
-    """From the `wsrep_` status of one node."""
+    """The redundancy of a Galera cluster, from the `wsrep_` status of one node."""
     size = int(number(status, "wsrep_cluster_size"))
     # An arbitrator votes, but has no data and no address for clients.
     addresses = status.get("wsrep_incoming_addresses", "")
@@ -202,7 +203,7 @@ def galera(status: Record) -> Redundancy:
 
 
 def group(members: Sequence[Record]) -> Redundancy:
-    """From the members of a replication group, as one of them sees them."""
+    """The redundancy of a replication group, from one member's list of members."""
     online = [one for one in members if one.get("member_state") == "ONLINE"]
     voters = len(online) + sum(one.get("member_state") == "RECOVERING" for one in members)
     is_member = any(one.get("is_self") == "1" for one in online) and voters * 2 > len(members)

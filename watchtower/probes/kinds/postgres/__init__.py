@@ -78,7 +78,7 @@ class PostgresTarget(LoginTarget, frozen=True, kw_only=True, tag="postgres"):
     session_attrs: str = "any"
     """libpq's `target_session_attrs`."""
     methods: tuple[str, ...] = tuple(METHODS.values())
-    """The logins that the server may ask for."""
+    """The authentication methods that the server may request."""
     binds_channel: bool = False
     options: Secret | None = None
     search_path: str = ""
@@ -87,13 +87,13 @@ class PostgresTarget(LoginTarget, frozen=True, kw_only=True, tag="postgres"):
     default_user = "postgres"
 
     def with_keys(self, keys: Keys) -> Self:
-        """The default database is named like the user."""
+        """Apply the keys. The database name defaults to the user name."""
         target = super().with_keys(keys)
         return replace(target, database=target.database or target.user)
 
 
 def parse_postgres_target(text: str) -> PostgresTarget:
-    """Target of `postgres://[user[:password]@]host[:5432][,...][/database][?options]`."""
+    """Parse `postgres://[user[:password]@]host[:5432][,...][/database][?options]`."""
     return PostgresTarget(**read_url(text))
 
 
@@ -237,7 +237,7 @@ class _Authentication:
         self._answered: set[int] = set()
 
     async def answer(self, body: bytes) -> None:
-        """Do what an Authentication message asks for."""
+        """Respond to an Authentication message."""
         method, rest = int.from_bytes(body[:4]), body[4:]
         if method in self._answered:
             raise ProtocolError("not PostgreSQL: asks for the same login twice")

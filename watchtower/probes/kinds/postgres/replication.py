@@ -1,7 +1,8 @@
 """The standbys of PostgreSQL 12 and later.
 
 A hung standby stays `streaming` with no lag until `wal_sender_timeout`, and the last transaction of a healthy
-one grows old whenever the primary is idle. So standbys are judged by their replies and their WAL positions.
+one ages whenever the primary is idle. Standbys are therefore assessed by their replies and their WAL
+positions.
 """
 
 from __future__ import annotations
@@ -63,25 +64,25 @@ _RECEIVER: Final = """select (select status from pg_stat_wal_receiver where (now
 
 
 class Replication:
-    """Reads the replication of one service, and remembers what takes two probes to see."""
+    """Reads the replication status of one service, and keeps the state needed to compare two probes."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._started = ""
         self._positions = LogPositions()
         self._replies: dict[str, tuple[str, float]] = {}
-        """By WAL sender: the timestamp in the last reply, and when that was by our clock."""
+        """The timestamp in the last reply to each WAL sender, and the time of that reply by our clock."""
         self._caught_up_boot = float("-inf")
 
     async def read(self, select: Select, run: ProbeRun) -> dict[str, Any]:
         """The facts for conditions. Raises FAILURES."""
-        if await select(_IS_AURORA):  # it refuses the functions for WAL
+        if await select(_IS_AURORA):  # Aurora rejects the WAL functions
             facts = aurora_redundancy(await select(_AURORA)).facts()
             return facts | unreadable("Aurora does not replicate by WAL", *WAL_FIELDS)
         server = only(await select(_SERVER))
         if server.get("may_read") != "t":
             raise RefusalError("the user needs the role pg_read_all_stats or pg_monitor")
-        if server.get("started", "") != self._started:  # the name may lead to another server now
+        if server.get("started", "") != self._started:  # the name may now point to another server
             self._started, self._positions, self._replies = server.get("started", ""), LogPositions(), {}
         end = int(number(server, "wal_end"))
         self._positions.add(end, self._clock.now().boot)
@@ -120,7 +121,7 @@ class Replication:
         return rows, {pid: s for pid, s in silent_s.items() if s >= limits_s.get(pid, idle_limit_s)}
 
     def _note_replies(self, rows: Sequence[Record]) -> dict[str, float]:
-        """Seconds since each standby replied. The standby's clock is believed only until its next reply."""
+        """Seconds since each standby replied. The standby's clock is trusted only until its next reply."""
         now_boot, before, self._replies = self._clock.now().boot, self._replies, {}
         for row in rows:
             replied = row.get("replied", "")
@@ -179,7 +180,7 @@ def _is_synchronous(row: Record) -> bool:
 
 
 def _rank(row: Record) -> tuple[bool, float, str]:
-    """First the standby whose promotion would lose least."""
+    """The sort key that puts first the standby whose promotion would lose the least data."""
     return not _is_synchronous(row), -number(row, "flushed"), _name(row)
 
 
@@ -191,7 +192,7 @@ def _name(row: Record) -> str:
 
 
 def _notes(server: Record, standbys: Sequence[Record], slots: Sequence[Record]) -> list[str]:
-    """What remains of standbys that are gone."""
+    """Notes on the effects of missing standbys: blocked commits and inactive slots."""
     is_blocked = server.get("wants_sync") == "t" and not any(map(_is_synchronous, standbys))
     return ["commits wait for a synchronous standby"] * is_blocked + [
         f"slot {slot.get('slot_name')} is inactive and retains {number(slot, 'retained') / 2**20:.0f} MiB"

@@ -1,4 +1,4 @@
-"""SCRAM-SHA-256 (RFC 5802, 7677) as PostgreSQL has it.
+"""SCRAM-SHA-256 (RFC 5802, 7677) as PostgreSQL implements it.
 
 The server is untrusted: it must prove that it knows the password too, and may not demand more than ROUNDS_MAX
 rounds. docs/internals/probing.md says why no library does this.
@@ -82,7 +82,7 @@ class Exchange:
 
 @lru_cache(maxsize=_KEYS_KEPT)
 def _keys(password: bytes, salt: bytes, rounds: int) -> tuple[bytes, bytes]:
-    """Client key and server key. Cached: they are most of the cost of a login, and salts rarely change."""
+    """The client and server keys, cached because they dominate the cost of a login and rarely change."""
     salted = hashlib.pbkdf2_hmac("sha256", password, salt, rounds)
     return hmac.digest(salted, b"Client Key", "sha256"), hmac.digest(salted, b"Server Key", "sha256")
 

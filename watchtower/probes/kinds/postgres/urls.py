@@ -23,7 +23,7 @@ from watchtower.probes.kinds.login_urls import (
 )
 
 METHODS: Final = {0: "none", 3: "password", 5: "md5", 10: "scram-sha-256"}
-"""The words of `require_auth`, by the number of the server's request."""
+"""The values of `require_auth`, by the number of the server's request."""
 _SESSIONS: Final = {
     **{one: one for one in ("any", "read-write", "read-only", "primary", "standby", "prefer-standby")},
     "master": "primary",
@@ -44,7 +44,7 @@ def _read_methods(text: str) -> tuple[str, ...]:
 def _read_settings(text: str) -> Secret:
     if not text.isprintable():
         raise InvalidValue("control characters in its value", "write it like -c%20statement_timeout%3D5s")
-    # Form encoders write the blank as a plus.
+    # Form encoders write a space as a plus sign.
     return Secret(text.replace("+-c", " -c").replace("-c+", "-c "))
 
 

@@ -76,7 +76,7 @@ class RedisTarget(LoginTarget, frozen=True, kw_only=True, tag="redis"):
     ] = None
 
     def conflicts(self, keys: Keys) -> Iterator[Conflict]:
-        """Sentinel keys that would have no effect."""
+        """Report Sentinel keys that would have no effect."""
         for name in ("sentinels", "sentinel_user", "sentinel_password"):
             if name in keys and "master" not in keys:
                 yield (
@@ -89,7 +89,7 @@ class RedisTarget(LoginTarget, frozen=True, kw_only=True, tag="redis"):
         yield from super().conflicts(keys)
 
     def secrets(self) -> Iterator[str]:
-        """Both passwords: names of replicas come from the servers, and are shown."""
+        """Both passwords. They are masked because replica names from the servers are shown."""
         return (one.reveal() for one in (self.password, self.sentinel_password) if one)
 
 
@@ -115,7 +115,7 @@ _OPTIONS: Final[dict[str, Option]] = {
 
 
 def parse_redis_target(text: str) -> RedisTarget:
-    """Target of `redis://[[user]:password@]host[:6379][,...][/number][?options]`, rediss:// over TLS."""
+    """Parse `redis://[[user]:password@]host[:6379][,...][/number][?options]`, rediss:// over TLS."""
     fields, path = parse_login_url(text, 6379, "redis://host:6379/0", _OPTIONS)
     fields.setdefault("database", _read_database(path or "0"))
     over_tls = fields.pop("tls", False) or text.lower().startswith(("rediss:", "valkeys:"))
@@ -135,7 +135,7 @@ def read_node(text: str) -> str:
 
 
 def read_command(text: str) -> Secret:
-    """A Redis command; arguments with blanks are quoted."""
+    """A Redis command; arguments that contain spaces are quoted."""
     try:
         data = shlex.split(text)
     except ValueError:

@@ -1,6 +1,6 @@
 """Redis Cluster: its state, and keys that live on another node.
 
-A node of a failed cluster still answers PING, so every server is asked whether it is one.
+A node of a failed cluster still answers PING, so the probe checks whether each server is a cluster node.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 REDIRECTS_MAX: Final = 5
 ASK_AGAIN_S: Final = 600.0
-"""A server that is no cluster counts the question as an error, so it is seldom asked."""
+"""A server without cluster mode counts CLUSTER INFO as an error, so the command is rarely repeated."""
 _RETRY_S: Final = 60.0
 _SLOTS: Final = 16_384
 _ANSWER_MAX_S: Final = 2.0
@@ -46,13 +46,13 @@ class ClusterState:
         self._next_boot = float("-inf")
 
     async def check(self, connection: Connection, run: ProbeRun) -> tuple[str, ...]:
-        """The warnings. Raises RefusalError if the cluster has failed."""
+        """Check the cluster and return any warnings. Raises RefusalError if the cluster has failed."""
         if not self._is_cluster and run.begun.boot < self._next_boot:
             return ()
         self._next_boot = run.begun.boot + _RETRY_S
         run.enter("")
         began_s, info = run.elapsed_s(), {}
-        # Proxies close the connection or stay silent at a command that they do not know.
+        # Proxies close the connection or do not respond when they get an unknown command.
         with contextlib.suppress(*FAILURES):
             async with asyncio.timeout(min(_ANSWER_MAX_S, run.left_s() / 2)):
                 info = await read_state(connection)
@@ -63,7 +63,7 @@ class ClusterState:
             return judge(info)
         if not info:
             return ("cluster state not checked: no answer to CLUSTER INFO",)
-        # All that is left to see is how often the node has told other clients.
+        # The only remaining signal is how often the node has returned CLUSTERDOWN to other clients.
         self._refused = integer(info.get("errorstat_CLUSTERDOWN", "").removeprefix("count=")) or 0
         if before is not None and self._refused > before:
             raise RefusalError("the cluster is down: clients got CLUSTERDOWN since the last probe")
@@ -71,7 +71,7 @@ class ClusterState:
 
 
 async def read_state(connection: Connection) -> dict[str, str]:
-    """CLUSTER INFO, or what a user without that grant can learn. Empty if the server is no cluster."""
+    """The fields of CLUSTER INFO, or those available without that grant; empty without cluster mode."""
     try:
         info = await _info(connection, "CLUSTER", "INFO")
     except RefusalError as error:
@@ -146,7 +146,7 @@ async def _run_at(
 
 
 def _destination(redirect: str, own_host: str) -> Endpoint:
-    """Of `MOVED 3999 host:port`. IPv6 has no brackets here, and no host means the same one."""
+    """The address in `MOVED 3999 host:port`. IPv6 has no brackets here; an empty host means `own_host`."""
     host, _, port = redirect.rpartition(" ")[2].rpartition(":")
     try:
         return parse_endpoint(format_address((host.strip("[]") or own_host, integer(port) or 0)))
@@ -164,7 +164,10 @@ async def permitted_node(target: RedisTarget, endpoint: Endpoint, tools: Tools) 
 
 
 async def _name_in_file(target: RedisTarget, host: str, tools: Tools) -> str:
-    """What the file calls `host`, or "". A server's own names are not resolved: it may control their DNS."""
+    """The name under which the configuration lists `host`, or "".
+
+    Names that a server sends are not resolved, because the server may control their DNS records.
+    """
     named = [*(name for name, _ in (*target.endpoints(), *target.sentinels)), *target.nodes]
     if not is_address(host):
         own = host.lower().rstrip(".")

@@ -70,7 +70,7 @@ async def probe(target: RedisTarget, tools: Tools, run: ProbeRun) -> Observation
     except RefusalError as error:
         if "the cluster is down" not in str(error):
             raise
-    # Only now is it known to be a cluster. A proxy would have closed the connection at the question.
+    # The server is now known to be a cluster node. Checking earlier would make a proxy close the connection.
     return await run_dialogue(server, tools, run, replace(login, check=_check_node), dialogue)
 
 
@@ -84,7 +84,7 @@ async def _primary(target: RedisTarget, endpoint: Endpoint, tools: Tools) -> Red
 
 
 async def _check_ready(connection: Connection) -> None:
-    """Pass over a server that hangs or loads its data."""
+    """Reject a server that hangs or is still loading its data."""
     try:
         await run_command(connection, "PING")
     except RefusalError as error:
@@ -93,7 +93,7 @@ async def _check_ready(connection: Connection) -> None:
 
 
 async def _check_node(connection: Connection) -> None:
-    """Also pass over one that is cut off from its cluster."""
+    """Reject a node that is not ready or is cut off from its cluster."""
     await _check_ready(connection)
     judge(await read_state(connection))
 

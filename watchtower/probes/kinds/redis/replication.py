@@ -1,7 +1,8 @@
 """The redundancy of a Redis server, from its INFO. Pure.
 
-`connected_slaves` and `state=online` count a frozen replica until `repl-timeout`, a minute by default. And
-`lag` is only the age of its last acknowledgement, however little that acknowledged. So offsets are compared.
+`connected_slaves` and `state=online` count a frozen replica until `repl-timeout`, a minute by default. `lag`
+is only the age of the last acknowledgement, regardless of how much data it covered. Offsets are therefore
+compared instead.
 """
 
 from __future__ import annotations
@@ -106,7 +107,7 @@ def of_primary(replicas: Sequence[Replica]) -> Redundancy:
 
 
 def of_replica(info: Mapping[str, str], name: str) -> Redundancy:
-    """A replica knows only whether it is connected to its primary."""
+    """The redundancy as seen by a replica, which knows only whether it is connected to its primary."""
     if info.get("master_link_status") == "up":
         return Redundancy(replicas=1, failover="manual", successor=name, failover_note=_NO_SENTINEL)
     is_syncing = info.get("master_sync_in_progress") == "1"

@@ -34,7 +34,7 @@ _EXPLANATIONS: Final = {
 
 
 class Reply(Rows, frozen=True, kw_only=True):
-    """`values` are those of an array and of the arrays in it, without nulls."""
+    """A RESP reply. For an array, `values` has its elements, flattened and without nulls."""
 
     values: tuple[str, ...] = ()
 
@@ -44,7 +44,7 @@ class RedirectError(RefusalError):
 
 
 def login_as(user: str, password: Secret | None, database: int = 0) -> Login:
-    """The login, with the choice of the database."""
+    """A login that also selects the database."""
 
     async def enter(connection: Connection, _greeting: str) -> str:
         await log_in(connection, user, password)
@@ -56,7 +56,7 @@ def login_as(user: str, password: Secret | None, database: int = 0) -> Login:
 
 
 async def log_in(connection: Connection, user: str, password: Secret | None) -> None:
-    """Log in if there is a password, or a user whom the server asks for. Raises RefusalError."""
+    """Log in if there is a password, or a user and the server requires a login. Raises RefusalError."""
     connection.begin("login")
     if password is None and not (user and await _wants_login(connection)):
         return
@@ -64,9 +64,9 @@ async def log_in(connection: Connection, user: str, password: Secret | None) -> 
     try:
         await run_command(connection, "AUTH", *who, secret, otherwise="login refused")
     except RefusalError as error:
-        if user and "wrong number of arguments" in str(error):  # Redis 5 and some proxies know no users
+        if user and "wrong number of arguments" in str(error):  # Redis 5 and some proxies have no users
             await log_in(connection, "", password)
-        elif "without any password configured" not in str(error):  # drivers go on after this one
+        elif "without any password configured" not in str(error):  # drivers ignore this error
             raise
 
 
@@ -79,7 +79,7 @@ async def _wants_login(connection: Connection) -> bool:
 
 
 def integer(text: str) -> int | None:
-    """A counter in a reply; None if it is missing, negative or no number."""
+    """A counter in a reply; None if it is missing, negative or not a number."""
     return int(text) if text.isascii() and text.isdecimal() and len(text) <= 20 else None
 
 

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 
 class SentinelView(Struct, frozen=True, kw_only=True):
-    """The answers of one Sentinel. `refused`: why it says no more than where the primary is."""
+    """The replies of one Sentinel. `refused` says why it gave nothing but the primary's address."""
 
     primary: tuple[str, int]
     has_quorum: bool = False
@@ -39,7 +39,10 @@ class SentinelView(Struct, frozen=True, kw_only=True):
 
 
 async def ask_sentinels(target: RedisTarget, tools: Tools, run: ProbeRun) -> SentinelView | Failure:
-    """The view of the first Sentinel with a quorum, else of any: one that is cut off misses failovers."""
+    """The view of the first Sentinel that has its quorum or, failing that, of any Sentinel.
+
+    A Sentinel that is cut off from the others misses failovers.
+    """
     addresses = list(dict.fromkeys([*target.endpoints(), *target.sentinels]))
     views, failures = [], []
     for host, port in addresses:
@@ -73,7 +76,7 @@ async def _ask(target: RedisTarget, tools: Tools, run: ProbeRun) -> SentinelView
         try:
             view = await _view(connection, target.master)
         except RefusalError as error:
-            # Not at once: most Sentinels have no password, and refuse a login.
+            # Log in only on demand, because most Sentinels have no password and refuse a login.
             if "NOAUTH" not in str(error):
                 raise
             await log_in(connection, target.user, target.password)

@@ -1,6 +1,6 @@
 """A name with DNS failover or several active sides: the target and its keys.
 
-The probe is in probe.py, because it needs dnspython and libcurl. The verdict table is
+The probe is in probe.py, because it needs dnspython and libcurl. The rules that decide the status are in
 core/probing/route53.py.
 """
 
@@ -53,7 +53,7 @@ _SIDE: Final = ListOf(Value(_read_side, "address or host name"), 25, least=1)
 
 
 class Route53Target(Trusting, frozen=True, kw_only=True, tag="route53"):
-    """A name and its sides. `layout` is what AWS said about them, None until it was asked."""
+    """A name and its sides. `layout` describes the sides as read from AWS, and is None until then."""
 
     name: str
     primary: Annotated[tuple[str, ...], Key(_SIDE, "what DNS normally answers", unset="from AWS")] = ()
@@ -87,7 +87,7 @@ class Route53Target(Trusting, frozen=True, kw_only=True, tag="route53"):
     has_findings = True
 
     def conflicts(self, keys: Keys) -> Iterator[Conflict]:
-        """The sides come as a pair, and differ."""
+        """Report conflicting keys. Both sides must be set together, and they must differ."""
         yield from super().conflicts(keys)
         for one, other in (("primary", "secondary"), ("secondary", "primary")):
             if one in keys and other not in keys:
@@ -98,11 +98,11 @@ class Route53Target(Trusting, frozen=True, kw_only=True, tag="route53"):
             yield "secondary", "this is the primary too", "the sides need different addresses"
 
     def aws_record(self) -> str:
-        """Nothing is read if the file names the sides."""
+        """The record to read from AWS, or "" if the file names the sides."""
         return "" if self.primary else f"{self.name} {self.type}".strip()
 
     def unsupported(self) -> tuple[str, str] | None:
-        """Any peer may become the one that asks AWS."""
+        """The error and its fix if boto3 is needed but missing. Any peer may have to query AWS."""
         if self.primary or find_spec("boto3") is not None:
             return None
         return (
@@ -115,7 +115,7 @@ class Route53Target(Trusting, frozen=True, kw_only=True, tag="route53"):
         return self.name
 
     def status_check(self) -> StatusCheck | None:
-        """That of HTTP, for each side."""
+        """The default check of HTTP, which applies to each side."""
         return None if self.check.startswith("tcp:") else http.STATUS_CHECK
 
     def secrets(self) -> Iterator[str]:

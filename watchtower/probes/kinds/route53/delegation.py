@@ -1,4 +1,4 @@
-"""Asks DNS which zone holds the name of each service, so that the right hosted zone is read from AWS."""
+"""Finds the DNS zone of each service's name, so that the right hosted zone is read from AWS."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _CONCURRENCY: Final = 16
 
 
 async def find_delegations(services: Sequence[Service]) -> dict[str, Delegation]:
-    """By `Target.aws_record`. A name about which DNS says nothing in time is left out."""
+    """The delegations by `Target.aws_record`. A name that gets no DNS answer in time is left out."""
     targets = {
         one.target.aws_record(): one.target for one in services if isinstance(one.target, Route53Target)
     }
@@ -50,7 +50,7 @@ async def _from_roots(target: Route53Target, tools: Tools) -> Delegation | None:
     if has_local_endpoint() and not target.dns.roots:
         return None
     zone = await tools.finder(target.dns).find(target.name, _EACH_S)
-    # A zone whose servers are silent may be only a step on the way.
+    # A zone whose servers do not respond may be only an ancestor of the right zone.
     return Delegation(zone.name, zone.delegated or zone.listed, bool(zone.delegated)) if zone.listed else None
 
 

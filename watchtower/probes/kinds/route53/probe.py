@@ -1,4 +1,4 @@
-"""The failover probe: asks every nameserver who serves the name, then probes every address of every side.
+"""The failover probe: queries every nameserver for the name, then probes every address of every side.
 
 DNS comes first, so that a side which fails in between is not taken for a failover without a cause.
 """
@@ -40,19 +40,19 @@ from watchtower.probes.probe import Failure, Observation, ProbeRun, auxiliary_ru
 from watchtower.probes.tools import Tools
 
 WITHIN_S: Final = 150.0
-"""A failover with Route 53's defaults: three checks 30 s apart, and a TTL of 60 s."""
+"""The duration of a failover with Route 53's defaults: three checks 30 s apart, and a TTL of 60 s."""
 ADDRESSES_MAX: Final = 8
-"""Probed of one host name, and of answers that belong to no side. Route 53 answers with no more."""
+"""The most addresses probed for one host name, and for answers of no side. Route 53 never returns more."""
 ROTATION_S: Final = 600.0
-"""Load balancers change their addresses. One counts as theirs for this long after it was last seen."""
+"""Load balancers change addresses, so an address belongs to its side for this long after it was last seen."""
 _STEP_SHARE: Final = 0.25
-"""Of the time left, for each step in DNS."""
+"""The share of the remaining time that each DNS step may use."""
 _WORST_FIRST: Final = (Opinion.DOWN, Opinion.UNKNOWN, Opinion.DEGRADED, Opinion.UP)
 _HEALTH: Final = {None: "", True: "; healthy for Route 53", False: "; unhealthy for Route 53"}
 
 
 class _Past(Struct):
-    """What earlier probes of a service left. `owners`: by address, its side and when that was last seen."""
+    """The state kept between probes. `owners` maps each address to its side and when it was last seen."""
 
     memory: Memory | None = None
     owners: dict[str, tuple[str, float]] = {}
@@ -61,7 +61,7 @@ class _Past(Struct):
 
 
 class _Answers(Struct, frozen=True):
-    """The addresses or CNAME targets that `servers` gave; none if DNS could not be asked, see `note`."""
+    """The addresses or CNAME targets from `servers`. If DNS could not be queried, `note` says why."""
 
     values: tuple[str, ...] = ()
     servers: tuple[Server, ...] = ()
@@ -69,7 +69,7 @@ class _Answers(Struct, frozen=True):
 
 
 async def probe(target: Route53Target, tools: Tools, run: ProbeRun) -> Observation:
-    """Judge the name by the verdict table. The service's conditions apply to each side."""
+    """Probe the name and all its sides. The service's conditions apply to each side."""
     layout = target.layout
     if target.primary:
         sides = (Side(name=PRIMARY, values=target.primary), Side(name=SECONDARY, values=target.secondary))
@@ -92,7 +92,7 @@ class _Probe:
         self._answers = _Answers()
 
     async def observe(self) -> Observation:
-        """Ask DNS, probe the sides, and judge."""
+        """Query DNS, probe the sides, and evaluate the results."""
         self._run.enter("resolve")
         answers = await self._ask()
         if isinstance(answers, Failure):
@@ -111,7 +111,7 @@ class _Probe:
         known = tuple(results[: len(self._layout.sides)])
         return self._observation(self._judge(known, results[-1] if foreign else None), results)
 
-    # ---- Who is served
+    # ---- Which side DNS returns
 
     def _step_s(self) -> float:
         return self._run.left_s() * _STEP_SHARE
@@ -133,7 +133,7 @@ class _Probe:
         target = self._target
         kind = "CNAME" if self._layout.type == "CNAME" else self._type
         replies = await authoritative.ask_all(servers, target.name, kind, self._step_s())
-        if not any(reply.answer for reply in replies):  # slow is not dead: they get the rest of the time
+        if not any(reply.answer for reply in replies):  # they may only be slow, so allow the remaining time
             replies = await authoritative.ask_all(servers, target.name, kind, self._run.left_s() * 0.9)
         if failure := authoritative.outage(replies):
             if self._layout.is_private and failure.kind is ResultKind.DNS:
@@ -154,7 +154,7 @@ class _Probe:
         return _Answers(tuple(sorted(values)), answering, authoritative.lost(replies))
 
     async def _unless_private(self, failure: Failure) -> _Answers | Failure:
-        """Nameservers that have never known the name prove nothing if it is in a private zone."""
+        """Return `failure`, unless the name is in a private zone that these nameservers have never served."""
         if self._past.was_answered:
             return failure
         if self._layout.is_private:
@@ -166,7 +166,7 @@ class _Probe:
         return answers if answers.values else failure
 
     async def _ask_resolver(self, why: str) -> _Answers:
-        """A resolver that does not know the name may be outside its network, so that proves nothing."""
+        """Query the system's resolver. It may be outside the name's network, so a miss proves nothing."""
         found = () if self._target.dns.roots else await self._resolve(self._target.name)
         if isinstance(found, Failure) or not found:
             hint = (
@@ -196,13 +196,14 @@ class _Probe:
                 async with asyncio.timeout(run.budget_s):
                     return await self._addresses(host, run)
         except OSError:
-            # A resolver fails alike for a dead zone and for trouble of its own. Only the first raises here.
+            # A resolver fails in the same way for a dead zone and for its own problems. This query raises
+            # UnresolvableError only for a dead zone.
             if self._answers.servers and not self._layout.is_private:
                 await self._finder.resolve(host, self._type, self._step_s())
             raise
 
     async def _addresses(self, host: str, run: ProbeRun) -> tuple[str, ...]:
-        """Configured nameservers are asked first: in a closed network nobody else may know the host."""
+        """Resolve `host`, first at the configured nameservers: in a closed network only they may know it."""
         if self._target.servers and self._answers.servers:
             query = question(host, self._type, mode="direct")
             answer = (
@@ -224,7 +225,7 @@ class _Probe:
         """The sides that are served, and the answers that belong to none."""
         sides, now_boot = self._layout.sides, self._run.begun.boot
         if not self._answers.values and self._layout.is_pair and sides[0].is_healthy is not None:
-            # Without DNS, apply Route 53's rule to what it believes.
+            # Without a DNS answer, apply Route 53's failover rule to the state of its health checks.
             return {PRIMARY if sides[0].is_healthy or sides[1].is_healthy is False else SECONDARY}, ()
         aliases = {
             value: (value,) if isinstance(found, Failure) else (value, *found)
@@ -246,7 +247,7 @@ class _Probe:
     async def _side(
         self, side: Side, resolved: dict[str, tuple[str, ...] | Failure], served: set[str]
     ) -> SideResult:
-        """A side is down if all its addresses are, and degraded if some are."""
+        """Probe a side. It is down if all its addresses are down, and degraded if some are."""
         found = [resolved[value] for value in side.values]
         addresses = [address for some in found if not isinstance(some, Failure) for address in some]
         results: list[Result | Failure] = [one for one in found if isinstance(one, Failure)]
@@ -269,7 +270,10 @@ class _Probe:
         )
 
     async def _address(self, side: Side, address: str) -> Result:
-        """Without `check`, ask what the health check asks, and also `/`, which it may fail to cover."""
+        """Probe one address of a side.
+
+        Without `check`, this requests the health check's path and also `/`, which that check may not cover.
+        """
         if self._target.check:
             return await self._request(self._target.check, address)
         like = next((one for one in (side, *self._layout.sides) if one.scheme), None)
@@ -320,7 +324,7 @@ class _Probe:
         layout, has_dns = self._layout, bool(self._answers.values)
         has_hosts = any(not is_address(value) for side in layout.sides for value in side.values)
         if other and not other.is_down and has_hosts:
-            other = None  # a CDN answers each question with other addresses
+            other = None  # a CDN returns different addresses for each query
         within_s = self._target.failover_within_s or layout.within_s or WITHIN_S
         seen = Seen(
             sides=sides,
@@ -341,7 +345,10 @@ class _Probe:
         return found if has_dns else replace(found, text=f"{found.text}; DNS could not be asked")
 
     def _without_sides(self, results: Sequence[SideResult]) -> FailoverJudgement:
-        """AWS has never answered: judge what DNS answers with. A guessed port may be closed on purpose."""
+        """Evaluate the addresses that DNS returns, when the sides have never been read from AWS.
+
+        A failure may be inconclusive, because a guessed port may be closed on purpose.
+        """
         if not results:
             return FailoverJudgement(Opinion.UNKNOWN, Finding.UNKNOWN, self._answers.note)
         (one,) = results

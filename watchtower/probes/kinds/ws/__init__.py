@@ -42,11 +42,11 @@ class WsTarget(Trusting, frozen=True, kw_only=True, tag="ws"):
     tls_hint = "write wss://"
 
     def with_keys(self, keys: Keys) -> Self:
-        """Keeps the header that came from the user info of the URL."""
+        """Apply the keys, keeping the header that came from the user info of the URL."""
         return super().with_keys({**keys, "headers": (*self.headers, *keys.get("headers", ()))})
 
     def conflicts(self, keys: Keys) -> Iterator[Conflict]:
-        """Credentials both in the URL and in a header."""
+        """Report credentials that are both in the URL and in a header."""
         if self.headers:
             yield from authorization_conflicts(keys)
         yield from super().conflicts(keys)
@@ -58,16 +58,16 @@ class WsTarget(Trusting, frozen=True, kw_only=True, tag="ws"):
             yield self.send.reveal()
 
     def status_check(self) -> StatusCheck:
-        """The handshake."""
+        """The default check, which requires a successful handshake."""
         return _STATUS_CHECK
 
     def uses_tls(self) -> bool:
-        """By the scheme."""
+        """Whether the scheme is wss."""
         return self.url.startswith("wss:")
 
 
 def parse_ws_target(text: str) -> WsTarget:
-    """Target of a ws:// or wss:// URL; user info becomes an Authorization header."""
+    """Parse a ws:// or wss:// URL; user info becomes an Authorization header."""
     url, credentials = parse_http_url("http" + text[len("ws") :])
     headers = (("Authorization", credentials),) if credentials is not None else ()
     return WsTarget(url="ws" + url[len("http") :], headers=headers)

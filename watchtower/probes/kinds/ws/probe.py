@@ -1,8 +1,8 @@
 """The WebSocket probe: a handshake, and then a message or the answer to a ping.
 
-With `send` or a condition on messages, they are read until one meets the conditions or the server pauses.
-Redirects are not followed, so that no header reaches another origin.
-All probes of a process share one aiohttp session, which reports its phases to the running probe.
+With `send` or a condition on messages, the probe reads messages until one meets the conditions or the server
+pauses. Redirects are not followed, so that no header reaches another origin. All probes of a process share
+one aiohttp session, which reports its phases to the running probe.
 """
 
 from __future__ import annotations
