@@ -222,7 +222,7 @@ class Names:
         except RecursionError:
             raise ValueError("it is nested too deeply") from None
         if len(saved) > NAMES_MAX or not all(is_address(a) for one in saved.values() for a in one.addresses):
-            raise ValueError("it holds something other than addresses")
+            raise ValueError("it contains something other than addresses")
         now, restored = self._clock.now(), {}
         for key, one in saved.items():
             age_s = now.wall - one.at_wall

@@ -33,7 +33,7 @@ def read(path: str) -> list[bytes]:
         return [one for der in [*map(_decoded, blocks)] or [content] for one in _certificates(der)]
     except ValueError:
         if blocks:
-            raise CaFileError("a certificate in it is damaged or cut off") from None
+            raise CaFileError("a certificate in it is damaged or truncated") from None
         causes = (cause for mark, cause in _OTHER_CONTENT.items() if mark in text)
         raise CaFileError(next(causes, "it holds no certificate as PEM, DER or PKCS #7")) from None
 

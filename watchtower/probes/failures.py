@@ -20,16 +20,16 @@ from watchtower.probes.net.certificates import peer_certificate
 from watchtower.probes.probe import PHASES, Failure, ProbeRun
 
 _TLS: Final = {
-    "WRONG_VERSION_NUMBER": "what answers does not speak TLS",
-    "RECORD_LAYER_FAILURE": "what answers does not speak TLS",
-    "HTTP_REQUEST": "what answers does not speak TLS",
+    "WRONG_VERSION_NUMBER": "the server does not speak TLS on this port",
+    "RECORD_LAYER_FAILURE": "the server does not speak TLS on this port",
+    "HTTP_REQUEST": "the server does not speak TLS on this port",
     "UNEXPECTED_EOF_WHILE_READING": "closed in the middle of the handshake",
-    "UNSUPPORTED_PROTOCOL": "the server only speaks an outdated version",
-    "TLSV1_ALERT_PROTOCOL_VERSION": "the server accepts no version that we speak",
-    "SSLV3_ALERT_HANDSHAKE_FAILURE": "the server refuses, as it does without a common cipher",
-    "TLSV1_UNRECOGNIZED_NAME": "the server does not know the name",
+    "UNSUPPORTED_PROTOCOL": "the server supports only outdated TLS versions",
+    "TLSV1_ALERT_PROTOCOL_VERSION": "no TLS version in common with the server",
+    "SSLV3_ALERT_HANDSHAKE_FAILURE": "handshake rejected, possibly no cipher in common",
+    "TLSV1_UNRECOGNIZED_NAME": "the server does not recognize the host name",
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "the server says that our certificate has expired",
-    "TLSV1_ALERT_NO_APPLICATION_PROTOCOL": "the server speaks none of the protocols that we offer",
+    "TLSV1_ALERT_NO_APPLICATION_PROTOCOL": "no ALPN protocol in common with the server",
     "DH_KEY_TOO_SMALL": "the server's key exchange is too weak",
 }
 """Explanations of OpenSSL's reason codes."""
@@ -42,7 +42,7 @@ REFUSALS: Final = (
     "SSLV3_ALERT_CERTIFICATE_REVOKED", "TLSV1_ALERT_UNKNOWN_CA", "TLSV1_ALERT_ACCESS_DENIED",
 )  # fmt: skip
 """Alerts that servers send for a missing or rejected client certificate."""
-CLIENT_CERT_REQUIRED: Final = "the server wants a client certificate"
+CLIENT_CERT_REQUIRED: Final = "the server requires a client certificate"
 _CLIENT_CERT_REJECTED: Final = "the server does not accept our client certificate"
 
 _UNNAMED: Final = re.compile(r"\[SSL\] (.+?)(?: \(|$)")
@@ -61,8 +61,8 @@ _UNREACHABLE: Final = {
     errno.EHOSTUNREACH: "no route to host",
     errno.ENETDOWN: "network is down",
     errno.EHOSTDOWN: "host is down",
-    errno.EACCES: "connecting is not permitted here",
-    errno.EPERM: "connecting is not permitted here",
+    errno.EACCES: "this host does not permit the connection",
+    errno.EPERM: "this host does not permit the connection",
 }
 _DNS: Final = {
     socket.EAI_NONAME: "name does not exist (NXDOMAIN)",
@@ -81,9 +81,9 @@ class RefusalError(ProtocolError):
 
 
 class NoTlsError(RefusalError):
-    """The server offers no TLS. The session could go on without it, after `greeting`."""
+    """The server does not offer TLS. The session could go on without it, after `greeting`."""
 
-    def __init__(self, text: str = "offers no TLS", greeting: str = "") -> None:
+    def __init__(self, text: str = "does not offer TLS", greeting: str = "") -> None:
         super().__init__(text)
         self.greeting = greeting
 
@@ -126,7 +126,7 @@ def failure(error: BaseException, run: ProbeRun) -> Failure:
             kinds = (kind for base, kind in _KINDS.items() if isinstance(error, base))
             result = _down(next(kinds, ResultKind.PROTOCOL), str(error))
         case UnicodeError():
-            result = _down(ResultKind.DNS, "not a name that DNS could know")
+            result = _down(ResultKind.DNS, "not a valid DNS name")
         case EOFError():
             result = _in_phase(ResultKind.RESET, "connection closed", run)
         case _:

@@ -147,10 +147,12 @@ class Health:
             self.reached_boot = began_boot
         self._successes = self._successes + 1 if reach is Reach.REACHED else 0
         if reach is Reach.UNREACHED:
-            reason = f"its own network may be down: it reaches no address of cluster.reference ({targets})"
+            reason = (
+                f"its own network may be down: it cannot reach any address of cluster.reference ({targets})"
+            )
             self._reference_bad = {Cause.NETWORK: reason}
         elif reach is Reach.UNRESOLVED:
-            reason = f"its resolver gives no address for cluster.reference ({targets})"
+            reason = f"its resolver returns no address for cluster.reference ({targets})"
             self._reference_bad = {Cause.REFERENCE_NAMES: reason}
         elif reach is Reach.NO_SOCKET:
             self._reference_bad = {Cause.PROCESS: "it has no free file descriptor or memory for a connection"}

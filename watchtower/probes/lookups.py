@@ -36,8 +36,8 @@ RELAPSES_MAX: Final = 5
 """Each check that finds the resolver unreliable must be offset by a good check, up to this many."""
 _WAITS: Final = 5
 
-SILENT: Final = "its resolver answers for no name"
-SLOW: Final = f"its resolver is slow or silent: no name is looked up within {SLOW_LOOKUP_S:g} s"
+SILENT: Final = "its resolver fails for every name"
+SLOW: Final = f"its resolver is slow or not responding: no lookup completes within {SLOW_LOOKUP_S:g} s"
 UNRELIABLE: Final = f"its resolver is unreliable: lookups often fail or take more than {SLOW_LOOKUP_S:g} s"
 
 Ask = Callable[[str], Awaitable[bool]]

@@ -77,7 +77,7 @@ def _unusable(ca: str, cert: str, key: str) -> list[tuple[str, str]]:
 
 def _why(error: OSError) -> str:
     if isinstance(error, ssl.SSLError):
-        return error.reason or "no PEM in it"
+        return error.reason or "not a PEM file"
     return error.strerror or type(error).__name__
 
 

@@ -252,7 +252,7 @@ class _TimeoutHandler:
     def __call__(self, _number: int, _frame: FrameType | None) -> None:
         if self.evaluating:
             raise ConditionTimeoutError(
-                f"did not come to an end in {self.limit_s * 1000:.0f} ms: {self.evaluating}"
+                f"did not finish within {self.limit_s * 1000:.0f} ms: {self.evaluating}"
             )
 
 

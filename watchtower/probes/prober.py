@@ -110,7 +110,7 @@ class Prober:
     def _load(self, service: Service) -> Probe:
         declared = kinds.get(service.kind).probe
         if declared is None:
-            raise ValueError(f"{service.name} is a {service.kind}: it calls us, it is not probed")
+            raise ValueError(f"{service.name} is a {service.kind}: it sends pings and is not probed")
         probe: Probe = importlib.import_module(declared).probe if isinstance(declared, str) else declared
         self._probes[type(service.target)] = probe
         return probe

@@ -24,7 +24,7 @@ def _read_failover(text: str) -> str:
     word = text.strip("\"'").lower()
     if word not in get_args(Failover):
         fix = "one of automatic manual none; the member that would take over is `failover.to`"
-        raise InvalidValue("there is no such kind of failover", fix)
+        raise InvalidValue("unknown kind of failover", fix)
     return word
 
 
@@ -61,7 +61,7 @@ class Redundancy(Struct, frozen=True, kw_only=True):
             "failover": self.failover,
             "failover.note": self.failover_note,
             **({"failover.to": self.successor} if self.successor else {}),
-            "failover.to.error": "no member is known to take over",
+            "failover.to.error": "no known failover candidate",
         }
 
 

@@ -265,7 +265,7 @@ class Supervisor:
             self._set_trouble(Trouble(reason=f"its probe worker {reason}", is_stalled=True))
             was_stable = self._clock.now().boot - begun_boot > STABLE_AFTER_S
             backoff_s = BACKOFF_S_MIN if was_stable else min(2 * backoff_s, BACKOFF_S_MAX)
-            log.error("probe worker %d %s; another one starts in %.1f s", self._number, reason, backoff_s)
+            log.error("probe worker %d %s; restarting it in %.1f s", self._number, reason, backoff_s)
             await asyncio.sleep(backoff_s)  # noqa: TID251 - restart backoff
 
     async def _run_process(self) -> str:
@@ -369,7 +369,7 @@ class _Process:
 
     def _on_silence(self, silent_s: float) -> None:
         if silent_s >= (UNRESPONSIVE_S if self.latest else STARTUP_S):
-            self.abort(f"has said nothing for {silent_s:.0f} s", dump_stack=True)
+            self.abort(f"has not responded for {silent_s:.0f} s", dump_stack=True)
         else:
             self._deadline = self._loop.call_later(TICK_S, self._on_silence, silent_s + TICK_S)
 
@@ -407,18 +407,18 @@ class _Process:
         if (code := self._process.poll()) is None:
             self._next_poll = self._loop.call_later(EXIT_POLL_S, self._poll_exit)
         else:
-            self.abort(f"was ended by signal {-code}" if code < 0 else f"ended with exit code {code}")
+            self.abort(f"was killed by signal {-code}" if code < 0 else f"ended with exit code {code}")
 
     def _on_pipe_end(self, reason: str) -> None:
         # The exit status usually follows at once and is the better reason.
-        self._loop.call_later(TICK_S, self.abort, f"does not speak any more: its line {reason}")
+        self._loop.call_later(TICK_S, self.abort, f"is disconnected: its pipe {reason}")
         self._poll_exit()
 
     def _on_body(self, body: bytes) -> None:
         try:
             report = decode_report(body)
         except msgspec.MsgspecError as error:
-            self.abort(f"speaks nonsense: {error}")
+            self.abort(f"sent an invalid message: {error}")
             return
         if isinstance(report, Programs):
             self._groups = report.groups

@@ -128,7 +128,7 @@ class Vantage:
         pause_s = self._settings.probe.after_boot_s - now.boot
         if pause_s > 0 and not track.is_settled and result.opinion in (Opinion.DOWN, Opinion.DEGRADED):
             # The machine has just booted, and services on or near it may still be starting.
-            text = f"not up yet, {now.boot:.0f} s after this machine has booted: {result.text}"
+            text = f"not up yet, {now.boot:.0f} s after this machine booted: {result.text}"
             early = replace(result, opinion=Opinion.UNKNOWN, text=text[:EVIDENCE_TEXT_MAX])
             track.take(early, now.boot)
             return Recheck(service=result.service, in_s=pause_s)
@@ -385,7 +385,7 @@ class Vantage:
         if not is_failure or Cause.NETWORK not in causes:
             return vote
         if track.failure_began_boot < self._health.reached_boot:
-            return _unknown(vote, f"not probed since this peer reaches others again: {vote.text}")
+            return _unknown(vote, f"not probed since this peer's network recovered: {vote.text}")
         if track.got_worse and self._is_unchecked(track.failing_since_boot, now):
             return replace(vote, opinion=track.before, suspect=True)
         return vote

@@ -339,7 +339,7 @@ def share_of(settings: Settings, services: dict[str, Service], probe: ProbeSetti
 def _encode_secret(value: Any) -> str:
     if isinstance(value, Secret):
         return value.reveal()
-    raise TypeError(f"a {type(value).__name__} does not cross to a worker")
+    raise TypeError(f"a {type(value).__name__} cannot be sent to a worker")
 
 
 def _decode_secret(wanted: type, value: Any) -> Any:
@@ -347,7 +347,7 @@ def _decode_secret(wanted: type, value: Any) -> Any:
         return Secret(value)
     if wanted is Target:
         return msgspec.convert(value, kinds.get(value["kind"]).target, dec_hook=_decode_secret)
-    raise TypeError(f"no {wanted.__name__} comes out of a {type(value).__name__}")
+    raise TypeError(f"cannot decode a {wanted.__name__} from a {type(value).__name__}")
 
 
 _ENCODER: Final = msgspec.msgpack.Encoder(enc_hook=_encode_secret)
@@ -459,7 +459,7 @@ class Pipe:
         try:
             bodies = self._frames.feed(data)
         except ValueError as error:
-            self._end(f"carries nonsense: {error}")
+            self._end(f"delivered invalid data: {error}")
             return
         for body in bodies:
             if self._is_open:

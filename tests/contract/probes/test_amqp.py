@@ -82,7 +82,7 @@ def test_over_tls(broker: RabbitMq) -> None:
     assert (wrong.kind, wrong.facts["cert.names"]) == (ResultKind.TLS, "localhost")
     assert see(broker, tls=True, host="127.0.0.1", verify=False).opinion is Opinion.UP
     plain = asyncio.run(probe_once(target(broker.port, tls=True)))
-    assert plain.text == "TLS failed: what answers does not speak TLS (WRONG_VERSION_NUMBER)"
+    assert plain.text == "TLS failed: the server does not speak TLS on this port (WRONG_VERSION_NUMBER)"
 
 
 @pytest.mark.parametrize(
@@ -116,7 +116,7 @@ def test_a_broker_that_takes_no_messages(broker: RabbitMq) -> None:
         result, without = see(broker, publish=True), see(broker)
     finally:
         broker.control("set_disk_free_limit", str(10**6))
-    assert (result.kind, result.text) == (ResultKind.STATUS, "takes no messages: low on disk")
+    assert (result.kind, result.text) == (ResultKind.STATUS, "publishing is blocked: low on disk")
     assert without.opinion is Opinion.UP
 
 
@@ -169,19 +169,23 @@ async def goes_after_the_login(reader: asyncio.StreamReader, writer: asyncio.Str
         (
             say(b"HTTP/1.1 400 Bad Request\r\n"),
             ResultKind.PROTOCOL,
-            'not AMQP: says "HTTP/1.1 400 Bad Request"',
+            'not AMQP: received "HTTP/1.1 400 Bad Request"',
         ),
-        (say(b"AMQP\x03\x01\x00\x00"), ResultKind.PROTOCOL, "speaks another AMQP: version 3.1.0.0"),
-        (say(b"\x01\0\0\x7f\xff\xff\xff"), ResultKind.PROTOCOL, "not AMQP: says 7 bytes of binary data"),
+        (say(b"AMQP\x03\x01\x00\x00"), ResultKind.PROTOCOL, "unsupported AMQP version 3.1.0.0"),
+        (say(b"\x01\0\0\x7f\xff\xff\xff"), ResultKind.PROTOCOL, "not AMQP: received 7 bytes of binary data"),
         (
             say(b"\x01\0\0\0\0\0\x04abcd!"),
             ResultKind.PROTOCOL,
-            "not AMQP: a frame does not end where it says",
+            "not AMQP: invalid frame length",
         ),
-        (say(b"\x01\0\0\0\0\0\x04abcd\xce"), ResultKind.PROTOCOL, "not AMQP: a frame makes no sense"),
-        (say(nested(3000)), ResultKind.PROTOCOL, "not AMQP: a frame makes no sense"),
+        (say(b"\x01\0\0\0\0\0\x04abcd\xce"), ResultKind.PROTOCOL, "not AMQP: malformed frame"),
+        (say(nested(3000)), ResultKind.PROTOCOL, "not AMQP: malformed frame"),
         (say(start()[:20], hang_up), ResultKind.PROTOCOL, "closed in the middle of a message"),
-        (say(start("EXTERNAL")), ResultKind.INCONCLUSIVE, 'offers the logins "EXTERNAL", not PLAIN'),
+        (
+            say(start("EXTERNAL")),
+            ResultKind.INCONCLUSIVE,
+            'offers the authentication mechanisms "EXTERNAL", not PLAIN',
+        ),
         (say(start(), hang_up), ResultKind.RESET, "connection closed while logging in"),
         (
             say(closes(320, "CONNECTION_FORCED - bye")),
@@ -194,11 +198,11 @@ async def goes_after_the_login(reader: asyncio.StreamReader, writer: asyncio.Str
             "shutting down: CONNECTION_FORCED - bye (320)",
         ),
         (say(start() + closes(403, f"no {PASSWORD}")), ResultKind.STATUS, "login refused: no *** (403)"),
-        (say(IN + BLOCKED), ResultKind.STATUS, "takes no messages: low on memory"),
+        (say(IN + BLOCKED), ResultKind.STATUS, "publishing is blocked: low on memory"),
         (
             say(IN, endless(frame.marshal(commands.Connection.Unblocked(), 0) * 500)),
             ResultKind.PROTOCOL,
-            "never answers",
+            "too many frames without the expected reply",
         ),
         (
             goes_after_the_login,

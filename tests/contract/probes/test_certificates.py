@@ -49,7 +49,7 @@ FAULTS: dict[str, tuple[dict[str, Any], str]] = {
     ),
     "expired authority": (
         {"middle_ends_days": -3},
-        r"the authority CN=Middle above the certificate expired on 20\d\d-\d\d-\d\d \d\d:\d\d UTC",
+        r"CA certificate CN=Middle expired on 20\d\d-\d\d-\d\d \d\d:\d\d UTC",
     ),
 }
 
@@ -167,7 +167,7 @@ def test_a_client_certificate_that_is_wanted(authority: Authority, version: ssl.
     at_certificates = {protocol for protocol in PROTOCOLS if protocol.startswith("tls")}
     served = {protocol: one for protocol, one in found.items() if protocol not in at_certificates}
     assert {protocol: (one.opinion, one.kind, one.text) for protocol, one in served.items()} == dict.fromkeys(
-        served, (Opinion.DOWN, ResultKind.TLS, "TLS failed: the server wants a client certificate")
+        served, (Opinion.DOWN, ResultKind.TLS, "TLS failed: the server requires a client certificate")
     )
     for protocol in at_certificates:
         assert found[protocol].opinion is Opinion.UP, found[protocol].text
@@ -302,19 +302,19 @@ def test_old_devices_are_spoken_to_where_that_is_wanted(authority: Authority, pr
 @pytest.mark.parametrize(
     ("protocol", "says", "text"),
     [
-        ("xmpp", b"<stream:stream id='1'><stream:features></stream:features>", "offers no STARTTLS"),
+        ("xmpp", b"<stream:stream id='1'><stream:features></stream:features>", "does not offer STARTTLS"),
         (
             "xmpp",
             b"<stream:stream id='1'><stream:error><host-unknown/></stream:error>",
-            "refuses: says .*host-unk.*",
+            "rejected the connection: .*host-unk.*",
         ),
-        ("xmpp", b"220 mail.example ESMTP\r\n", "not XMPP: says .*"),
+        ("xmpp", b"220 mail.example ESMTP\r\n", "not XMPP: received .*"),
         (
             "ldap",
             b"\x30\x0c\x02\x01\x01\x78\x07\x0a\x01\x02\x04\x00\x04\x00",
-            "offers no STARTTLS: result code 2",
+            "does not offer STARTTLS: result code 2",
         ),
-        ("ldap", b"220 mail.example ESMTP\r\n", "not LDAP: says .*"),
+        ("ldap", b"220 mail.example ESMTP\r\n", "not LDAP: received .*"),
     ],
 )
 def test_a_refused_starttls_is_reported(protocol: str, says: bytes, text: str) -> None:

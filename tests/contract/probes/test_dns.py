@@ -207,7 +207,7 @@ def test_garbage_is_not_dns() -> None:
 
     result = at_deadline(lambda timeout_s: asyncio.run(run(timeout_s)))
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.PROTOCOL)
-    assert result.text.startswith("the answer of 127.0.0.1 is no DNS")
+    assert result.text.startswith("invalid DNS response from 127.0.0.1")
 
 
 @pytest.mark.parametrize(

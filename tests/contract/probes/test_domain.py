@@ -75,9 +75,9 @@ def peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Peer]:
         (31.5, "client transfer prohibited", "up: the domain expires in 31 days, on 2"),
         (29.5, "active", "degraded: the domain expires in 29 days"),
         (-1, "active", "down: the domain expired on 2"),
-        (300, "client hold", "down: the domain is taken out of DNS: client hold"),
-        (300, "serverHold", "down: the domain is taken out of DNS: server hold"),
-        (0, "redemption period", "down: the domain is taken out of DNS: redemption period"),
+        (300, "client hold", "down: the domain has been removed from DNS: client hold"),
+        (300, "serverHold", "down: the domain has been removed from DNS: server hold"),
+        (0, "redemption period", "down: the domain has been removed from DNS: redemption period"),
         (0, "active", "up: the domain is registered; its registry publishes no expiry date"),
     ],
 )
@@ -137,13 +137,13 @@ def test_only_an_answer_makes_a_domain_expire(peer: Peer) -> None:
     peer.sees()
     peer.restart()
     peer.registry.answers = {SHOP: (502, {}, b"")}
-    assert peer.sees(4, expect="domain.expires > 1d").startswith("degraded: the domain was to expire on ")
+    assert peer.sees(4, expect="domain.expires > 1d").startswith("degraded: the domain was due to expire on ")
     peer.register(-1)
     assert peer.sees(0.1).startswith("down: the domain expired")
     peer.register(365)
     assert peer.sees(1.1 / 24).startswith("up: ")
     peer.registry.answers.clear()
-    assert peer.sees(1.1) == "degraded: the registry no longer knows the domain"
+    assert peer.sees(1.1) == "degraded: the registry no longer lists the domain"
 
 
 @pytest.mark.parametrize(
@@ -168,7 +168,7 @@ def test_a_pause_holds_for_all_domains_of_the_registry(peer: Peer) -> None:
     """For as long as Retry-After says."""
     peer.registry.answers[SHOP] = 429, {"Retry-After": str(DAY_S)}, b""
     assert peer.sees().endswith("HTTP 429")
-    assert peer.sees(0.9, "blog.test").endswith("has asked for a pause")
+    assert peer.sees(0.9, "blog.test").endswith("is rate-limiting queries")
     peer.sees()
     assert peer.registry.asked == ["/dns.json", SHOP]
     peer.register(200)

@@ -93,10 +93,10 @@ def _until(holds: Callable[[], bool]) -> None:
         (1, Opinion.DEGRADED, ResultKind.STATUS, "DISK OK"),
         (2, Opinion.DOWN, ResultKind.STATUS, "DISK OK"),
         (3, Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, "DISK OK"),
-        (4, Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, "exit code 4, which means nothing: DISK OK"),
-        (126, Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, "exit code 126, which means nothing (a shell's word"),
-        (127, Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, "exit code 127, which means nothing (a shell's word"),
-        (255, Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, "exit code 255, which means nothing: DISK OK"),
+        (4, Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, "exit code 4, expected 0 to 3: DISK OK"),
+        (126, Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, "exit code 126, expected 0 to 3 (the shell's code"),
+        (127, Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, "exit code 127, expected 0 to 3 (the shell's code"),
+        (255, Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, "exit code 255, expected 0 to 3: DISK OK"),
     ],
 )
 def test_each_exit_code(script: Write, code: int, opinion: Opinion, kind: ResultKind, text: str) -> None:
@@ -165,10 +165,10 @@ def test_mistakes_of_the_setup_are_unknown_and_distinguished(tmp_path: Path) -> 
         path.chmod(0o755)
     for program, says in (
         (tmp_path / "missing", "there is no such program"),
-        (plain / "below", "a part of its path is no folder"),
+        (plain / "below", "a part of its path is not a folder"),
         (plain, "not executable for this peer's user"),
-        (no_interpreter, "not the interpreter"),
-        (garbage, "neither a binary of this machine nor a script"),
+        (no_interpreter, "the interpreter in its #! line is missing"),
+        (garbage, "neither a binary for this machine nor a script"),
         (tmp_path, "not executable for this peer's user"),
     ):
         result = run(ExecTarget(program=str(program)))
@@ -462,7 +462,7 @@ def test_too_many_at_once_wait_and_are_never_down_for_it(script: Write) -> None:
     *slow, late, quick = asyncio.run(run())
     assert {result.opinion for result in slow} == {Opinion.DOWN}
     assert (late.opinion, late.kind) == (Opinion.UNKNOWN, ResultKind.INCONCLUSIVE)
-    assert "programs of this peer were running already" in late.text
+    assert "programs were already running on this peer" in late.text
     assert (quick.opinion, quick.text) == (Opinion.UP, "made it")
 
 
@@ -547,8 +547,8 @@ def test_a_hundred_plugins_leave_nothing_open(script: Write) -> None:
     [
         ("time=0,034s", Opinion.UP, ""),
         ("time=1.5e-05s", Opinion.UP, ""),
-        ("time=soon", Opinion.UNKNOWN, "it is no number"),
-        ("time=U", Opinion.UNKNOWN, "the program does not know it"),
+        ("time=soon", Opinion.UNKNOWN, "it is not a number"),
+        ("time=U", Opinion.UNKNOWN, "the program reports it as unknown"),
         ("size=5B", Opinion.DOWN, "perf.time is not known"),
     ],
 )

@@ -86,7 +86,7 @@ def test_what_answers_no_question_of_ours_is_passed_over(
         if len(server.asked) > 1 and result.kind is not ResultKind.TIMEOUT:
             break
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.PROTOCOL)
-    assert result.text == "the answer of 127.0.0.1 is no DNS (BadResponse)"
+    assert result.text == "invalid DNS response from 127.0.0.1 (BadResponse)"
     assert len(server.asked) == 2, "a lost answer is asked for again"
 
 

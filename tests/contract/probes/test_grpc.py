@@ -162,7 +162,7 @@ def test_tls_and_no_tls_mistaken_for_each_other(authority: Authority) -> None:
     context = authority.context("localhost")
     no_h2 = see(hang, context)
     assert (no_h2.kind, no_h2.text) == (
-        ResultKind.PROTOCOL, "speaks TLS, but no HTTP/2 over it (ALPN h2 was not accepted)"
+        ResultKind.PROTOCOL, "does not support HTTP/2 over TLS (ALPN h2 was not accepted)"
     )  # fmt: skip
     with grpc_server({"": "SERVING"}) as port:
         assert see_port(port, host="localhost", tls=True).kind in (ResultKind.TLS, ResultKind.RESET)
@@ -200,24 +200,32 @@ def ending(*headers: tuple[str, str]) -> Frame:
         ((ending(*UNAVAILABLE),), ResultKind.STATUS, 'UNAVAILABLE: "back soon"'),
         ((head(*OK_HEAD), head(*UNAVAILABLE, ends=True)), ResultKind.STATUS, 'UNAVAILABLE: "back soon"'),
         ((ending(("grpc-status", "77")),), ResultKind.STATUS, "code 77"),
-        ((head((":status", "503"), ends=True),), ResultKind.STATUS, "answers HTTP 503, no gRPC"),
+        ((head((":status", "503"), ends=True),), ResultKind.STATUS, "answers HTTP 503, not gRPC"),
         ((head(*HTML, ends=True),), ResultKind.PROTOCOL, 'not gRPC: answers "text/html"'),
         (
             (head((":status", "200"), ends=True),),
             ResultKind.PROTOCOL,
             "not gRPC: answers without a content type",
         ),
-        ((head(*OK_HEAD), data(SERVING, ends=True)), ResultKind.PROTOCOL, "ends without a valid grpc-status"),
-        ((ending(("grpc-status", "no")),), ResultKind.PROTOCOL, 'ends without a valid grpc-status: "no"'),
+        (
+            (head(*OK_HEAD), data(SERVING, ends=True)),
+            ResultKind.PROTOCOL,
+            "the response has no valid grpc-status",
+        ),
+        (
+            (ending(("grpc-status", "no")),),
+            ResultKind.PROTOCOL,
+            'the response has no valid grpc-status: "no"',
+        ),
         (
             (ending(("grpc-status", "0")),),
             ResultKind.PROTOCOL,
-            "says OK with 0 bytes that are not one message",
+            "returned OK with 0 bytes that are not exactly one message",
         ),
-        ((RESET,), ResultKind.STATUS, "breaks the call off: RST_STREAM (REFUSED_STREAM)"),
-        ((head(*OK_HEAD), BROKEN), ResultKind.STATUS, "breaks the call off: RST_STREAM (INTERNAL_ERROR)"),
-        ((CALM,), ResultKind.STATUS, 'takes no calls: GOAWAY (ENHANCE_YOUR_CALM): "too many"'),
-        ((NONSENSE,), ResultKind.PROTOCOL, "breaks the rules of HTTP/2: "),
+        ((RESET,), ResultKind.STATUS, "aborted the call: RST_STREAM (REFUSED_STREAM)"),
+        ((head(*OK_HEAD), BROKEN), ResultKind.STATUS, "aborted the call: RST_STREAM (INTERNAL_ERROR)"),
+        ((CALM,), ResultKind.STATUS, 'not accepting calls: GOAWAY (ENHANCE_YOUR_CALM): "too many"'),
+        ((NONSENSE,), ResultKind.PROTOCOL, "HTTP/2 protocol error: "),
     ],
 )
 def test_what_else_may_answer(said: tuple[Frame, ...], kind: ResultKind, text: str) -> None:
@@ -233,14 +241,14 @@ OK_TAIL = head(("grpc-status", "0"), ends=True)
 @pytest.mark.parametrize(
     ("body", "text"),
     [
-        (b"\x01" + SERVING[1:], "answers compressed, which nobody asked for"),
-        (b"\0\0\0\0\x09\x08\x01", "says OK with 7 bytes that are not one message"),
-        (b"\0\xff\xff\xff\xff\x08\x01", "says OK with 7 bytes that are not one message"),
-        (SERVING * 2, "says OK with 14 bytes that are not one message"),
-        (b"\0\0\0\0\x02\x08\xff", "the answer is no HealthCheckResponse"),
-        (b"\0\0\0\0\x02\x0f\x01", "the answer is no HealthCheckResponse"),
-        (b"\0\0\0\0\x0c\x08" + b"\xff" * 11, "the answer is no HealthCheckResponse"),
-        (b"\0\0\0\0\x02\x12\x7f", "the answer is a HealthCheckResponse cut short"),
+        (b"\x01" + SERVING[1:], "unexpected compressed response"),
+        (b"\0\0\0\0\x09\x08\x01", "returned OK with 7 bytes that are not exactly one message"),
+        (b"\0\xff\xff\xff\xff\x08\x01", "returned OK with 7 bytes that are not exactly one message"),
+        (SERVING * 2, "returned OK with 14 bytes that are not exactly one message"),
+        (b"\0\0\0\0\x02\x08\xff", "the response is not a HealthCheckResponse"),
+        (b"\0\0\0\0\x02\x0f\x01", "the response is not a HealthCheckResponse"),
+        (b"\0\0\0\0\x0c\x08" + b"\xff" * 11, "the response is not a HealthCheckResponse"),
+        (b"\0\0\0\0\x02\x12\x7f", "the HealthCheckResponse is truncated"),
         (b"\0" * 1025, "a message of more than 1024 bytes"),
     ],
 )
@@ -335,7 +343,7 @@ def test_headers_that_swell_when_unpacked() -> None:
     block = b"\x88\x40\x01a\x7f" + b"\xa1\x1e" + b"x" * 4000 + b"\xbe" * 4000
     result = see(answering(HeadersFrame(1, block, flags=["END_HEADERS"])))
     assert result.kind is ResultKind.PROTOCOL
-    assert result.text.startswith("breaks the rules of HTTP/2: "), result.text
+    assert result.text.startswith("HTTP/2 protocol error: "), result.text
 
 
 def test_random_answers_never_surprise() -> None:

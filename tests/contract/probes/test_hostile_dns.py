@@ -102,7 +102,7 @@ def test_malformed_answers_are_no_answers() -> None:
     """Whatever breaks the rules of DNS is reported as no DNS at the deadline, never as an answer."""
     for name, result in all_at_deadline(partial(see_all, MALFORMED), {}).items():
         assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.PROTOCOL), (name, result.text)
-        assert result.text.startswith("the answer of 127.0.0.1 is no DNS"), name
+        assert result.text.startswith("invalid DNS response from 127.0.0.1"), name
 
 
 def answer(question: dns.message.Message, *records: str, rcode: int = 0) -> dns.message.Message:

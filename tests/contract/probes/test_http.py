@@ -184,17 +184,17 @@ def test_every_condition_that_fails_is_seen() -> None:
         (
             say(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", hang_up),
             ResultKind.RESET,
-            "the answer broke off",
+            "the response was truncated",
         ),
         (
             say(b"SSH-2.0-OpenSSH_9.6\r\n", hang),
             ResultKind.PROTOCOL,
-            "not a valid HTTP answer: it has no status line",
+            "not a valid HTTP response: it has no status line",
         ),
         (
             say(b"HTTP/1.1 200 OK\r\nX-Long: " + b"x" * 100_000 + b"\r\n\r\n"),
             ResultKind.PROTOCOL,
-            "not a valid HTTP answer.*",
+            "not a valid HTTP response.*",
         ),
     ],
     ids=["slow head", "slow body", "broken off", "no HTTP", "long header"],
@@ -230,7 +230,7 @@ def test_redirects_are_followed_and_counted() -> None:
         ("/", 3, ResultKind.PROTOCOL, "more than 3 redirects, the last one to http://127.0.0.1:.*/"),
         ("/", 0, ResultKind.OK, "HTTP 302 in .*"),
         ("ftp://127.0.0.1/?state=s3cret", 5, ResultKind.PROTOCOL, "redirects to ftp://127.0.0.1/"),
-        ("http://ann:s3cret@[", 5, ResultKind.PROTOCOL, r"redirects to what is no address: http://\*\*\*@\["),
+        ("http://ann:s3cret@[", 5, ResultKind.PROTOCOL, r"redirects to an invalid URL: http://\*\*\*@\["),
     ],
 )
 def test_redirects_have_limits(location: str, allowed: int, kind: ResultKind, text: str) -> None:

@@ -33,9 +33,9 @@ CHUNKED = HEAD + b"Transfer-Encoding: chunked\r\n\r\n"
 CHUNKED_PAGE = HEAD + PAGE + b"Transfer-Encoding: chunked\r\n\r\n"
 WAITING = "timeout after N s while waiting for the answer"
 READING = "timeout after N s while reading the answer"
-NO_HTTP = "not a valid HTTP answer: .+"
-TOO_LONG = "not a valid HTTP answer: its head is too long"
-BROKEN_OFF = "the answer broke off"
+NO_HTTP = "not a valid HTTP response: .+"
+TOO_LONG = "not a valid HTTP response: the headers are too long"
+BROKEN_OFF = "the response was truncated"
 
 OUTCOMES: dict[str, tuple[Handler, ResultKind, str]] = {
     "drips its head": (drip(HEAD, b"X-Drip: 1\r\n", 0.01), ResultKind.TIMEOUT, WAITING),
@@ -144,13 +144,21 @@ def test_every_malice_has_its_outcome(name: str) -> None:
         ),
         (b"", ResultKind.TIMEOUT, "timeout after N s while in the TLS handshake"),
         (b"\x16\x03\x03\x00\x04\xff\xff\xff\xff", ResultKind.TLS, "TLS failed: .+"),
-        (bytes(range(256)) * 256, ResultKind.TLS, r"TLS failed: what answers does not speak TLS \(.+\)"),
-        (HEAD + b"\r\n", ResultKind.TLS, r"TLS failed: what answers does not speak TLS \(.+\)"),
-        (b"\x15\x03\x03\x00\x02\x02\x28", ResultKind.TLS, r"TLS failed: the server refuses, as it does .+"),
+        (
+            bytes(range(256)) * 256,
+            ResultKind.TLS,
+            r"TLS failed: the server does not speak TLS on this port \(.+\)",
+        ),
+        (HEAD + b"\r\n", ResultKind.TLS, r"TLS failed: the server does not speak TLS on this port \(.+\)"),
+        (
+            b"\x15\x03\x03\x00\x02\x02\x28",
+            ResultKind.TLS,
+            r"TLS failed: handshake rejected, possibly no cipher in common .+",
+        ),
         (
             b"\x15\x03\x03\x00\x02\x02\x70",
             ResultKind.TLS,
-            r"TLS failed: the server does not know the name .+",
+            r"TLS failed: the server does not recognize the host name .+",
         ),
     ],
     ids=[

@@ -279,7 +279,7 @@ def test_a_proxy_failure_names_the_proxy() -> None:
         silent = at_deadline(
             lambda timeout_s: asyncio.run(through(f"127.0.0.1:{full}", timeout_s)), ".* N s while connecting"
         )
-    assert refused.text.startswith("the proxy refuses: ")
+    assert refused.text.startswith("the proxy refused the request: ")
     assert "403" in refused.text
     assert absent.kind is ResultKind.REFUSED
     assert absent.text.startswith("through the proxy: connection refused by 127.0.0.1:")
@@ -429,9 +429,9 @@ def test_a_token_that_expires_is_renewed() -> None:
             "HTTP 401 (invalid_client)",
         ),
         (http(500, b"hunter2"), "HTTP 500"),
-        (http(200, b'{"token_type": "Bearer"}'), "the answer holds no token"),
-        (http(200, b'{"access_token": "a\\r\\nX-Evil: 1"}'), "the answer holds no token that could be sent"),
-        (http(200, b"hunter2"), "the answer holds no token"),
+        (http(200, b'{"token_type": "Bearer"}'), "the response contains no token"),
+        (http(200, b'{"access_token": "a\\r\\nX-Evil: 1"}'), "the response contains an invalid token"),
+        (http(200, b"hunter2"), "the response contains no token"),
         (http(302, b"", Location="/elsewhere"), "HTTP 302"),
     ],
 )

@@ -242,7 +242,7 @@ def test_a_missing_permission_is_a_mistake_of_the_setup(
         [*payload, "--config", str(config)], cwd=ROOT, capture_output=True, text=True, timeout=30, check=False
     )
     assert done.returncode == 1, done.stdout
-    assert "services.gate: icmp:// needs the permission to ping" in done.stderr
+    assert "services.gate: icmp:// needs permission to ping" in done.stderr
     assert "sysctl -w net.ipv4.ping_group_range='0 2147483647'" in done.stderr
     assert "AmbientCapabilities=CAP_NET_RAW" in done.stderr
     assert "services.web" not in done.stderr

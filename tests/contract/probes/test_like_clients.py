@@ -165,8 +165,8 @@ DIGEST, BASIC = 'Digest realm="a, b c", nonce="x"', 'Basic realm="cam"'
 @pytest.mark.parametrize(
     ("offered", "login", "text"),
     [
-        (DIGEST, {}, "wants Digest authentication"),
-        (f"{DIGEST}, {BASIC}", {}, "wants Basic or Digest authentication"),
+        (DIGEST, {}, "requires Digest authentication"),
+        (f"{DIGEST}, {BASIC}", {}, "requires Basic or Digest authentication"),
         (
             BASIC,
             {"headers": (("Authorization", Secret("Basic YTpi")),)},
@@ -175,10 +175,10 @@ DIGEST, BASIC = 'Digest realm="a, b c", nonce="x"', 'Basic realm="cam"'
         (
             DIGEST,
             {"headers": (("Authorization", Secret("Basic YTpi")),)},
-            "wants Digest authentication, not Basic",
+            "requires Digest authentication, not Basic",
         ),
         (f"{BASIC}, {DIGEST}", {"digest": ("ann", Secret("old"))}, "the configured Digest login is refused"),
-        (BASIC, {"headers": (("Authorization", Secret("s3cret")),)}, "wants Basic authentication"),
+        (BASIC, {"headers": (("Authorization", Secret("s3cret")),)}, "requires Basic authentication"),
     ],
 )
 def test_a_login_that_is_wanted_is_reported(offered: str, login: dict[str, Any], text: str) -> None:
@@ -326,13 +326,13 @@ CUT = [
     ),
     (
         http(200, b"\x8b\x02\x80fine", Content_Encoding="dcb"),
-        "it is said to be packed as dcb, and cannot be unpacked",
+        "it is declared as dcb, but cannot be decompressed",
     ),
     (
         http(200, gzip.compress(b"fine" * 999)[:-20], Content_Encoding="gzip"),
-        "it cannot be unpacked to its end",
+        "it cannot be fully decompressed",
     ),
-    (say(STREAM % b"text/event-stream", endless(b"data: tick\n\n", 0.1)), "the answer has no end"),
+    (say(STREAM % b"text/event-stream", endless(b"data: tick\n\n", 0.1)), "the response did not end"),
 ]
 
 

@@ -61,7 +61,7 @@ NAMES = {
     "secure.test SOA": ("up", "(secure)"),
     "island.test SOA": ("up", "has no DS"),
     "shared.test SOA": ("up", "(secure)"),
-    "idle.test SOA": ("degraded", "not in force"),
+    "idle.test SOA": ("degraded", "not enforced"),
     **{
         f"{name}.test SOA": ("down", "DNSSEC is bogus")
         for name in ("expired", "rolled", "stripped", "forged")

@@ -117,7 +117,7 @@ def test_smtp_without_starttls() -> None:
     assert (result.opinion, result.kind, result.text) == (
         Opinion.DOWN,
         ResultKind.STATUS,
-        "offers no STARTTLS",
+        "does not offer STARTTLS",
     )
 
 
@@ -134,7 +134,7 @@ def test_imap_in_the_clear_over_tls_and_with_starttls(authority: Authority) -> N
     none = see_imap(imap(), starttls=True)
     assert (none.kind, none.text) == (
         ResultKind.STATUS,
-        'offers no STARTTLS: answers "a BAD Unknown command."',
+        'does not offer STARTTLS: received "a BAD Unknown command."',
     )
 
 
@@ -185,13 +185,33 @@ def test_tls_after_starttls_of_a_protocol(
 @pytest.mark.parametrize(
     ("kind", "handler", "outcome", "text"),
     [
-        ("smtp", say(b"554 no service\r\n"), ResultKind.STATUS, 'greets with "554 no service"'),
-        ("smtp", say(b"421 busy, user:pw@host\r\n"), ResultKind.STATUS, 'greets with "421 busy, ***@host"'),
-        ("imap", say(b"* BYE too many\r\n"), ResultKind.STATUS, 'greets with "* BYE too many"'),
-        ("smtp", say(b"SSH-2.0-OpenSSH\r\n"), ResultKind.PROTOCOL, 'not SMTP: says "SSH-2.0-OpenSSH"'),
-        ("imap", say(b"220 hello\r\n"), ResultKind.PROTOCOL, 'not IMAP: greets with "220 hello"'),
-        ("smtp", say(b"\x00\xff\xfe\x80\n"), ResultKind.PROTOCOL, "not SMTP: says 4 bytes of binary data"),
-        ("smtp", say(b"220-a\r\n221 b\r\n"), ResultKind.PROTOCOL, 'not SMTP: says "221 b"'),
+        (
+            "smtp",
+            say(b"554 no service\r\n"),
+            ResultKind.STATUS,
+            'rejected the connection with "554 no service"',
+        ),
+        (
+            "smtp",
+            say(b"421 busy, user:pw@host\r\n"),
+            ResultKind.STATUS,
+            'rejected the connection with "421 busy, ***@host"',
+        ),
+        (
+            "imap",
+            say(b"* BYE too many\r\n"),
+            ResultKind.STATUS,
+            'rejected the connection with "* BYE too many"',
+        ),
+        ("smtp", say(b"SSH-2.0-OpenSSH\r\n"), ResultKind.PROTOCOL, 'not SMTP: received "SSH-2.0-OpenSSH"'),
+        ("imap", say(b"220 hello\r\n"), ResultKind.PROTOCOL, 'not IMAP: unexpected greeting "220 hello"'),
+        (
+            "smtp",
+            say(b"\x00\xff\xfe\x80\n"),
+            ResultKind.PROTOCOL,
+            "not SMTP: received 4 bytes of binary data",
+        ),
+        ("smtp", say(b"220-a\r\n221 b\r\n"), ResultKind.PROTOCOL, 'not SMTP: received "221 b"'),
         ("smtp", say(b"220 cut", hang_up), ResultKind.PROTOCOL, 'closed in the middle of a line: "220 cut"'),
         ("smtp", hang_up, ResultKind.RESET, "connection closed while waiting for the answer"),
         ("smtp", reset, ResultKind.RESET, "connection reset while waiting for the answer"),
@@ -209,13 +229,13 @@ def test_garbage_where_tls_begins(authority: Authority) -> None:
     """A server in the clear, one that closes, and one that speaks on after its go-ahead are distinguished."""
     plain = see(say(b"220 hi\r\n"), tls=True)
     assert plain.kind is ResultKind.TLS
-    assert plain.text == "TLS failed: what answers does not speak TLS (WRONG_VERSION_NUMBER)"
+    assert plain.text == "TLS failed: the server does not speak TLS on this port (WRONG_VERSION_NUMBER)"
     closed = see(hang_up, tls=True)
     assert closed.kind in (ResultKind.RESET, ResultKind.TLS)
     assert "handshake" in closed.text
     injected = see(say(b"+OK hi\r\n+OK go\r\n+OK LOGGED IN\r\n"), "tls", starttls="pop3")
     assert injected.kind is ResultKind.PROTOCOL
-    assert injected.text == 'says more in the clear where TLS begins: "+OK LOGGED IN"'
+    assert injected.text == 'unexpected plaintext before the TLS handshake: "+OK LOGGED IN"'
 
 
 def test_hostile_greetings_end_in_time() -> None:

@@ -244,9 +244,13 @@ def test_the_fast_login_of_mysql_8() -> None:
 @pytest.mark.parametrize(
     ("handler", "outcome", "text"),
     [
-        (say(b"SSH-2.0-OpenSSH\r\n"), ResultKind.PROTOCOL, 'not MySQL: greets with "SSH-2.0-OpenSSH"'),
-        (say(b"220 mail\r\n"), ResultKind.PROTOCOL, 'not MySQL: greets with "220 mail"'),
-        (say(packet(0, b"\x09old")), ResultKind.PROTOCOL, "not MySQL: greets with "),
+        (
+            say(b"SSH-2.0-OpenSSH\r\n"),
+            ResultKind.PROTOCOL,
+            'not MySQL: unexpected greeting "SSH-2.0-OpenSSH"',
+        ),
+        (say(b"220 mail\r\n"), ResultKind.PROTOCOL, 'not MySQL: unexpected greeting "220 mail"'),
+        (say(packet(0, b"\x09old")), ResultKind.PROTOCOL, "not MySQL: unexpected greeting "),
         (say(packet(0, b"\x0a8.0\0short")), ResultKind.PROTOCOL, "not MySQL: its greeting is too short"),
         (
             say(packet(0, b"\xff\x10\x04Too many connections")),
@@ -262,32 +266,36 @@ def test_the_fast_login_of_mysql_8() -> None:
         (
             after_login(packet(2, b"\x01\x04"), packet(4, b"\x01no key")),
             ResultKind.STATUS,
-            "login refused: has no RSA key that can encrypt the password; set `tls: true`",
+            "login refused: the server has no RSA key that can encrypt the password; set `tls: true`",
         ),
         (
             after_login(packet(2, b"\xfemysql_clear_password\0")),
             ResultKind.INCONCLUSIVE,
-            "asks for the password in the clear; use TLS",
+            "requests the password in clear text; use TLS",
         ),
         (
             after_login(packet(2, b"\xfe")),
             ResultKind.INCONCLUSIVE,
-            "wants passwords as before MySQL 4.1",
+            "requires pre-4.1 password authentication",
         ),
         (
             after_login(*[packet(2, b"\xfemysql_native_password\0x\0")] * 9),
             ResultKind.PROTOCOL,
-            "never ends the login",
+            "too many authentication steps",
         ),
         (after_login(packet(2, b"")), ResultKind.PROTOCOL, "not MySQL: sends an empty packet"),
         (after_login(packet(2, b"\x07?")), ResultKind.PROTOCOL, "not MySQL: answers the login with"),
         (
             after_login(packet(2, OK), packet(1, b"\xfb/etc/passwd")),
             ResultKind.PROTOCOL,
-            "asks for a file of ours instead of answering",
+            "requested a local file instead of returning a result",
         ),
         (after_login(packet(2, OK), b"\xff\xff\xff\x01"), ResultKind.INCONCLUSIVE, TOO_MUCH),
-        (after_login(packet(2, b"\xfe" + PASSWORD.encode() + b"\0")), ResultKind.INCONCLUSIVE, 'wants "***"'),
+        (
+            after_login(packet(2, b"\xfe" + PASSWORD.encode() + b"\0")),
+            ResultKind.INCONCLUSIVE,
+            'requires "***"',
+        ),
         (
             after_login(packet(2, OK), packet(1, b"\xfe" + b"\xff" * 8) + RESULT * 50_000),
             ResultKind.INCONCLUSIVE,
@@ -315,7 +323,7 @@ def test_what_else_may_answer(handler: Handler, outcome: ResultKind, text: str) 
         (b"\xfemysql_clear_password\0",),
         (b"\xfecaching_sha2_password\0" + SCRAMBLE, b"\x01\x04"),
     ],
-    ids=["sha2 in full", "in the clear", "switched to sha2"],
+    ids=["sha2 in full", "in clear text", "switched to sha2"],
 )
 def test_a_password_is_said_over_tls_only(trusted: Authority, asked: tuple[bytes, ...]) -> None:
     """What MySQL 8 asks for at the first login of a user: the password itself, where TLS hides it."""
@@ -373,7 +381,7 @@ def test_preferred_tls_goes_on_without_it() -> None:
 
 def test_tls_that_is_not_offered() -> None:
     """The greeting says so, and no password has been said."""
-    assert answer(say(greeting()), tls=True).text == "offers no TLS"
+    assert answer(say(greeting()), tls=True).text == "does not offer TLS"
 
 
 def test_an_answer_in_single_bytes_is_understood() -> None:

@@ -173,7 +173,7 @@ def test_galera_needs_three(trusted: Authority, tmp_path: Path) -> None:
         assert until("up").facts["replicas"] == 2
         os.kill(nodes[2].pid, signal.SIGKILL)
         two = until("degraded")
-        assert two.text.endswith("1 of 2 members would be no majority")
+        assert two.text.endswith("1 of 2 members would not be a majority")
         assert (two.facts["replicas"], two.facts["finding"]) == (0, "no-replica")
         os.kill(nodes[1].pid, signal.SIGKILL)
         until("degraded: failover is none, expected automatic; this node is not part of a working majority")

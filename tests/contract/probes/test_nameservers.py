@@ -98,7 +98,7 @@ def test_a_name(see: See, keys: str, wanted: str) -> None:
         ("good.test, warn: signatures.expires > 7d", "up: 3 nameservers, serial 7; not signed; * matches"),
         ("good.test, expect: dnssec == secure", "down: dnssec is *unsigned*"),
         ("secure.test, expect: dnssec == secure", "up: *signatures expire in 20.4 days (secure)*"),
-        ("www.good.test", "down: www.good.test is no zone: good.test does not delegate it"),
+        ("www.good.test", "down: www.good.test is not a zone: good.test does not delegate it"),
         ("gone.test", "down: as delegated by test, all nameservers fail: *"),
         ("sub.gone.test", "unknown: *those of gone.test do not answer"),
         ("wrong.test", "degraded: wrong delegation: ns3.* only at the parent; ns2.* only in the zone"),
@@ -110,7 +110,7 @@ def test_a_name(see: See, keys: str, wanted: str) -> None:
         ("brief.test", "up: *"),
         ("expired.test", "down: DNSSEC is bogus: the signature of DNSKEY expired 3 days ago"),
         ("island.test", "up: *has no DS*"),
-        ("idle.test", "degraded: DNSSEC is bogus but not in force *"),
+        ("idle.test", "degraded: DNSSEC is bogus but not enforced *"),
         ("rolled.test", "down: DNSSEC is bogus: DS * matches no DNSKEY (the zone has *)"),
         ("stripped.test", "down: DNSSEC is bogus: there is a DS record, but the zone has no DNSKEY"),
         ("forged.test", "down: DNSSEC is bogus: the signature of SOA does not match the records"),
@@ -175,7 +175,7 @@ def test_ipv6_that_leads_nowhere(see: See, world: Hierarchy) -> None:
 def test_without_the_way_to_the_zone(see: See, world: Hierarchy) -> None:
     """Unknown, unless the nameservers are named or known from before."""
     dead = f"{ADDRESSES[4]}:{world.port}"
-    assert_like(see("dns_zone: good.test", roots=dead), "unknown: cannot ask the root servers *")
+    assert_like(see("dns_zone: good.test", roots=dead), "unknown: cannot query the root servers *")
     assert_like(see("dns_zone: good.test, servers: 127.0.53.1", roots=dead), "up: *delegation not checked*")
     see(f"dns: www.good.test, {ALL}")
     with stopped(world.processes[PARENT].pid):

@@ -78,7 +78,7 @@ def test_what_nginx_answers(tmp_path: Path) -> None:
         assert {"resolve", "connect", "first_byte"} <= set(up.phases_ms)
         unmet = see(HttpTarget(url=f"{url}/ok"), expect=(down,))
         assert (unmet.kind, unmet.text) == (ResultKind.CONDITION, 'json.db is "up" (expected down)')
-        login = "401, wants Basic authentication"
+        login = "401, requires Basic authentication"
         for path, status in (("/gone", "404"), ("/sick", "503"), ("/dead", "502"), ("/login", login)):
             result = see(HttpTarget(url=url + path))
             assert (result.opinion, result.kind, result.text) == (
@@ -125,8 +125,11 @@ def test_what_other_kinds_see_of_nginx(tmp_path: Path) -> None:
     assert {name: (result.kind, result.text) for name, result in found.items()} == {
         "ws": (ResultKind.STATUS, "answers HTTP 200 instead of the handshake"),
         "grpc": (ResultKind.PROTOCOL, 'speaks HTTP/1.1, not HTTP/2: "HTTP/1.1 400 Bad Request"'),
-        "grpc over h2": (ResultKind.STATUS, "answers HTTP 404, no gRPC"),
-        "tls": (ResultKind.TLS, "TLS failed: what answers does not speak TLS (WRONG_VERSION_NUMBER)"),
+        "grpc over h2": (ResultKind.STATUS, "answers HTTP 404, not gRPC"),
+        "tls": (
+            ResultKind.TLS,
+            "TLS failed: the server does not speak TLS on this port (WRONG_VERSION_NUMBER)",
+        ),
     }
 
 
@@ -177,7 +180,7 @@ def test_what_nginx_shows_over_tls(authority: Authority, tmp_path: Path, kind: s
         assert (plain.kind, plain.text) == (ResultKind.STATUS, "HTTP 400")
         no_http2 = see(GrpcTarget(host="localhost", port=ports[0], tls=True))
         assert no_http2.kind is ResultKind.TLS
-        assert no_http2.text.startswith("TLS failed: the server speaks none of the protocols that we offer")
+        assert no_http2.text.startswith("TLS failed: no ALPN protocol in common with the server")
         with stopped(process.pid):
             assert_timeout("in the TLS handshake", within(TlsTarget(host="localhost", port=ports[0])))
 

@@ -82,7 +82,7 @@ def test_over_tls(server: Postgres) -> None:
     assert "certificate valid for" in see(server, tls=True).text
     assert see(server, user="in_clear", tls=True).opinion is Opinion.UP
     refused = see(server, user="in_clear", ssl_mode="never")
-    assert (refused.opinion, refused.text[:34]) == (Opinion.UNKNOWN, "asks for the password in the clear")
+    assert (refused.opinion, refused.text[:34]) == (Opinion.UNKNOWN, "requests the password in clear text")
 
 
 def test_a_certificate_that_is_not_accepted(server: Postgres) -> None:
@@ -144,7 +144,7 @@ def test_nothing_waits_for_an_acknowledgement(server: Postgres) -> None:
             {"user": "by_md5", "password": "no"},
             'login refused: password authentication failed for user "by_md5"',
         ),
-        ({"password": None}, "login refused: asks for a password, and none is configured"),
+        ({"password": None}, "login refused: a password is required, but none is configured"),
         (
             {"user": "only_tls", "ssl_mode": "never"},
             'login refused: no pg_hba.conf entry for host "127.0.0.1", user "only_tls"',
@@ -278,39 +278,43 @@ def challenge(payload: str) -> Handler:
         (
             say(b"HTTP/1.1 400 Bad Request\r\n"),
             ResultKind.PROTOCOL,
-            'not PostgreSQL: says "HTTP/1.1 400 Bad Request"',
+            'not PostgreSQL: received "HTTP/1.1 400 Bad Request"',
         ),
-        (say(b"SSH-2.0-OpenSSH\r\n"), ResultKind.PROTOCOL, 'not PostgreSQL: says "SSH-2.0-OpenSSH"'),
-        (say(b"Esorry, cannot fork\n\0"), ResultKind.STATUS, 'refuses: says "sorry, cannot fork"'),
+        (say(b"SSH-2.0-OpenSSH\r\n"), ResultKind.PROTOCOL, 'not PostgreSQL: received "SSH-2.0-OpenSSH"'),
+        (say(b"Esorry, cannot fork\n\0"), ResultKind.STATUS, 'rejected the connection: "sorry, cannot fork"'),
         (
             say(b"R\0", hang_up),
             ResultKind.PROTOCOL,
             "closed in the middle of a message: 2 bytes of binary data",
         ),
         (say(READY, reset), ResultKind.RESET, "connection reset while waiting for the result of the query"),
-        (say(login(7)), ResultKind.INCONCLUSIVE, "wants GSSAPI, which this probe does not speak"),
-        (say(login(77)), ResultKind.PROTOCOL, "not PostgreSQL: asks for a login of kind 77"),
-        (say(login(5, b"salt") * 2), ResultKind.PROTOCOL, "not PostgreSQL: asks for the same login twice"),
+        (say(login(7)), ResultKind.INCONCLUSIVE, "requires GSSAPI, which this probe does not support"),
+        (say(login(77)), ResultKind.PROTOCOL, "not PostgreSQL: unexpected authentication request 77"),
+        (
+            say(login(5, b"salt") * 2),
+            ResultKind.PROTOCOL,
+            "not PostgreSQL: repeated an authentication request",
+        ),
         (
             say(login(10, b"PLAIN\0\0")),
             ResultKind.INCONCLUSIVE,
-            'offers the logins "PLAIN", not SCRAM-SHA-256',
+            'offers the authentication mechanisms "PLAIN", not SCRAM-SHA-256',
         ),
         (
             say(SASL + login(11, b"r=elsewhere,s=AAAA,i=4096")),
             ResultKind.PROTOCOL,
-            "its SCRAM challenge is not for us",
+            "invalid nonce or salt in the SCRAM challenge",
         ),
         (
             say(SASL + READY),
             ResultKind.PROTOCOL,
-            "does not prove that it knows the password: not the server it should be",
+            "missing SCRAM server signature: the server may be an impostor",
         ),
-        (challenge("x,s=AAAA,i=4096"), ResultKind.PROTOCOL, "does not prove that it knows the password"),
+        (challenge("x,s=AAAA,i=4096"), ResultKind.PROTOCOL, "missing SCRAM server signature"),
         (
             challenge("x,s=AAAA,i=2000000000"),
             ResultKind.INCONCLUSIVE,
-            "asks for 2000000000 rounds of SCRAM; the probe's limit is 100000",
+            "requires 2000000000 SCRAM iterations; the probe's limit is 100000",
         ),
     ],
 )
@@ -324,10 +328,10 @@ def test_what_else_may_answer(handler: Handler, outcome: ResultKind, text: str) 
 
 def test_a_server_without_tls_and_one_that_speaks_on() -> None:
     """What was asked for is not granted; or more comes in the clear where TLS begins."""
-    assert answer(say(b"N"), tls=True).text == "offers no TLS"
-    assert answer(say(b"HTTP/1.1 400\r\n"), tls=True).text == 'not PostgreSQL: says "HTTP/1.1 400"'
+    assert answer(say(b"N"), tls=True).text == "does not offer TLS"
+    assert answer(say(b"HTTP/1.1 400\r\n"), tls=True).text == 'not PostgreSQL: received "HTTP/1.1 400"'
     injected = answer(say(b"S" + READY), tls=True)
-    assert injected.text.startswith("says more in the clear where TLS begins")
+    assert injected.text.startswith("unexpected plaintext before the TLS handshake")
     garbage = answer(say(b"S", say(b"\x15\x03\x01\x00\x02\x02\x28")), tls=True)
     assert garbage.kind in (ResultKind.TLS, ResultKind.PROTOCOL)
 
@@ -335,13 +339,16 @@ def test_a_server_without_tls_and_one_that_speaks_on() -> None:
 def test_hostile_servers_cost_neither_time_nor_memory() -> None:
     """A message of 2 GB is never waited for, an endless answer is left, a drip ends at the deadline."""
     early = answer(say(login(0) + b"S" + (2**31 - 1).to_bytes(4)))
-    assert (early.kind, early.text) == (ResultKind.PROTOCOL, "not PostgreSQL: says 5 bytes of binary data")
+    assert (early.kind, early.text) == (
+        ResultKind.PROTOCOL,
+        "not PostgreSQL: received 5 bytes of binary data",
+    )
     huge = answer(say(READY + b"D" + (2**31 - 1).to_bytes(4)))
     assert huge.text == TOO_MUCH
     rows = answer(say(READY, endless(ROW * 1000)))
     assert rows.text == TOO_MANY
     notices = answer(endless(message(b"N", b"") * 1000))
-    assert notices.text == "never gets ready"
+    assert notices.text == "too many messages during the login"
     with traced() as taken:
         assert answer(say(READY + b"D" + (2**31 - 1).to_bytes(4))).text == TOO_MUCH
         assert answer(say(READY, endless(message(b"D", b"x" * 60_000)))).text == TOO_MUCH

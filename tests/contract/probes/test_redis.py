@@ -120,7 +120,7 @@ def test_over_tls(server: Redis) -> None:
 
 
 def test_a_replica_and_one_without_its_primary(server: Redis) -> None:
-    """Roles, a replica that takes no writes, and one that says nothing while it is cut off."""
+    """Roles, a replica that rejects writes, and one that says nothing while it is cut off."""
     primary = condition("role == primary", "role", "==", "primary")
     assert see(server, {"expect": (primary,)}).facts["role"] == "primary"
     with redis(None, f"replicaof 127.0.0.1 {free_port()}") as replica:
@@ -182,20 +182,24 @@ def answer(handler: Handler, *, timeout_s: float = PATIENCE_S, **fields: Any) ->
         (
             say(b"HTTP/1.1 400 Bad Request\r\n"),
             ResultKind.PROTOCOL,
-            'not Redis: says "HTTP/1.1 400 Bad Request"',
+            'not Redis: received "HTTP/1.1 400 Bad Request"',
         ),
         (
             say(b"\x15\x03\x01\x00\x02\x02\x46\n"),
             ResultKind.PROTOCOL,
-            "not Redis: says 7 bytes of binary data",
+            "not Redis: received 7 bytes of binary data",
         ),
-        (say(b"$many\r\n"), ResultKind.PROTOCOL, 'not Redis: announces "many"'),
-        (say(b"$2147483647\r\n"), ResultKind.PROTOCOL, "more than 262144 bytes where a short answer"),
+        (say(b"$many\r\n"), ResultKind.PROTOCOL, 'not Redis: invalid length "many"'),
+        (say(b"$2147483647\r\n"), ResultKind.PROTOCOL, "more than 262144 bytes where a short response"),
         (say(b"+OK\r\n$2147483647\r\n"), ResultKind.INCONCLUSIVE, TOO_MUCH),
         (say(b"+OK\r\n*2000000000\r\n"), ResultKind.INCONCLUSIVE, TOO_MUCH),
-        (say(b"*" + b"9" * 3000 + b"\r\n"), ResultKind.PROTOCOL, 'not Redis: announces "999'),
+        (say(b"*" + b"9" * 3000 + b"\r\n"), ResultKind.PROTOCOL, 'not Redis: invalid length "999'),
         (say(b"$200000\r\nabc", hang_up), ResultKind.PROTOCOL, 'closed in the middle of a message: "abc"'),
-        (say(b"$1\r\nabcd\r\n"), ResultKind.PROTOCOL, "not Redis: a text of another length than it says"),
+        (
+            say(b"$1\r\nabcd\r\n"),
+            ResultKind.PROTOCOL,
+            "not Redis: a string does not match its declared length",
+        ),
         (say(b"+OK\r\n", endless(b"*1\r\n" * 1000)), ResultKind.INCONCLUSIVE, TOO_MANY),
         (endless(b"x" * 4096), ResultKind.PROTOCOL, "a line of more than 4096 bytes"),
         (

@@ -160,12 +160,12 @@ def test_an_unknown_issuer_is_named(
         ),
         (
             {"ends_days": -2},
-            r"the authority CN=Middle above the certificate expired on 20\d\d-.* UTC",
+            r"CA certificate CN=Middle expired on 20\d\d-.* UTC",
             "CN=localhost < CN=Middle",
         ),
         (
             {"begins_days": 3},
-            r"the authority CN=Middle above the certificate is valid only from 20\d\d-.* UTC",
+            r"CA certificate CN=Middle is valid only from 20\d\d-.* UTC",
             "CN=localhost < CN=Middle",
         ),
     ],
@@ -192,7 +192,7 @@ def test_a_chain_to_an_authority_that_is_not_trusted(
     context = below_intermediate(authority, tmp_path)
     (tmp_path / "other").mkdir()
     monkeypatch.setenv("SSL_CERT_FILE", str(Authority(tmp_path / "other", "Other").ca_file))
-    assert see(context).text == "certificate leads to CN=Middle, whose issuer CN=Test Authority is unknown"
+    assert see(context).text == "certificate chains to CN=Middle, whose issuer CN=Test Authority is unknown"
 
 
 @pytest.mark.parametrize("kind", ["tls", "https"])
@@ -214,7 +214,7 @@ def test_garbage_instead_of_tls(authority: Authority) -> None:
         return results
 
     plain, random, cut = asyncio.run(run())
-    assert plain.text == "TLS failed: what answers does not speak TLS (WRONG_VERSION_NUMBER)"
+    assert plain.text == "TLS failed: the server does not speak TLS on this port (WRONG_VERSION_NUMBER)"
     assert (random.kind, random.text[:10]) == (ResultKind.TLS, "TLS failed")
     assert cut.kind in (ResultKind.TLS, ResultKind.RESET)
     assert "handshake" in cut.text

@@ -74,7 +74,7 @@ def test_an_authority_and_a_certificate_of_the_service(
     assert is_let_in(kind, inside), inside
     stranger = see(kind, inner, cert=pem)
     assert (stranger.opinion, stranger.kind) == (Opinion.DOWN, ResultKind.TLS)
-    assert stranger.text == "certificate leads to CN=Inner Authority, which is not trusted here"
+    assert stranger.text == "certificate chains to CN=Inner Authority, which is not trusted here"
     unknown = see(kind, inner, ca=ca)
     assert unknown.opinion is Opinion.DOWN
     assert not is_let_in(kind, unknown), unknown

@@ -209,7 +209,7 @@ async def test_a_killed_worker_is_reported_at_once_and_replaced(web: Web, number
         first = rig.pids
         os.kill(first[0], number)
         await rig.until(lambda: rig.workers.trouble().is_stalled, "stalled")
-        assert rig.workers.trouble().reason == f"its probe worker was ended by signal {number.value}"
+        assert rig.workers.trouble().reason == f"its probe worker was killed by signal {number.value}"
         await rig.until(lambda: rig.pids not in ([], first), "another process")
         await rig.until_seen("web")
         assert not rig.workers.trouble().is_stalled
@@ -229,7 +229,7 @@ async def test_a_stopped_worker_is_replaced(web: Web) -> None:
         os.kill(first[0], signal.SIGSTOP)
         with impatient():
             await rig.until(lambda: rig.workers.trouble().is_stalled, "stalled")
-        assert re.search(r"has said nothing for \d+ s", rig.workers.trouble().reason)
+        assert re.search(r"has not responded for \d+ s", rig.workers.trouble().reason)
         await rig.until_seen("web")
         assert not is_alive(first[0])
         assert rig.workers.stats.started_total >= started
@@ -296,7 +296,7 @@ async def test_an_endless_expression_costs_its_own_service_and_nobody_else(web: 
         await rig.until(lambda: sum(one.service == "good" for one in rig.results) >= 10, "ten good looks")
         bad = [one for one in rig.results if one.service == "bad"]
         assert {(one.opinion, one.kind) for one in bad} == {(UNKNOWN, ResultKind.INCONCLUSIVE)}
-        assert bad[0].text == "its condition did not come to an end in 100 ms: body ~ endless"
+        assert bad[0].text == "its condition did not finish within 100 ms: body ~ endless"
         assert rig.pids == pids
 
 

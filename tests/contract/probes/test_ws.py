@@ -223,9 +223,9 @@ def test_over_tls(authority: Authority) -> None:
 @pytest.mark.parametrize(
     ("code", "reason", "text"),
     [
-        (1000, "", "closes with 1000"),
-        (1011, "db gone", 'closes with 1011: "db gone"'),
-        (4401, "at ann:s3cret@db", 'closes with 4401: "at ***@db"'),
+        (1000, "", "closed the connection with 1000"),
+        (1011, "db gone", 'closed the connection with 1011: "db gone"'),
+        (4401, "at ann:s3cret@db", 'closed the connection with 4401: "at ***@db"'),
     ],
 )
 def test_close_codes(code: int, reason: str, text: str) -> None:
@@ -273,17 +273,17 @@ SWITCH = b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n"
         ),
         (shaken(reset), ResultKind.RESET, "c.* while reading the answer"),
         (shaken(hang_up), ResultKind.RESET, "connection closed while reading the answer"),
-        (say(b"SSH-2.0-OpenSSH_9\r\n"), ResultKind.PROTOCOL, "not a valid HTTP answer: bad status line"),
-        (say(b"\x00\xff" * 40), ResultKind.PROTOCOL, "not a valid HTTP answer: bad status line"),
+        (say(b"SSH-2.0-OpenSSH_9\r\n"), ResultKind.PROTOCOL, "not a valid HTTP response: bad status line"),
+        (say(b"\x00\xff" * 40), ResultKind.PROTOCOL, "not a valid HTTP response: bad status line"),
         (
             say(b"HTTP/1.1 101 " + b"x" * 70_000),
             ResultKind.PROTOCOL,
-            r"not a valid HTTP answer: got more than 16384 bytes.*",
+            r"not a valid HTTP response: got more than 16384 bytes.*",
         ),
         (
             say(SWITCH, endless(b"X-A: b\r\n" * 500)),
             ResultKind.PROTOCOL,
-            "not a valid HTTP answer: too many headers.*",
+            "not a valid HTTP response: too many headers.*",
         ),
         (say(SWITCH + b"\r\n"), ResultKind.PROTOCOL, "no WebSocket handshake: invalid connection header"),
         (
@@ -300,7 +300,7 @@ def test_every_phase_in_which_it_may_end(handler: Handler, kind: ResultKind, tex
     assert re.fullmatch(text, result.text), result.text
 
 
-BROKEN = "breaks the rules of WebSocket: .*"
+BROKEN = "WebSocket protocol error: .*"
 
 
 @pytest.mark.parametrize(

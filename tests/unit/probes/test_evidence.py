@@ -99,7 +99,7 @@ def test_a_reference_without_an_address_blames_the_resolver() -> None:
     watch = all_up()
     take(watch, FAILURES["timeout"], FAILURES["timeout"])
     watch.vantage.note_reference(Reach.UNRESOLVED, watch.boot, "b.example:80")
-    reason = "its resolver gives no address for cluster.reference (b.example:80)"
+    reason = "its resolver returns no address for cluster.reference (b.example:80)"
     assert watch.vote("web").text == f"unhealthy: {reason}"
     watch.see("db", UP)
     watch.see("web", DOWN, kind=ResultKind.TIMEOUT)

@@ -44,7 +44,7 @@ def probe_run(phase: str = "connect", address: str = "192.0.2.1:80") -> ProbeRun
         (OSError(errno.ETIMEDOUT, "x"), ResultKind.TIMEOUT, "timeout after 10.0 s while connecting"),
         (OSError(errno.ENETUNREACH, "x"), ResultKind.UNREACHABLE, "network is unreachable"),
         (OSError(errno.EHOSTUNREACH, "x"), ResultKind.UNREACHABLE, "no route to host"),
-        (OSError(errno.EACCES, "x"), ResultKind.UNREACHABLE, "connecting is not permitted here"),
+        (OSError(errno.EACCES, "x"), ResultKind.UNREACHABLE, "this host does not permit the connection"),
         (OSError("something new"), ResultKind.UNREACHABLE, "something new"),
         (
             OSError("Multiple exceptions: [Errno 101] unreachable, [Errno 111] refused"),
@@ -57,12 +57,12 @@ def probe_run(phase: str = "connect", address: str = "192.0.2.1:80") -> ProbeRun
         (
             ssl.SSLError(1, "[SSL] wrong version number"),
             ResultKind.TLS,
-            "TLS failed: what answers does not speak TLS (WRONG_VERSION_NUMBER)",
+            "TLS failed: the server does not speak TLS on this port (WRONG_VERSION_NUMBER)",
         ),
         (ssl.SSLError(1, "[SSL] tlsv9 alert odd (_ssl.c:1)"), ResultKind.TLS, "TLS failed: TLSV9_ALERT_ODD"),
         (ssl.SSLError(1, "something else"), ResultKind.TLS, "TLS failed: something else"),
         (ProtocolError("a\x00b\nc http://u:p@h/"), ResultKind.PROTOCOL, "ab c http://***@h/"),
-        (UnicodeError("label too long"), ResultKind.DNS, "not a name that DNS could know"),
+        (UnicodeError("label too long"), ResultKind.DNS, "not a valid DNS name"),
         (EOFError(), ResultKind.RESET, "connection closed while connecting"),
     ],
 )

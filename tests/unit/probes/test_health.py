@@ -45,7 +45,7 @@ def test_dead_references_turn_down_into_unknown_until_it_fails_again() -> None:
     assert (vote.opinion, vote.kind) == (UNKNOWN, ResultKind.INCONCLUSIVE)
     assert (
         vote.text
-        == "unhealthy: its own network may be down: it reaches no address of cluster.reference (tcp://192.0.2.1:53)"
+        == "unhealthy: its own network may be down: it cannot reach any address of cluster.reference (tcp://192.0.2.1:53)"
     )
     assert watch.votes()["db"] == (UP, False)
     watch.checked()
@@ -98,7 +98,7 @@ def test_lasting_unhealthiness_is_reported() -> None:
     watch.pass_s(3.1)
     watch.settle()
     assert watch.book.state.row("a").unhealthy_reason.startswith(
-        "its own network may be down: it reaches no address of cluster.reference"
+        "its own network may be down: it cannot reach any address of cluster.reference"
     )
     watch.checked()
     watch.checked()

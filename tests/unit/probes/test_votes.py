@@ -320,7 +320,7 @@ def test_removing_the_reference_targets_clears_their_failure() -> None:
     watch = Watch("web", alone=True)
     watch.checked(holds=False)
     assert (
-        "its own network may be down: it reaches no address of cluster.reference"
+        "its own network may be down: it cannot reach any address of cluster.reference"
         in watch.vantage.unhealthy_reason(watch.now)
     )
     watch.vantage.reload(watch.settings, watch.now)
@@ -430,7 +430,7 @@ def test_why_nothing_is_known_yet_is_reported() -> None:
     watch.see("db", DOWN)
     watch.settle()
     said = watch.book.state.row(watch.settings.me).vote("db").text
-    assert said.startswith(f"not up yet, {watch.boot:.0f} s after this machine has booted: ")
+    assert said.startswith(f"not up yet, {watch.boot:.0f} s after this machine booted: ")
 
 
 def test_what_comes_up_with_the_machine_is_not_down_yet() -> None:

@@ -63,20 +63,20 @@ _LATE_SHARE: Final = 0.1
 _SHORTEST_SECRET: Final = 4
 _NOT_IN_A_FIELD: Final = re.compile(r"[\s=!<>~]")
 _START_ERRORS: Final = {
-    errno.ENOENT: "there is no such program, or not the interpreter that its first line names",
-    errno.ENOTDIR: "there is no such program: a part of its path is no folder",
+    errno.ENOENT: "there is no such program, or the interpreter in its #! line is missing",
+    errno.ENOTDIR: "there is no such program: a part of its path is not a folder",
     errno.EACCES: "the program is not executable for this peer's user",
     errno.EPERM: "running the program is not permitted here",
-    errno.ENOEXEC: "the program is neither a binary of this machine nor a script that begins with #!",
+    errno.ENOEXEC: "the program is neither a binary for this machine nor a script that begins with #!",
     errno.E2BIG: "its arguments and environment are too long",
     errno.EMFILE: "this peer has no free file descriptor",
     errno.ENFILE: "this peer's machine has no free file descriptor",
-    errno.EAGAIN: "this peer may start no more processes",
+    errno.EAGAIN: "this peer cannot start any more processes",
     errno.ENOMEM: "this peer's machine has no memory left",
 }
 _SHELL_CODES: Final = {
-    126: " (a shell's word for not executable)",
-    127: " (a shell's word for not found)",
+    126: " (the shell's code for not executable)",
+    127: " (the shell's code for not found)",
 }
 
 
@@ -119,7 +119,7 @@ def _no_program(path: str) -> str:
     except OSError as error:
         return f"cannot be read from here ({error.strerror})"
     if not is_file:
-        return "is no file"
+        return "is not a file"
     return "" if os.access(path, os.X_OK) else "is not executable for this user"
 
 
@@ -162,7 +162,7 @@ def parse_exec_target(text: str) -> ExecTarget:
 
 def _target(argv: tuple[str, ...]) -> ExecTarget:
     if not argv[0].startswith("/"):
-        raise InvalidValue("a program is named by its whole path, no PATH is searched", _EXAMPLE)
+        raise InvalidValue("the program needs an absolute path, because PATH is not searched", _EXAMPLE)
     return ExecTarget(program=argv[0], arguments=tuple(map(Secret, argv[1:])))
 
 
@@ -174,13 +174,13 @@ def read_variable_value(text: str) -> Secret:
 def read_variable_name(text: str) -> str:
     """The name of an environment variable."""
     if not _VARIABLE.fullmatch(text):
-        raise InvalidValue("not a valid name of a variable", "letters, digits and _, as in `PGPASSWORD`")
+        raise InvalidValue("not a valid variable name", "letters, digits and _, as in `PGPASSWORD`")
     return text
 
 
 def _read_perf_field(name: str) -> str:
     if not name.startswith("perf.") or name == "perf.":
-        raise InvalidValue("not a valid label of performance data", "write it like perf.load1 or perf./var")
+        raise InvalidValue("not a valid performance data label", "write it like perf.load1 or perf./var")
     return name
 
 
@@ -188,7 +188,7 @@ async def probe(target: ExecTarget, tools: Tools, run: ProbeRun) -> Observation:
     """Run the program once."""
     # Wait for a slot. A timeout during the wait, or after a long one, is this peer's fault.
     run.is_shortage_shared = False
-    run.local_error = f"{tools.children.at_once} programs of this peer were running already"
+    run.local_error = f"{tools.children.at_once} programs were already running on this peer"
     await tools.children.acquire()
     if run.elapsed_s() <= run.budget_s * _LATE_SHARE:
         run.local_error, run.is_shortage_shared = "", True
@@ -332,9 +332,9 @@ def _unclear(process: Completed, output: Output, facts: Mapping[str, Any], run: 
         if not field.startswith("perf.") or field in facts:
             continue
         reason = (
-            "it is no number"
+            "it is not a number"
             if field in unread
-            else "the program does not know it"
+            else "the program reports it as unknown"
             if field in unknown
             else cut
         )
@@ -354,9 +354,7 @@ def _exit_failure(code: int, line: str) -> Failure | None:
             return Failure(Opinion.DOWN, ResultKind.STATUS, summary)
         case 3:
             return Failure(Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, summary)
-    text = f"exit code {code}, which means nothing{_SHELL_CODES.get(code, '')}" + (
-        f": {line}" if line else ""
-    )
+    text = f"exit code {code}, expected 0 to 3{_SHELL_CODES.get(code, '')}" + (f": {line}" if line else "")
     return Failure(Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, text)
 
 
@@ -373,7 +371,7 @@ def _killed(process: Completed, run: ProbeRun) -> str:
     if process.flooded:
         return f"killed after {process.cut_bytes // 1_000_000} MB of output"
     if process.code < 0:
-        return "its exit code got lost: this process ignores SIGCHLD"
+        return "its exit code was lost: this process ignores SIGCHLD"
     if process.signal == signal.SIGXCPU:
         return f"killed: more than {math.ceil(run.budget_s)} s of CPU"
     try:

@@ -55,7 +55,7 @@ def read_times(text: str) -> str:
     plain = _PLAIN_TIME.fullmatch(text.strip().lower())
     if plain is None:
         if len(text.split()) == 1 and not text.startswith("@") and not text[:1].isdigit():
-            raise InvalidValue("this says no time", "write it like monday 10:00, or 0 10 * * mon")
+            raise InvalidValue("no time of day is given", "write it like monday 10:00, or 0 10 * * mon")
         if cron := read_rhythm(text).cron:
             return cron
         raise InvalidValue(
@@ -71,7 +71,7 @@ def _wrong_schedule(text: str, name: str) -> InvalidValue:
     if len(fields) != len(schedules.FIELDS):
         what = f"a schedule has five fields, not {len(fields)}"
         quotes = (
-            "; inside { } it stands in quotes when it has commas" if "," in text or len(fields) < 3 else ""
+            "; inside { } it needs quotes if it contains commas" if "," in text or len(fields) < 3 else ""
         )
         return InvalidValue(
             what, f"{' '.join(schedules.FIELDS)}, as in 15 3 * * * for 3:15 every day{quotes}"

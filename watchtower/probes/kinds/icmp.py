@@ -42,7 +42,7 @@ class IcmpTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", ta
         return (
             None
             if may_ping()
-            else ("icmp:// needs the permission to ping, which this process lacks", PERMISSION)
+            else ("icmp:// needs permission to ping, which this process does not have", PERMISSION)
         )
 
 

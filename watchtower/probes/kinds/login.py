@@ -43,7 +43,7 @@ StartTls = Annotated[
     Key(
         FLAG,
         "switch to TLS before the login; for redis and amqp use rediss:// and amqps://",
-        unset="as the URL says, else unverified TLS if the server wants it",
+        unset="as the URL says, otherwise unverified TLS if the server requires it",
     ),
 ]
 Endpoint = tuple[str, int]
@@ -98,7 +98,7 @@ class LoginTarget(Trusting, frozen=True, kw_only=True):
             if name in keys and getattr(self, name):
                 yield name, f"the URL has a {name} of its own", "keep one of the two"
         if self.ssl_mode and keys.get("tls", self.tls) != self.tls:
-            yield "tls", "the options of the URL say otherwise", "keep one of the two"
+            yield "tls", "this conflicts with the options of the URL", "keep one of the two"
         if self.ssl_mode in ("allow", "prefer") and keys.get("verify"):
             yield "verify", "the URL makes TLS optional", "write `sslmode=verify-full` in the URL"
         yield from super().conflicts(keys)
@@ -177,18 +177,16 @@ def without_password(text: str, target: LoginTarget) -> str:
 def read_identifier(text: str) -> str:
     """The name of a user or a database."""
     if not text or len(text.encode()) > _NAME_MAX or not text.isprintable():
-        raise InvalidValue(
-            "not a valid name of a user or a database", f"one line of at most {_NAME_MAX} bytes"
-        )
+        raise InvalidValue("not a valid user or database name", f"one line of at most {_NAME_MAX} bytes")
     return text
 
 
 def read_password(text: str) -> Secret:
     """A password."""
     if not text:
-        raise InvalidValue("an empty password", "leave the key out where none is wanted")
+        raise InvalidValue("the password is empty", "remove the key if no password is needed")
     if len(text) > _PASSWORD_MAX or "\0" in text:
-        raise InvalidValue("this can be no password", f"at most {_PASSWORD_MAX} characters, none of them NUL")
+        raise InvalidValue("not a valid password", f"at most {_PASSWORD_MAX} characters, none of them NUL")
     return Secret(text)
 
 

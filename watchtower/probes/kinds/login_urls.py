@@ -89,10 +89,10 @@ def parse_login_url(text: str, port: int, example: str, options: Mapping[str, Op
         raise InvalidValue("the host is missing", f"write it like {example}")
     parts = split_url(url["before"] + url["hosts"].partition(",")[0] + url["after"])
     if parts.fragment:
-        raise InvalidValue("a # in this URL", "write it as %23")
+        raise InvalidValue("this URL contains a #", "write it as %23")
     if "@" in parts.path:
         raise InvalidValue(
-            "an @ behind the host, as when a password has a / in it", "write / as %2F, and @ as %40"
+            "there is an @ after the host; the password may contain a /", "write / as %2F, and @ as %40"
         )
     password = _unquoted(parts.password or "")
     fields = {
@@ -186,4 +186,4 @@ def _unquoted(text: str) -> str:
     try:
         return unquote(text, errors="strict")
     except UnicodeDecodeError:
-        raise InvalidValue("a %-escape in this URL is not UTF-8", "see its spelling") from None
+        raise InvalidValue("a %-escape in this URL is not UTF-8", "check the percent-encoding") from None

@@ -48,7 +48,7 @@ class MailTarget(Trusting, frozen=True, kw_only=True):
     def conflicts(self, keys: Keys) -> Iterator[Conflict]:
         """Report `starttls` on a connection that already uses TLS."""
         if self.tls and keys.get("starttls"):
-            what = "smtps:// and imaps:// speak TLS from the first byte on, there is nothing to start"
+            what = "smtps:// and imaps:// already use TLS, so STARTTLS does not apply"
             yield "starttls", what, "remove it, or write smtp:// or imap://"
         yield from super().conflicts(keys)
 

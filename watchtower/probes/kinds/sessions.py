@@ -25,7 +25,7 @@ from watchtower.probes.probe import Failure, Observation, ProbeRun, format_addre
 if TYPE_CHECKING:
     from watchtower.probes.tools import Tools
 
-IN_THE_CLEAR: Final = "asks for the password in the clear; use TLS, or permit it with `?sslmode=disable`"
+IN_THE_CLEAR: Final = "requests the password in clear text; use TLS, or permit it with `?sslmode=disable`"
 _LAST_SHARE: Final = 0.9
 """The share of the remaining time for a last attempt. The rest is needed to report the earlier failures."""
 _REASONS_SHOWN: Final = 3

@@ -66,8 +66,8 @@ def read_send(text: str) -> Secret:
         if match[1]:
             return chr(int(match[1], 16))
         if match[2] not in _ESCAPES:
-            what = "this backslash means nothing"
-            raise InvalidValue(what, r"known are \r \n \t \0 \xHH, and \\ for a backslash")
+            what = "unknown escape sequence"
+            raise InvalidValue(what, r"use \r \n \t \0 \xHH, and \\ for a backslash")
         return _ESCAPES[match[2]]
 
     # One character for each byte: the probe sends it as Latin-1, so \xHH is that very byte.

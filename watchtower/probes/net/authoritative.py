@@ -152,12 +152,12 @@ async def _exchange(
     except OSError as error:
         return _unreached(server, error)
     except (ProtocolError, dns.exception.DNSException) as error:
-        problem = str(error) if isinstance(error, ProtocolError) else "its answer is no DNS"
+        problem = str(error) if isinstance(error, ProtocolError) else "invalid DNS response"
         return Reply(server, problem=problem, kind=ResultKind.PROTOCOL)
     if answer.rcode not in CONCLUSIVE:
         return Reply(server, problem=_RCODES.get(answer.rcode, f"answers {answer.rcode}"))
     if not is_usable(answer):
-        return Reply(server, problem="lame, answers without authority")
+        return Reply(server, problem="lame, answer is not authoritative")
     return Reply(server, answer, kind=ResultKind.OK, took_s=loop.time() - began_s)
 
 
@@ -195,7 +195,7 @@ def outage(replies: Sequence[Reply]) -> Failure | None:
     failed, unasked = failing(replies), _unasked(replies)
     if unasked or not failed:
         return Failure(
-            Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, f"cannot ask {_problems(unasked or replies)}"
+            Opinion.UNKNOWN, ResultKind.INCONCLUSIVE, f"cannot query {_problems(unasked or replies)}"
         )
     return Failure(Opinion.DOWN, failed[0].kind, f"all nameservers fail: {_problems(failed)}")
 

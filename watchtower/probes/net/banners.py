@@ -36,7 +36,7 @@ async def greet_smtp(connection: Connection) -> str:
     """Read the 220 greeting, which may have several lines."""
     code, lines = await _reply(connection, "SMTP")
     if code != "220":
-        raise RefusalError(f"greets with {quoted(lines[0])}")
+        raise RefusalError(f"rejected the connection with {quoted(lines[0])}")
     return lines[0]
 
 
@@ -45,9 +45,9 @@ async def greet_imap(connection: Connection) -> str:
     line = await connection.line()
     words = line.split(" ", 2)
     if words[0] != "*" or len(words) < 2 or words[1].upper() not in {"OK", "PREAUTH", "BYE"}:
-        raise ProtocolError(f"not IMAP: greets with {quoted(line)}")
+        raise ProtocolError(f"not IMAP: unexpected greeting {quoted(line)}")
     if words[1].upper() == "BYE":
-        raise RefusalError(f"greets with {quoted(line)}")
+        raise RefusalError(f"rejected the connection with {quoted(line)}")
     return line
 
 
@@ -60,7 +60,7 @@ async def starttls_smtp(connection: Connection) -> str:
     if code != "250":
         raise RefusalError(f"answers EHLO with {quoted(lines[0])}")
     if not any(line[4:].strip().upper() == "STARTTLS" for line in lines):
-        raise RefusalError("offers no STARTTLS")
+        raise RefusalError("does not offer STARTTLS")
     await connection.send_line("STARTTLS")
     await _expect_reply(connection, "SMTP", "220", "STARTTLS")
     return greeting
@@ -74,7 +74,7 @@ async def starttls_imap(connection: Connection) -> str:
         line = await connection.line()
         if line.startswith("a "):
             if not line.upper().startswith("A OK"):
-                raise RefusalError(f"offers no STARTTLS: answers {quoted(line)}")
+                raise RefusalError(f"does not offer STARTTLS: received {quoted(line)}")
             return greeting
         if not line.startswith("* "):
             break
@@ -85,13 +85,13 @@ async def starttls_pop3(connection: Connection) -> str:
     """Read the greeting and send STLS."""
     greeting = await connection.line()
     if greeting.startswith("-ERR"):
-        raise RefusalError(f"greets with {quoted(greeting)}")
+        raise RefusalError(f"rejected the connection with {quoted(greeting)}")
     if not greeting.startswith("+OK"):
-        raise ProtocolError(f"not POP3: greets with {quoted(greeting)}")
+        raise ProtocolError(f"not POP3: unexpected greeting {quoted(greeting)}")
     await connection.send_line("STLS")
     line = await connection.line()
     if not line.startswith("+OK"):
-        raise RefusalError(f"offers no STLS: answers {quoted(line)}")
+        raise RefusalError(f"does not offer STLS: received {quoted(line)}")
     return greeting
 
 
@@ -99,7 +99,7 @@ async def starttls_ftp(connection: Connection) -> str:
     """Read the greeting and send AUTH TLS."""
     code, lines = await _reply(connection, "FTP")
     if code != "220":
-        raise RefusalError(f"greets with {quoted(lines[0])}")
+        raise RefusalError(f"rejected the connection with {quoted(lines[0])}")
     await connection.send_line("AUTH TLS")
     await _expect_reply(connection, "FTP", "234", "AUTH TLS")
     return lines[0]
@@ -110,7 +110,7 @@ async def starttls_xmpp(connection: Connection) -> str:
     await connection.send(_XMPP_STREAM.format(name=connection.name).encode())
     offered = await _xml_until(connection, b"</stream:features>")
     if b"urn:ietf:params:xml:ns:xmpp-tls" not in offered:
-        raise RefusalError("offers no STARTTLS")
+        raise RefusalError("does not offer STARTTLS")
     await connection.send(_XMPP_TLS)
     answer = await _xml_until(connection, b">")
     if not answer.lstrip().startswith(b"<proceed"):
@@ -122,9 +122,11 @@ async def _xml_until(connection: Connection, end: bytes) -> bytes:
     """Read up to and including `end`."""
     while end not in connection.unread:
         if b"<stream:error" in connection.unread:
-            raise RefusalError(f"refuses: says {quoted(connection.unread.partition(b'<stream:error')[2])}")
+            raise RefusalError(
+                f"rejected the connection: {quoted(connection.unread.partition(b'<stream:error')[2])}"
+            )
         if connection.unread and not connection.unread.lstrip().startswith(b"<"):
-            raise ProtocolError(f"not XMPP: says {quoted(connection.unread)}")
+            raise ProtocolError(f"not XMPP: received {quoted(connection.unread)}")
         if not await connection.more():
             raise EOFError
     return await connection.exactly(connection.unread.index(end) + len(end))
@@ -138,12 +140,12 @@ async def starttls_ldap(connection: Connection) -> str:
     if head[0] == 0x30 and length > 0x80:  # the long form of a length, which Active Directory always uses
         length = int.from_bytes(await connection.exactly(length - 0x80))
     if head[0] != 0x30 or length > _LDAP_LENGTH_MAX:
-        raise ProtocolError(f"not LDAP: says {quoted(head + connection.unread)}")
+        raise ProtocolError(f"not LDAP: received {quoted(head + connection.unread)}")
     found = _LDAP_RESULT.match(await connection.exactly(length))
     if found is None:
-        raise ProtocolError("not LDAP: answers with no result")
+        raise ProtocolError("not LDAP: the response has no result code")
     if found[1] != b"\0":
-        raise RefusalError(f"offers no STARTTLS: result code {found[1][0]}")
+        raise RefusalError(f"does not offer STARTTLS: result code {found[1][0]}")
     return ""
 
 
@@ -160,7 +162,7 @@ async def _reply(connection: Connection, protocol: str) -> tuple[str, list[str]]
         line = await connection.line()
         match = _REPLY.fullmatch(line)
         if match is None or (lines and line[:3] != lines[0][:3]):
-            raise ProtocolError(f"not {protocol}: says {quoted(line)}")
+            raise ProtocolError(f"not {protocol}: received {quoted(line)}")
         lines.append(line)
         if match["more"] != "-":
             return match["code"], lines

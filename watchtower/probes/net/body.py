@@ -87,11 +87,11 @@ class BodyReader:
 
     def body(self, *, is_whole: bool) -> Body:
         """The body so far. `is_whole` is False if the transfer was stopped because it took too long."""
-        cut = self._damage or ("" if is_whole else "the answer has no end")
+        cut = self._damage or ("" if is_whole else "the response did not end")
         if self._bytes > SEARCHED_BYTES_MAX:
             cut = f"only its first {SEARCHED_BYTES_MAX // 1_048_576} MiB are searched"
         elif not cut and (self.is_done or (self._decompressor and not self._decompressor.is_finished)):
-            cut = "it cannot be unpacked to its end"
+            cut = "it cannot be fully decompressed"
         searched = self._search.results(cut) if self._search else {}
         if self._bytes >= self._kept_max:
             cut = f"only its first {self._kept_max // 1024} KiB are read"
@@ -99,7 +99,7 @@ class BodyReader:
         return Body(raw=raw[: self._kept_max], cut=cut, searched=searched)
 
     def _note_damage(self) -> None:
-        self._damage = f"it is said to be packed as {', '.join(self._codings)[:20]}, and cannot be unpacked"
+        self._damage = f"it is declared as {', '.join(self._codings)[:20]}, but cannot be decompressed"
         if self._bytes:
             self.is_done = True
         else:

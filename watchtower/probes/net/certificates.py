@@ -304,7 +304,7 @@ def _signature(parsed: x509.Certificate) -> str:
         algorithm = parsed.signature_hash_algorithm
     except UnsupportedAlgorithm:
         return "of an unknown kind"
-    return algorithm.name if algorithm else "of its own kind"
+    return algorithm.name if algorithm else "without a separate hash"
 
 
 def _alternatives(parsed: x509.Certificate) -> list[str] | None:
@@ -442,8 +442,8 @@ def _expired(seen: Certificate | None, now_wall: float) -> str:
         )
     old = next((one for one in seen.above if one.expires_wall <= now_wall), None)
     if old is None:
-        return f"a certificate of the chain above the one for {listed(seen.names, _NAMES_MAX)} has expired"
-    return f"the authority {old.subject} above the certificate expired on {_date(old.expires_wall)}"
+        return f"a CA certificate in the chain for {listed(seen.names, _NAMES_MAX)} has expired"
+    return f"CA certificate {old.subject} expired on {_date(old.expires_wall)}"
 
 
 def _not_yet(seen: Certificate | None, now_wall: float) -> str:
@@ -453,12 +453,8 @@ def _not_yet(seen: Certificate | None, now_wall: float) -> str:
         return f"certificate is not valid yet, only from {_date(seen.begins_wall)}"
     young = next((one for one in seen.above if one.begins_wall > now_wall), None)
     if young is None:
-        return (
-            f"a certificate of the chain above the one for {listed(seen.names, _NAMES_MAX)} is not valid yet"
-        )
-    return (
-        f"the authority {young.subject} above the certificate is valid only from {_date(young.begins_wall)}"
-    )
+        return f"a CA certificate in the chain for {listed(seen.names, _NAMES_MAX)} is not valid yet"
+    return f"CA certificate {young.subject} is valid only from {_date(young.begins_wall)}"
 
 
 def _unknown_issuer(seen: Certificate | None, *, is_self_signed: bool) -> str:
@@ -471,9 +467,9 @@ def _unknown_issuer(seen: Certificate | None, *, is_self_signed: bool) -> str:
         return f"certificate has an unknown issuer: {issuer} (not trusted here, no intermediate was sent)"
     top = seen.above[-1]
     if top.subject == clean(top.issuer, _SUBJECT_MAX):
-        return f"certificate leads to {top.subject}, which is not trusted here"
+        return f"certificate chains to {top.subject}, which is not trusted here"
     issuer = clean(top.issuer, _SUBJECT_MAX)
-    return f"certificate leads to {top.subject}, whose issuer {issuer} is unknown"
+    return f"certificate chains to {top.subject}, whose issuer {issuer} is unknown"
 
 
 def _weak(code: int, seen: Certificate | None) -> str:
@@ -484,9 +480,9 @@ def _weak(code: int, seen: Certificate | None) -> str:
         return f"certificate's key is too weak: {seen.key}"
     if what == "signature":
         signed = ", ".join(f"{one.subject} {one.signature}" for one in (seen, *seen.above))
-        return f"a signature of the chain is too weak: {signed}"
+        return f"a signature in the chain is too weak: {signed}"
     keys = ", ".join(f"{one.subject} {one.key}" for one in seen.above)
-    return f"an authority's key is too weak: {keys}"
+    return f"a CA key is too weak: {keys}"
 
 
 def length(seconds: float) -> str:

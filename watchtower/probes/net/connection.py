@@ -99,7 +99,7 @@ class Connection:
         """Count a message. Raises LocalError beyond MESSAGES_MAX."""
         self._messages += 1
         if self._messages > MESSAGES_MAX:
-            raise LocalError(f"the probe reads at most {MESSAGES_MAX:,} rows: ask for less")
+            raise LocalError(f"the probe reads at most {MESSAGES_MAX:,} rows: narrow the query")
 
     @property
     def is_secured(self) -> bool:
@@ -216,7 +216,7 @@ class Connection:
     def check_drained(self) -> None:
         """Raise ProtocolError if plaintext is buffered where TLS is to begin (CVE-2011-0411)."""
         if self._pending:
-            raise ProtocolError(f"says more in the clear where TLS begins: {quoted(self._pending)}")
+            raise ProtocolError(f"unexpected plaintext before the TLS handshake: {quoted(self._pending)}")
 
     def _limit(self) -> int:
         if self._is_in_result:
@@ -225,10 +225,10 @@ class Connection:
 
     def _limit_error(self) -> Exception:
         if self._is_in_result:
-            return LocalError(f"the probe reads at most {RESULT_BYTES_MAX // 2**20} MiB: ask for less")
+            return LocalError(f"the probe reads at most {RESULT_BYTES_MAX // 2**20} MiB: narrow the query")
         if self._phase == "query":
             return LocalError(f"the probe reads at most {ANSWER_BYTES_MAX // 1024} KiB of a server's status")
-        return ProtocolError(f"more than {self._limit()} bytes where a short answer belongs")
+        return ProtocolError(f"more than {self._limit()} bytes where a short response was expected")
 
 
 async def read_unless_idle(

@@ -241,7 +241,7 @@ _parse_cached: Final = lru_cache(_CACHE_SIZE)(_parse)
 def _to_answer(response: dns.message.Message, mode: Mode) -> Answer:
     rcode = dns.rcode.to_text(response.rcode())
     if not isinstance(response, dns.message.QueryMessage):
-        raise ProtocolError("the answer is to another kind of question")
+        raise ProtocolError("the response does not match the query")
     cnames, found = _chain(response) if rcode in CONCLUSIVE and response.answer else ([], None)
     # An authoritative nameserver may return a loop, but a resolver must report a failure instead.
     if mode == "recursive" and any(one.name == cnames[-1][0].target for one in cnames):

@@ -73,7 +73,7 @@ _ALWAYS: Final[tuple[Option, ...]] = (
 )
 
 _LOCAL_ERRORS: Final = {
-    pycurl.E_SSL_CACERT_BADFILE: "this peer cannot read the certificate authorities that it is to trust",
+    pycurl.E_SSL_CACERT_BADFILE: "this peer cannot read its trusted CA certificates",
     pycurl.E_SSL_CERTPROBLEM: "this peer cannot use its client certificate",
     pycurl.E_BAD_FUNCTION_ARGUMENT: "this peer cannot use its client certificate",
     pycurl.E_OUT_OF_MEMORY: "this peer has no memory left",
@@ -93,7 +93,7 @@ _REASON_BITS: Final = 0xFFF
 _LIB_SSL: Final = 20
 _CLIENT_CERT_EXPIRED: Final = 1045
 """SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED."""
-_TOO_LONG: Final = "not a valid HTTP answer: its head is too long"
+_TOO_LONG: Final = "not a valid HTTP response: the headers are too long"
 
 _TOKEN_WAIT_SHARE: Final = 0.9
 _TOKEN_REQUEST_SHARE: Final = 0.7
@@ -273,9 +273,7 @@ def redirected(request: HttpRequest, status: int, location: str) -> HttpRequest 
         url = exactly(joined) if known else request.url
         known = known and bool(url.port)
     except ValueError as error:
-        raise ProtocolError(
-            f"redirects to what is no address: {_display_location(location, request)}"
-        ) from error
+        raise ProtocolError(f"redirects to an invalid URL: {_display_location(location, request)}") from error
     if not known:
         raise ProtocolError(f"redirects to {_display_location(location, request)}")
     rewritten = status == 303 or (status in (301, 302) and request.method == "POST")
@@ -521,10 +519,10 @@ def _parse_token(status: int, body: bytes) -> tuple[Secret, float]:
     try:
         granted = msgspec.json.decode(body, type=_TokenResponse, strict=False)
     except (ValueError, RecursionError):
-        raise ValueError("the answer holds no token") from None
+        raise ValueError("the response contains no token") from None
     token = granted.access_token
     if not token.isascii() or not token.isprintable() or not 0 < len(token) <= TOKEN_BYTES_MAX:
-        raise ValueError("the answer holds no token that could be sent")
+        raise ValueError("the response contains an invalid token")
     return Secret(token), _lifetime_s(granted.expires_in)
 
 
@@ -604,7 +602,7 @@ def error_of(code: int, message: str, easy: Easy) -> Exception | None:
     response = easy.response
     if code in (0, ENOUGH):
         # libcurl reports success if the server closes in the middle of the headers.
-        return None if response.has_head else TruncatedError("the answer broke off")
+        return None if response.has_head else TruncatedError("the response was truncated")
     if code == pycurl.E_WRITE_ERROR:
         return None if response.is_full and not response.too_long else ProtocolError(_TOO_LONG)
     if code in _LOCAL_ERRORS:
@@ -619,7 +617,7 @@ def error_of(code: int, message: str, easy: Easy) -> Exception | None:
 def _not_connected(easy: Easy) -> Exception:
     refusal = easy.getinfo(pycurl.HTTP_CONNECTCODE)
     if refusal:
-        return ProtocolError(f"the proxy refuses: response {refusal}")
+        return ProtocolError(f"the proxy refused the request: HTTP {refusal}")
     number = easy.getinfo(pycurl.OS_ERRNO)
     if number:
         return OSError(number, os.strerror(number))
@@ -682,13 +680,13 @@ def _response_error(code: int, message: str) -> Exception:
         case pycurl.E_GOT_NOTHING:
             found = EOFError()
         case pycurl.E_PARTIAL_FILE:
-            found = TruncatedError("the answer broke off")
+            found = TruncatedError("the response was truncated")
         case pycurl.E_UNSUPPORTED_PROTOCOL:
-            found = ProtocolError("not a valid HTTP answer: it has no status line")
+            found = ProtocolError("not a valid HTTP response: it has no status line")
         case _ if code == _E_TOO_LARGE:
             found = ProtocolError(_TOO_LONG)
         case _ if code == _E_PROXY:
-            found = ProtocolError(f"the proxy refuses: {message}")
+            found = ProtocolError(f"the proxy refused the request: {message}")
         case _:
-            found = ProtocolError(f"not a valid HTTP answer: {message or code}")
+            found = ProtocolError(f"not a valid HTTP response: {message or code}")
     return found

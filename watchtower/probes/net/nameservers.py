@@ -236,7 +236,7 @@ class Finder:
             if reply.answer is None:
                 if cut is self._root or reply.is_skipped:
                     whose = "root servers" if cut is self._root else f"nameservers of {name_text(cut.name)}"
-                    raise DiscoveryError(f"cannot ask the {whose} ({reply.server.label}: {reply.problem})")
+                    raise DiscoveryError(f"cannot query the {whose} ({reply.server.label}: {reply.problem})")
                 return cut, reply
             _remember(self._answered, cut.name, reply.server)
             referral = _referral(cut.name, name, reply.answer)

@@ -149,5 +149,5 @@ def _validity(certificate: Certificate | None, now_wall: float) -> str:
     if left_s < 0:
         return f", certificate expired {length(-left_s)} ago"
     first = certificate.weakest
-    above = f", {first.label} above it for {length(first.expires_wall - now_wall)}" if first else ""
+    above = f", its CA {first.label} for {length(first.expires_wall - now_wall)}" if first else ""
     return f", certificate valid for {length(left_s)}{above}"

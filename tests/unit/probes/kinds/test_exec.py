@@ -107,7 +107,7 @@ def test_what_is_missing_here_is_reported(tmp_path: Path) -> None:
     assert warnings == [
         f"services.b: {tmp_path}/none does not exist here; its results will be unknown.",
         f"services.c: {plain} is not executable for this user; its results will be unknown.",
-        f"services.d: {tmp_path} is no file; its results will be unknown.",
+        f"services.d: {tmp_path} is not a file; its results will be unknown.",
     ]
     assert os.access(fine, os.X_OK)
 

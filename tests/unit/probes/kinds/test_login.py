@@ -236,7 +236,7 @@ def test_what_a_url_says_about_tls(
         ("postgres://a,b:0", "no such port"),
         ("postgres://" + "a," * 32 + "a", "more than 32 hosts"),
         ("redis://db?ssl_ca_certs=/ca.pem", "write rediss://"),
-        ("{url: 'postgres://db?sslmode=require', tls: false}", "say otherwise"),
+        ("{url: 'postgres://db?sslmode=require', tls: false}", "conflicts with the options"),
         ("{url: redis://db, nodes: ['a:1']}", "without a port"),
     ],
 )

@@ -37,9 +37,9 @@ def test_a_server_without_the_password_is_found_out(last: bytes) -> None:
     """It cannot sign the exchange."""
     login = exchange()
     login.proof(CHALLENGE)
-    with pytest.raises(ProtocolError, match="cannot prove"):
+    with pytest.raises(ProtocolError, match="invalid SCRAM server signature"):
         login.check(last)
-    with pytest.raises(ProtocolError, match="cannot prove"):
+    with pytest.raises(ProtocolError, match="invalid SCRAM server signature"):
         exchange().check(last)
 
 
@@ -65,7 +65,7 @@ def test_nonsense_is_refused(challenge: bytes) -> None:
 @pytest.mark.parametrize("rounds", ["0", "-1", str(ROUNDS_MAX + 1), "9" * 400])
 def test_rounds_have_a_limit(rounds: str) -> None:
     """The number of rounds that a server can demand is limited."""
-    with pytest.raises(LocalError if int(rounds) > 0 else ProtocolError, match="rounds of SCRAM"):
+    with pytest.raises(LocalError if int(rounds) > 0 else ProtocolError, match="SCRAM iteration"):
         exchange().proof(f"r={NONCE}x,s=AAAA,i={rounds}".encode())
 
 

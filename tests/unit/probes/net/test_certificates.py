@@ -63,7 +63,7 @@ def made(key: rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519Pr
     [
         (rsa.generate_private_key(65537, 2048), "RSA 2048 bits", "sha256"),
         (ec.generate_private_key(ec.SECP256R1()), "EC secp256r1", "sha256"),
-        (ed25519.Ed25519PrivateKey.generate(), "Ed25519", "of its own kind"),
+        (ed25519.Ed25519PrivateKey.generate(), "Ed25519", "without a separate hash"),
     ],
 )
 def test_key_and_signature_are_reported(
@@ -124,8 +124,7 @@ def test_a_weak_authority_and_a_weak_signature_are_named() -> None:
         above=(above,),
     )
     assert (
-        verification_failure(Refused(67), "shop", seen, 1.0)
-        == "an authority's key is too weak: CN=shop EC secp256r1"
+        verification_failure(Refused(67), "shop", seen, 1.0) == "a CA key is too weak: CN=shop EC secp256r1"
     )
-    signed = "a signature of the chain is too weak: CN=a sha1, CN=shop sha256"
+    signed = "a signature in the chain is too weak: CN=a sha1, CN=shop sha256"
     assert verification_failure(Refused(68), "shop", seen, 1.0) == signed

@@ -41,7 +41,7 @@ _OPTIONS: Final[dict[str, Option]] = {
 def _read_name(text: str) -> str:
     if not text or not text.isprintable() or len(text.encode()) > _NAME_BYTES_MAX:
         fix = f"one line of at most {_NAME_BYTES_MAX} bytes"
-        raise InvalidValue("not a valid name of a queue or a virtual host", fix)
+        raise InvalidValue("not a valid queue or virtual host name", fix)
     return text
 
 

@@ -89,7 +89,7 @@ async def read_counts(target: AmqpTarget, tools: Tools, run: ProbeRun) -> dict[s
     # AMQP counts only the messages that no consumer holds.
     messages = queue.messages if queue.messages_ready is None else queue.messages_ready
     if messages is None or queue.consumers is None:
-        return unreadable("the management API has no statistics of the queue", "messages", "consumers")
+        return unreadable("the management API has no statistics for the queue", "messages", "consumers")
     return {"messages": messages, "consumers": queue.consumers}
 
 
@@ -186,4 +186,4 @@ async def _get(
     try:
         return msgspec.json.decode(answer.body.raw, type=shape)
     except (msgspec.DecodeError, ValueError, RecursionError):
-        raise ProtocolError(answer.body.cut or "not an answer of RabbitMQ") from None
+        raise ProtocolError(answer.body.cut or "not a RabbitMQ response") from None

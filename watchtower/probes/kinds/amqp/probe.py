@@ -33,7 +33,7 @@ _EXPLANATIONS: Final = {
     320: "shutting down",
     403: "not permitted",
     404: "no such queue",
-    405: "the queue is another connection's own",
+    405: "the queue is exclusive to another connection",
     506: "out of resources",
     530: "no such virtual host, or not permitted",
     541: "internal error",
@@ -109,9 +109,11 @@ async def _declare(connection: Connection, name: str) -> dict[str, Any] | None:
 async def log_in(connection: Connection, user: str, password: str, vhost: str) -> str:
     """Log in to a virtual host and return the broker's name. Raises RefusalError, ProtocolError."""
     await connection.send(header.ProtocolHeader().marshal())
-    start = await _expect(connection, commands.Connection.Start, otherwise="refuses")
+    start = await _expect(connection, commands.Connection.Start, otherwise="rejected the request")
     if "PLAIN" not in str(start.mechanisms).split():
-        raise UnsupportedLoginError(f"offers the logins {quoted(str(start.mechanisms))}, not PLAIN")
+        raise UnsupportedLoginError(
+            f"offers the authentication mechanisms {quoted(str(start.mechanisms))}, not PLAIN"
+        )
     client: dict[str, Any] = {
         "product": "watchtower",
         "capabilities": {"authentication_failure_close": True, "connection.blocked": True},
@@ -157,29 +159,29 @@ async def _expect(connection: Connection, wanted: type[Any], *, otherwise: str =
         if isinstance(method, commands.Connection.Close | commands.Channel.Close):
             raise _refusal(int(method.reply_code or 0), str(method.reply_text), otherwise)
         if isinstance(method, commands.Connection.Blocked):
-            raise RefusalError(f"takes no messages: {method.reason}")
-    raise ProtocolError("never answers what it was asked")
+            raise RefusalError(f"publishing is blocked: {method.reason}")
+    raise ProtocolError("too many frames without the expected reply")
 
 
 async def _frame(connection: Connection) -> Any:
     head = await connection.exactly(7)
     if head[:4] == b"AMQP":
         version = ".".join(str(number) for number in head[4:] + await connection.exactly(1))
-        raise ProtocolError(f"speaks another AMQP: version {version}")
+        raise ProtocolError(f"unsupported AMQP version {version}")
     size = int.from_bytes(head[3:])
     if head[0] not in {1, 2, 3, 8} or size > _FRAME_BYTES_MAX:
-        raise ProtocolError(f"not AMQP: says {quoted(head + connection.unread)}")
+        raise ProtocolError(f"not AMQP: received {quoted(head + connection.unread)}")
     body = await connection.exactly(size + 1)
     if body[-1] != _FRAME_END:
-        raise ProtocolError("not AMQP: a frame does not end where it says")
+        raise ProtocolError("not AMQP: invalid frame length")
     try:
         return frame.unmarshal(head + body)[2]
     except _DECODE_ERRORS:
-        raise ProtocolError("not AMQP: a frame makes no sense") from None
+        raise ProtocolError("not AMQP: malformed frame") from None
 
 
 def _refusal(code: int, text: str, otherwise: str) -> RefusalError:
-    meaning = _EXPLANATIONS.get(code, otherwise or "refuses")
+    meaning = _EXPLANATIONS.get(code, otherwise or "rejected the request")
     if code == 403 and otherwise:
         meaning = otherwise
     if "connection limit" in text:

@@ -22,7 +22,7 @@ def read_region(text: str) -> str:
 
 def _read_flag(text: str) -> str:
     if text.lower() not in ("true", "false"):
-        raise InvalidValue("this is either true or false", "write `multi_az == true`")
+        raise InvalidValue("the value must be true or false", "write `multi_az == true`")
     return text.lower()
 
 

@@ -60,7 +60,7 @@ def _observation(found: Deployment, now_wall: float) -> Observation:
     ).facts()
     del facts["lag"]
     if found.zones.count is None:
-        facts |= unreadable("AWS does not name the zones", "zones")
+        facts |= unreadable("AWS does not report the zones", "zones")
     else:
         kept |= {"zones": found.zones.count, "zones.names": clean(", ".join(found.zones.names))}
     if found.kind == "nat":

@@ -70,10 +70,14 @@ class DnsTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", tag
                 yield name, "the URL sets this already", "remove one of the two"
         target = self.with_keys(keys)
         if target.is_authoritative and set(target.servers) - {AUTHORITATIVE}:
-            what = "either the zone's nameservers are queried, or other servers"
+            what = "the zone's nameservers cannot be combined with other servers"
             yield "servers", what, "to query several nameservers, list them in `nameservers:` alone"
         if "grace_s" in keys and not target.is_authoritative:
-            yield "grace", "only nameservers can disagree", "add `servers: authoritative`, or remove it"
+            yield (
+                "grace",
+                "this key applies only to authoritative nameservers",
+                "add `servers: authoritative`, or remove it",
+            )
         if ":" in self.name and keys.get("type", self.type) != "PTR":
             yield "dns", "an address has PTR records only", "add `type: PTR`"
 
@@ -130,7 +134,7 @@ def parse_asked_name(text: str, kind: str = "PTR") -> str:
     except ValueError:
         return parse_dns_name(text)
     if kind != "PTR":
-        raise InvalidValue("an address has PTR records only", "ask for type PTR")
+        raise InvalidValue("an address has PTR records only", "use the type PTR")
     return address
 
 

@@ -70,7 +70,7 @@ async def probe(target: DnsTarget, tools: Tools, run: ProbeRun) -> Observation:
     try:
         query = question(target.name, target.type)
     except (dns.exception.DNSException, UnicodeError) as error:
-        invalid = Failure(Opinion.DOWN, ResultKind.DNS, clean(f"cannot ask DNS for {target.name}: {error}"))
+        invalid = Failure(Opinion.DOWN, ResultKind.DNS, clean(f"cannot query DNS for {target.name}: {error}"))
         return Observation(text=invalid.text, failure=invalid)
     if target.is_authoritative:
         return await _probe_nameservers(target, name_text(query.message.question[0].name), tools, run)
@@ -217,7 +217,7 @@ def _no_reply(error: BaseException, host: str, run: ProbeRun) -> Failure:
         )
     if isinstance(error, dns.exception.DNSException):
         return Failure(
-            Opinion.DOWN, ResultKind.PROTOCOL, f"the answer of {host} is no DNS ({type(error).__name__})"
+            Opinion.DOWN, ResultKind.PROTOCOL, f"invalid DNS response from {host} ({type(error).__name__})"
         )
     if isinstance(error, TcpBlockedError) and error.__cause__:
         return replace(_no_reply(error.__cause__, host, run), text=f"{host}: {error}")

@@ -38,7 +38,7 @@ class ZoneTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", ta
 
 def _parse_zone(text: str) -> ZoneTarget:
     if text.startswith("*"):
-        raise InvalidValue("a wildcard is no zone", "write it like example.com")
+        raise InvalidValue("a wildcard is not a zone", "write it like example.com")
     return ZoneTarget(name=parse_dns_name(text).lower().rstrip(".") or ".")
 
 

@@ -93,7 +93,9 @@ def verify(answer: Answer, name: Name, kind: RdataType, keys: RRset, now_wall: f
     if best.expiration < now_wall:
         raise BogusError(f"the signature of {kind.name} expired {span(now_wall - best.expiration)} ago")
     if best.inception > now_wall:
-        raise BogusError(f"the signature of {kind.name} is valid only in {span(best.inception - now_wall)}")
+        raise BogusError(
+            f"the signature of {kind.name} is not valid for another {span(best.inception - now_wall)}"
+        )
     raise BogusError(f"the signature of {kind.name} does not match the records")
 
 

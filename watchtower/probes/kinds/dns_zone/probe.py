@@ -73,7 +73,7 @@ class _Check:
             above = "the root zone" if zone.name == "." else zone.name
             if not zone.listed:
                 raise DiscoveryError(f"cannot find the nameservers: those of {above} do not answer")
-            return _down(f"{self._target.name} is no zone: {above} does not delegate it")
+            return _down(f"{self._target.name} is not a zone: {above} does not delegate it")
         self.replies = [self._with_soa(reply) for reply in await self._ask(zone.servers, "SOA")]
         if failure := outage(self.replies):
             whose = f"as delegated by {zone.parent}, " if zone.delegated else ""
@@ -181,7 +181,7 @@ class _Check:
             if not periods and chain.ds != ():
                 self.kept["dnssec"] = "bogus"
                 return _down(f"DNSSEC is bogus: {why}")
-            where = f"at {listed(list(bogus), 1)}" if periods else "but not in force (no DS at the parent)"
+            where = f"at {listed(list(bogus), 1)}" if periods else "but not enforced (no DS at the parent)"
             self.warnings["bogus"] = f"DNSSEC is bogus {where}: {why}"
         if periods:
             self._expiry(min(periods), chain)
@@ -193,7 +193,7 @@ class _Check:
         """The periods of the signatures at good servers, and what is wrong at the others."""
         all_keys, all_hosts = await asyncio.gather(self._ask([*soas], "DNSKEY"), self._ask([*soas], "NS"))
         if text := lost(all_keys):
-            self.warnings["keys"] = f"asked for DNSKEY, {text}"
+            self.warnings["keys"] = f"for the DNSKEY query, {text}"
         periods, bogus, now_wall = [], {}, self._run.begun.wall
         published = {}
         for reply, hosts in zip(all_keys, all_hosts, strict=True):

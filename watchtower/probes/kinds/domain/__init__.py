@@ -43,7 +43,7 @@ class DomainTarget(Trusting, frozen=True, kw_only=True, tag="domain"):
         if "rdap" in keys and "bootstrap" in keys:
             yield "bootstrap", "`rdap` already names the server", "remove one of the two"
         if "rdap" not in keys and (owner := registered_domain(self.name)) != self.name:
-            what = f"{self.name} is given out by the owner of {owner}, whose expiry says nothing about it"
+            what = f"{self.name} is issued by the owner of {owner}, whose expiry says nothing about it"
             yield "domain", what, f"name that owner's server with `rdap`, or write {owner}"
 
     def instance(self) -> str:
@@ -86,7 +86,7 @@ def read_base_url(text: str) -> str:
     url, credentials = parse_http_url(text)
     if credentials is not None or "?" in url:
         raise InvalidValue(
-            "user info and a query have no place in this URL", "write it like https://rdap.example.net/v1/"
+            "user info and a query are not allowed in this URL", "write it like https://rdap.example.net/v1/"
         )
     return url
 

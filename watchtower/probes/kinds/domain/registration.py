@@ -90,14 +90,14 @@ class Registration(Struct, frozen=True, kw_only=True):
         is_expired = 0 < self.expires_wall <= self.read_wall
         expired = f"the domain expired on {_day(self.expires_wall)}" if is_expired else ""
         if status := self.domain.status_among(*_OUT_OF_DNS):
-            return f"{expired + ' and' if expired else 'the domain'} is taken out of DNS: {status}"
+            return f"{expired + ' and' if expired else 'the domain'} has been removed from DNS: {status}"
         return expired
 
     def warnings(self, now_wall: float) -> dict[str, str]:
         """The texts of the warnings by their findings."""
         found = {}
         if self.domain is not None and not self.domain.is_registered:
-            found["missing"] = "the registry no longer knows the domain"
+            found["missing"] = "the registry no longer lists the domain"
         if self.expires_wall and self.expires_wall - now_wall <= WARN_AHEAD_S:
             found["expiring"] = self.expiry(now_wall)
         if self.error and (silent_s := now_wall - self.answered_wall) >= UNANSWERED_MAX_S:
@@ -109,7 +109,7 @@ class Registration(Struct, frozen=True, kw_only=True):
         if not self.expires_wall:
             return "the domain is registered; its registry publishes no expiry date"
         if (left_s := self.expires_wall - now_wall) <= 0:
-            return f"the domain was to expire on {_day(self.expires_wall)}, and no renewal is known"
+            return f"the domain was due to expire on {_day(self.expires_wall)}, and no renewal is known"
         left_s -= left_s % DAY_S if left_s > 2 * DAY_S else 0
         return f"the domain expires in {lifetime(left_s)}, on {_day(self.expires_wall)}"
 

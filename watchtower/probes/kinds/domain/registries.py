@@ -90,7 +90,7 @@ class Registries:
         key = f"{target.name} {target.rdap or target.bootstrap}"
         known = self._known.get(key)
         if key not in self._asking and (known is None or known.is_due(self._tools.clock.now().wall)):
-            task = self._asking[key] = self._tasks.once("asking a registry", self._update(key, target))
+            task = self._asking[key] = self._tasks.once("querying a registry", self._update(key, target))
             task.add_done_callback(lambda _: self._asking.pop(key))
             await asyncio.wait([task], timeout=wait_s)
         return self._known.get(key)
@@ -155,7 +155,7 @@ class Registries:
         server = self._servers[host]
         async with server.turn:
             if (left_s := server.throttled_until_boot - clock.now().boot) > 0:
-                raise _NoAnswerError(f"{host} has asked for a pause", left_s)
+                raise _NoAnswerError(f"{host} is rate-limiting queries", left_s)
             await asyncio.sleep(server.next_boot - clock.now().boot)  # noqa: TID251 - the rate limit
             server.next_boot, wait_s = clock.now().boot + QUERY_EVERY_S, 0.0
             try:

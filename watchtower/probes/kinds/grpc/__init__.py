@@ -63,21 +63,21 @@ def parse_grpc_target(text: str) -> GrpcTarget:
     parts = split_url(text)
     over_tls = parts.scheme == "grpcs"
     if parts.username is not None or parts.query or parts.fragment:
-        what = "only a host, a port and a service belong here"
+        what = "only a host, a port and a service are allowed here"
         raise InvalidValue(what, f"write it like {parts.scheme}://host:port/my.package.Service")
     if parts.port is None and not over_tls:
         raise InvalidValue("the port is missing", "write it like grpc://host:port")
     service = unquote(parts.path.removeprefix("/"))
     if len(service) > SERVICE_NAME_MAX or not service.isprintable():
         raise InvalidValue(
-            "not a valid name of a service", "write it like grpc://host:port/my.package.Service"
+            "not a valid gRPC service name", "write it like grpc://host:port/my.package.Service"
         )
     return GrpcTarget(host=checked_host(parts), port=parts.port or 443, service=service, tls=over_tls)
 
 
 def _read_enum(known: tuple[str, ...], text: str) -> str:
     if text.upper() not in known:
-        raise InvalidValue("gRPC does not have this word", suggestion(text.upper(), known))
+        raise InvalidValue("unknown gRPC status or code", suggestion(text.upper(), known))
     return text.upper()
 
 

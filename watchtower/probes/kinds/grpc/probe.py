@@ -62,7 +62,7 @@ async def probe(target: GrpcTarget, tools: Tools, run: ProbeRun) -> Observation:
     chosen = run.ssl_object.selected_alpn_protocol() if run.ssl_object else None
     if target.tls and chosen != "h2":
         connection.hang_up()
-        raise ProtocolError("speaks TLS, but no HTTP/2 over it (ALPN h2 was not accepted)")
+        raise ProtocolError("does not support HTTP/2 over TLS (ALPN h2 was not accepted)")
     try:
         answer = await check(connection, target, left_s=run.left_s(), user_agent=tools.user_agent)
     finally:
@@ -183,7 +183,7 @@ def _receive(client: h2.connection.H2Connection, data: bytes, response: _Respons
         events = client.receive_data(data)
     except h2.exceptions.H2Error as error:
         raise ProtocolError(
-            f"breaks the rules of HTTP/2: {clean(str(error), ERROR_TEXT_MAX) or type(error).__name__}"
+            f"HTTP/2 protocol error: {clean(str(error), ERROR_TEXT_MAX) or type(error).__name__}"
         ) from error
     for event in events:
         match event:
@@ -198,12 +198,12 @@ def _receive(client: h2.connection.H2Connection, data: bytes, response: _Respons
             case h2.events.StreamEnded():
                 response.is_complete = True
             case h2.events.StreamReset():
-                raise RefusalError(f"breaks the call off: RST_STREAM ({_error_name(event.error_code)})")
+                raise RefusalError(f"aborted the call: RST_STREAM ({_error_name(event.error_code)})")
             case h2.events.ConnectionTerminated() if (
                 not response.is_complete and (event.last_stream_id or 0) < _STREAM
             ):
                 suffix = f": {quoted(event.additional_data)}" if event.additional_data else ""
-                raise RefusalError(f"takes no calls: GOAWAY ({_error_name(event.error_code)}){suffix}")
+                raise RefusalError(f"not accepting calls: GOAWAY ({_error_name(event.error_code)}){suffix}")
             case _:
                 pass
 
@@ -217,11 +217,11 @@ def _answer(response: _Response) -> Answer:
     status, kind = response.headers.get(":status", ""), response.headers.get("content-type", "")
     code = response.headers.get("grpc-status", "")
     if not code and status != "200":
-        raise RefusalError(f"answers HTTP {clean(status, 5)}, no gRPC")
+        raise RefusalError(f"answers HTTP {clean(status, 5)}, not gRPC")
     if not code and not kind.startswith("application/grpc"):
         raise ProtocolError(f"not gRPC: answers {quoted(kind) if kind else 'without a content type'}")
     if not code.isdecimal() or len(code) > 3:
-        raise ProtocolError(f"ends without a valid grpc-status{f': {quoted(code)}' if code else ''}")
+        raise ProtocolError(f"the response has no valid grpc-status{f': {quoted(code)}' if code else ''}")
     number = int(code)
     name = GRPC_CODES[number] if number < len(GRPC_CODES) else f"code {number}"
     message = unquote_to_bytes(response.headers.get("grpc-message", "")).decode("utf-8", "replace")
@@ -232,9 +232,9 @@ def _unframed(body: bytes) -> bytes:
     """The one message of a body."""
     message = body[_PREFIX_BYTES:]
     if len(body) < _PREFIX_BYTES or int.from_bytes(body[1:_PREFIX_BYTES], "big") != len(message):
-        raise ProtocolError(f"says OK with {len(body)} bytes that are not one message")
+        raise ProtocolError(f"returned OK with {len(body)} bytes that are not exactly one message")
     if body[0]:
-        raise ProtocolError("answers compressed, which nobody asked for")
+        raise ProtocolError("unexpected compressed response")
     return message
 
 
@@ -247,9 +247,9 @@ def _status(message: bytes) -> str:
             value, at = _read_field(message, at, wire_type=key & 7)
             found = value if key == _STATUS_KEY else found
     except (ValueError, IndexError):
-        raise ProtocolError("the answer is no HealthCheckResponse") from None
+        raise ProtocolError("the response is not a HealthCheckResponse") from None
     if at != len(message):
-        raise ProtocolError("the answer is a HealthCheckResponse cut short")
+        raise ProtocolError("the HealthCheckResponse is truncated")
     return GRPC_STATUSES[found] if found < len(GRPC_STATUSES) else f"status {found}"
 
 

@@ -137,7 +137,7 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http"):
             yield from headers[:1]
         yield from super().conflicts(keys)
         if "address" in keys and "proxy" in keys:
-            yield "address", "the proxy decides where it connects", "remove one of the two"
+            yield "address", "`address` cannot be combined with `proxy`", "remove one of the two"
         if keys.get("http_version") == "3" and not self.uses_tls():
             yield "http_version", "HTTP/3 is always over TLS", "write https://"
         if keys.get("http_version") == "3" and "proxy" in keys:
@@ -244,7 +244,7 @@ def read_token_url(text: str) -> str:
     """The URL of an OAuth2 token endpoint."""
     url, credentials = parse_http_url(text)
     if credentials is not None:
-        raise InvalidValue("user info has no place in this URL", "write `client_id:` and `client_secret:`")
+        raise InvalidValue("user info is not allowed in this URL", "write `client_id:` and `client_secret:`")
     return url
 
 
@@ -253,7 +253,7 @@ def read_proxy(text: str) -> Secret:
     parts = split_url(text)
     if parts.scheme not in _PROXIES:
         raise InvalidValue(
-            "no such kind of proxy", f"one of {' '.join(_PROXIES)}, as in http://proxy.example.com:3128"
+            "unsupported proxy scheme", f"one of {' '.join(_PROXIES)}, as in http://proxy.example.com:3128"
         )
     checked_host(parts)
     if parts.port is None:

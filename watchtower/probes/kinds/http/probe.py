@@ -143,7 +143,7 @@ async def probe(target: HttpTarget, tools: Tools, run: ProbeRun) -> Observation:
 
 def _login_wanted(answer: Answer, target: HttpTarget) -> str:
     """The explanation of a 401: which authentication the server wants, and why it did not get it."""
-    wants = f", wants {' or '.join(answer.logins)} authentication" if answer.logins else ""
+    wants = f", requires {' or '.join(answer.logins)} authentication" if answer.logins else ""
     sent = "Digest" if target.digest is not None else "Bearer" if target.oauth2 is not None else ""
     for name, value in target.headers:
         if name.title() == "Authorization":
@@ -151,7 +151,7 @@ def _login_wanted(answer: Answer, target: HttpTarget) -> str:
     if not sent:
         return wants
     if not answer.is_own:
-        return f"{wants}, and the login stays with the origin that was configured"
+        return f"{wants}, and credentials are not sent to another origin"
     if not answer.logins or sent in answer.logins:
         return f", the configured {sent} login is refused" if sent in _LOGINS else ", the login is refused"
     return f"{wants}, not {sent}" if sent in _LOGINS else wants

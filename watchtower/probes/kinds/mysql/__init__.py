@@ -121,7 +121,7 @@ class MysqlTarget(LoginTarget, frozen=True, kw_only=True, tag="mysql"):
         tuple[Endpoint, ...],
         Key(
             ListOf(Value(partial(parse_endpoint, default_port=3306), "host[:3306]"), REPLICAS_MAX),
-            "replicas to ask for `replicas`, `lag` and `failover`, with the same login",
+            "replicas to query for `replicas`, `lag` and `failover`, with the same login",
         ),
     ] = ()
 
@@ -211,12 +211,12 @@ async def read_greeting(connection: Connection) -> bytes:
     head = await connection.exactly(4)
     length = int.from_bytes(head[:3], "little")
     if head[3] != 0 or not 1 <= length <= 4_096:
-        raise ProtocolError(f"not MySQL: greets with {quoted(head + connection.unread)}")
+        raise ProtocolError(f"not MySQL: unexpected greeting {quoted(head + connection.unread)}")
     body = await connection.exactly(length)
     if body[0] == 0xFF:
-        raise _error(body, otherwise="refuses")
+        raise _error(body, otherwise="rejected the request")
     if body[0] != 10:
-        raise ProtocolError(f"not MySQL: greets with {quoted(head + body)}")
+        raise ProtocolError(f"not MySQL: unexpected greeting {quoted(head + body)}")
     return body
 
 
@@ -264,7 +264,7 @@ async def _authenticate(connection: Connection, greeting: Greeting, target: Mysq
         else:
             raise ProtocolError(f"not MySQL: answers the login with {quoted(body)}")
         await _send(connection, number + 1, data)
-    raise ProtocolError("never ends the login")
+    raise ProtocolError("too many authentication steps")
 
 
 class _Result(Struct):
@@ -304,7 +304,7 @@ async def _query(connection: Connection, query: str, *, keeps_all: bool) -> _Res
     while status & _MORE_RESULTS:
         body = await _reply(connection)
         if body[:1] == b"\xfb":
-            raise ProtocolError("asks for a file of ours instead of answering")
+            raise ProtocolError("requested a local file instead of returning a result")
         if body[:1] == b"\x00":
             affected, size = _length(body[1:])
             at = 1 + size + _length(body[1 + size :])[1]
@@ -339,7 +339,9 @@ def _capabilities(flags: int) -> bytes:
 def _switch(body: bytes) -> tuple[str, bytes]:
     plugin, _, scramble = body[1:].partition(b"\0")
     if not plugin:
-        raise UnsupportedLoginError("wants passwords as before MySQL 4.1, which this probe does not speak")
+        raise UnsupportedLoginError(
+            "requires pre-4.1 password authentication, which this probe does not support"
+        )
     return _text(plugin), scramble[: 32 if _text(plugin) == _ED25519 else 20]
 
 
@@ -348,7 +350,7 @@ def _full_answer(plugin: str, password: bytes, connection: Connection, target: M
     if plugin in _KEY_REQUESTS:
         return password + b"\0" if connection.is_secured or not password else _KEY_REQUESTS[plugin]
     if plugin not in _CLEAR_TEXT:
-        raise UnsupportedLoginError(f"wants {quoted(plugin)}, which this probe does not speak")
+        raise UnsupportedLoginError(f"requires {quoted(plugin)}, which this probe does not support")
     if not target.may_reveal_password(connection):
         raise UnsupportedLoginError(IN_THE_CLEAR)
     return password + b"\0"
@@ -361,7 +363,9 @@ def _encrypted(password: bytes, scramble: bytes, pem: bytes) -> bytes:
         key = serialization.load_pem_public_key(pem[:_KEY_BYTES_MAX])
         if isinstance(key, rsa.RSAPublicKey):
             return key.encrypt(masked, padding.OAEP(padding.MGF1(digest), digest, None))
-    raise RefusalError("login refused: has no RSA key that can encrypt the password; set `tls: true`")
+    raise RefusalError(
+        "login refused: the server has no RSA key that can encrypt the password; set `tls: true`"
+    )
 
 
 def _proof(plugin: str, password: bytes, scramble: bytes) -> bytes:

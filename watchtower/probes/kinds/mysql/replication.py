@@ -139,7 +139,7 @@ class Replication:
                     raise RefusalError(f"{format_address(endpoint)}: {reason.text}") from None
                 if isinstance(error, TimeoutError):
                     return "does not answer"
-                return "is unreachable" if isinstance(error, OSError) else "answers wrongly"
+                return "is unreachable" if isinstance(error, OSError) else "sends an invalid response"
         return _Status(variables.get("server_id", ""), channels)
 
     def _replica(self, name: str, status: _Status, asked_boot: float) -> Replica:
@@ -157,7 +157,7 @@ def replica_of(name: str, channel: Record, unreceived_s: float = 0.0) -> Replica
             error = number(channel, f"last_{thread}_errno")
             return Replica(name=name, problem=f"does not {verb} changes" + f": error {error}" * bool(error))
     if "seconds_behind_source" not in channel:
-        return Replica(name=name, problem="does not know its lag")
+        return Replica(name=name, problem="does not report its lag")
     return Replica(name=name, lag_s=max(number(channel, "seconds_behind_source"), unreceived_s))
 
 
@@ -219,7 +219,7 @@ def _by_majority(size: int, voters: int, copies: int, *, is_member: bool) -> Red
     if (voters - 1) * 2 > size:
         return Redundancy(replicas=copies - 1, failover="automatic")
     # The crash of any member would stop the others, so none of them counts.
-    note = f"{voters - 1} of {size} members would be no majority"
+    note = f"{voters - 1} of {size} members would not be a majority"
     return Redundancy(replicas=0, failover="none", note=note, failover_note=note)
 
 

@@ -61,7 +61,7 @@ _EXPLANATIONS: Final = {
     "3D000": "no such database",
     "53300": "too many connections",
     "57P01": "shutting down",
-    "57P02": "crashed and restarts",
+    "57P02": "restarting after a crash",
     "57P03": "not ready",
     "25006": "read-only",
 }
@@ -146,9 +146,9 @@ async def starttls(connection: Connection) -> str:
     if granted == b"N":
         raise NoTlsError
     if granted == b"E":
-        raise RefusalError(f"offers no TLS: says {quoted(connection.unread)}")
+        raise RefusalError(f"does not offer TLS: received {quoted(connection.unread)}")
     if granted != b"S":
-        raise ProtocolError(f"not PostgreSQL: says {quoted(granted + connection.unread)}")
+        raise ProtocolError(f"not PostgreSQL: received {quoted(granted + connection.unread)}")
     return ""
 
 
@@ -177,9 +177,9 @@ async def _log_in(target: PostgresTarget, run: ProbeRun, connection: Connection,
             version = _text(body[15:].split(b"\0", 1)[0]).partition(" ")[0][:SHOWN_MAX]
         elif kind == b"Z":
             if not login.is_accepted:
-                raise ProtocolError("not PostgreSQL: is ready before it has accepted the login")
+                raise ProtocolError("not PostgreSQL: reported ready before accepting the login")
             return f"PostgreSQL {version}".rstrip()
-    raise ProtocolError("never gets ready")
+    raise ProtocolError("too many messages during the login")
 
 
 async def run_query(connection: Connection, query: str) -> Rows:
@@ -240,7 +240,7 @@ class _Authentication:
         """Respond to an Authentication message."""
         method, rest = int.from_bytes(body[:4]), body[4:]
         if method in self._answered:
-            raise ProtocolError("not PostgreSQL: asks for the same login twice")
+            raise ProtocolError("not PostgreSQL: repeated an authentication request")
         is_choice = method in METHODS and (method or not self._answered)
         if is_choice and METHODS[method] not in self._target.methods:
             raise TransportRefusalError(f"login refused: the URL does not allow the method {METHODS[method]}")
@@ -248,12 +248,12 @@ class _Authentication:
         if method == 0:
             # A server that accepts a SCRAM login must have sent its own proof.
             if self._scram is not None and 12 not in self._answered:
-                raise ProtocolError("does not prove that it knows the password: not the server it should be")
+                raise ProtocolError("missing SCRAM server signature: the server may be an impostor")
             self.is_accepted = True
         elif method in _UNSUPPORTED:
-            raise UnsupportedLoginError(f"wants {_UNSUPPORTED[method]}, which this probe does not speak")
+            raise UnsupportedLoginError(f"requires {_UNSUPPORTED[method]}, which this probe does not support")
         elif self._target.password is None:
-            raise TransportRefusalError("login refused: asks for a password, and none is configured")
+            raise TransportRefusalError("login refused: a password is required, but none is configured")
         else:
             await self._prove(method, rest, self._target.password.reveal())
 
@@ -272,7 +272,7 @@ class _Authentication:
         elif method == 12 and self._scram is not None:
             self._scram.check(rest)
         else:
-            raise ProtocolError(f"not PostgreSQL: asks for a login of kind {method}")
+            raise ProtocolError(f"not PostgreSQL: unexpected authentication request {method}")
 
     async def _begin_scram(self, scram: Exchange, offered: bytes) -> None:
         mechanisms = offered.split(b"\0")
@@ -280,7 +280,7 @@ class _Authentication:
             names = quoted(b" ".join(mechanisms).strip())
             # Without the channel binding that the URL requires, applications fail too.
             kind = RefusalError if self._binding else UnsupportedLoginError
-            raise kind(f"offers the logins {names}, not {scram.mechanism}")
+            raise kind(f"offers the authentication mechanisms {names}, not {scram.mechanism}")
         first = scram.first()
         await self._send(scram.mechanism.encode() + b"\0" + len(first).to_bytes(4) + first)
 
@@ -300,9 +300,9 @@ async def _message(connection: Connection, known: bytes) -> tuple[bytes, bytes]:
     is_endless = known is _LOGIN and length > _LOGIN_MESSAGE_MAX
     if kind == b"E" and is_endless:
         # A server that cannot fork sends its error without a length.
-        raise RefusalError(f"refuses: says {quoted(head[1:] + connection.unread)}")
+        raise RefusalError(f"rejected the connection: {quoted(head[1:] + connection.unread)}")
     if kind not in known or length < 4 or is_endless:
-        raise ProtocolError(f"not PostgreSQL: says {quoted(head + connection.unread)}")
+        raise ProtocolError(f"not PostgreSQL: received {quoted(head + connection.unread)}")
     connection.count_message()
     body = await connection.beginning_of(length - 4)
     if kind == b"E":
@@ -313,7 +313,7 @@ async def _message(connection: Connection, known: bytes) -> tuple[bytes, bytes]:
 def _error(body: bytes, *, is_query: bool) -> RefusalError:
     fields = {_text(part[:1]): _text(part[1:]) for part in body.split(b"\0") if part}
     code, message = fields.get("C", "")[:5], fields.get("M", "no message")
-    meaning = _EXPLANATIONS.get(code, "query failed" if is_query else "refuses")
+    meaning = _EXPLANATIONS.get(code, "query failed" if is_query else "rejected the request")
     # Poolers and hosted services each have a code of their own for "TLS is required".
     may_be_tls = not is_query and (code == "28000" or code not in _EXPLANATIONS)
     return (TransportRefusalError if may_be_tls else RefusalError)(f"{meaning}: {message} ({code})")

@@ -52,15 +52,15 @@ class Exchange:
         try:
             salt, rounds = base64.b64decode(fields.get("s", ""), validate=True), int(fields.get("i", ""))
         except (binascii.Error, ValueError):
-            raise ProtocolError("its SCRAM challenge is none") from None
+            raise ProtocolError("invalid SCRAM challenge") from None
         nonce = fields.get("r", "")
         if not nonce.startswith(self._nonce) or nonce == self._nonce or len(salt) > _SALT_BYTES_MAX:
-            raise ProtocolError("its SCRAM challenge is not for us")
+            raise ProtocolError("invalid nonce or salt in the SCRAM challenge")
         if rounds < 1:
-            raise ProtocolError("asks for no rounds of SCRAM")
+            raise ProtocolError("invalid SCRAM iteration count")
         if rounds > ROUNDS_MAX:
             raise LocalError(
-                f"asks for {fields['i'][:20]} rounds of SCRAM; the probe's limit is {ROUNDS_MAX}"
+                f"requires {fields['i'][:20]} SCRAM iterations; the probe's limit is {ROUNDS_MAX}"
             )
         client_key, server_key = _keys(self._password, salt, rounds)
         bare = f"c={self._binding},r={nonce}"
@@ -77,7 +77,7 @@ class Exchange:
         except binascii.Error:
             proven = b""
         if not self._signature or not hmac.compare_digest(proven, self._signature):
-            raise ProtocolError("cannot prove that it knows the password: not the server it should be")
+            raise ProtocolError("invalid SCRAM server signature: the server may be an impostor")
 
 
 @lru_cache(maxsize=_KEYS_KEPT)

@@ -82,7 +82,7 @@ def read_url(text: str) -> Fields:
     fields.setdefault("database", read_identifier(path) if path else "")
     if address := fields.pop("address", ""):
         if fields["more_hosts"]:
-            raise InvalidValue("`hostaddr` goes with one host only", "write the addresses as the hosts")
+            raise InvalidValue("`hostaddr` works with only one host", "write the addresses as the hosts")
         fields |= {"server_name": fields["host"], "host": address}
     default = "prefer" if "ca" in fields or "cert" in fields else ""
     if fields.get("binds_channel"):

@@ -62,7 +62,7 @@ class RedisTarget(LoginTarget, frozen=True, kw_only=True, tag="redis"):
         tuple[tuple[str, int], ...],
         Key(
             ListOf(Value(read_sentinel, "host[:26379]"), 10),
-            "further Sentinels, asked if that of the URL fails",
+            "additional Sentinels to query if the one in the URL fails",
         ),
     ] = ()
     sentinel_user: Annotated[str, Key(Value(read_identifier, "name"), "user name for the Sentinels")] = ""
@@ -85,7 +85,7 @@ class RedisTarget(LoginTarget, frozen=True, kw_only=True, tag="redis"):
                     "add the name from `sentinel monitor`, as `master: mymaster`",
                 )
         if "sentinel_user" in keys and "sentinel_password" not in keys:
-            yield "sentinel_user", "a user without a password", "add `sentinel_password:` beside it"
+            yield "sentinel_user", "the user has no password", "add `sentinel_password:` beside it"
         yield from super().conflicts(keys)
 
     def secrets(self) -> Iterator[str]:
@@ -95,7 +95,7 @@ class RedisTarget(LoginTarget, frozen=True, kw_only=True, tag="redis"):
 
 def _read_database(text: str) -> int:
     if not (text.isascii() and text.isdecimal() and len(text) <= 5):
-        raise InvalidValue("databases of Redis are numbers", "write it like redis://host:6379/0")
+        raise InvalidValue("a Redis database must be a number", "write it like redis://host:6379/0")
     return int(text)
 
 

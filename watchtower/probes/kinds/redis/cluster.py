@@ -100,7 +100,9 @@ def judge(info: dict[str, str]) -> tuple[str, ...]:
     lost = _SLOTS - assigned + (integer(info.get("cluster_slots_fail", "")) or 0)
     text = f"{lost} of {_SLOTS} slots have no working primary"
     if info.get("cluster_state", "ok") != "ok":
-        raise RefusalError(f"the cluster is down: {text if lost > 0 else 'this node reaches no majority'}")
+        raise RefusalError(
+            f"the cluster is down: {text if lost > 0 else 'this node cannot reach a majority'}"
+        )
     # With `cluster-require-full-coverage no` the other slots are still served.
     return (text,) if lost > 0 else ()
 

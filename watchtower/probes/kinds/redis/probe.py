@@ -116,6 +116,6 @@ async def _redundancy(
     elif "sentinel_masters" in info:
         return unreadable("this is a Sentinel: set `master`")
     else:
-        return unreadable("INFO says nothing about replication")
+        return unreadable("INFO has no replication data")
     why = "not supported for Redis Cluster" if info.get("cluster_enabled") == "1" else view and view.refused
     return facts | unreadable(why, "failover", "failover.to") if why and facts["replicas"] else facts

@@ -23,7 +23,7 @@ SILENT_S: Final = 10
 STALLED_S: Final = 3
 """Replicas acknowledge every second, and Redis subtracts whole seconds, so a working one may show 2."""
 _REPLICA: Final = re.compile(r"slave\d+")
-_NO_SENTINEL: Final = "no Sentinel is asked: set `master`"
+_NO_SENTINEL: Final = "no Sentinel is configured: set `master`"
 
 
 class Replica(Struct, frozen=True):

@@ -22,12 +22,12 @@ _EXPLANATIONS: Final = {
     "LOADING": "not ready",
     "MASTERDOWN": "cut off from its primary",
     "READONLY": "read-only",
-    "MISCONF": "takes no writes",
-    "NOREPLICAS": "takes no writes",
+    "MISCONF": "not accepting writes",
+    "NOREPLICAS": "not accepting writes",
     "OOM": "out of memory",
     "BUSY": "busy with a script",
     "CLUSTERDOWN": "the cluster is down",
-    "DENIED": "refuses",
+    "DENIED": "rejected the request",
     "ERR max number of clients reached": "too many connections",
 }
 """Explanations by error prefix; the server's own text is appended."""
@@ -140,20 +140,20 @@ async def _scalar(connection: Connection, kind: str, rest: str) -> Reply:
         return Reply(count=0)
     data = await connection.beginning_of(length)
     if await connection.exactly(2) != b"\r\n":
-        raise ProtocolError("not Redis: a text of another length than it says")
+        raise ProtocolError("not Redis: a string does not match its declared length")
     return Reply(count=1, value=data.decode("utf-8", "replace"), is_cut=len(data) < length)
 
 
 async def _head(connection: Connection) -> tuple[str, str]:
     line = await connection.line()
     if line[:1] not in {"+", "-", ":", "$", "*"}:
-        raise ProtocolError(f"not Redis: says {quoted(line)}")
+        raise ProtocolError(f"not Redis: received {quoted(line)}")
     return line[0], line[1:]
 
 
 def _length(connection: Connection, text: str) -> int:
     """A number of bytes or elements, if there is room for them."""
     if integer(text.removeprefix("-")) is None:
-        raise ProtocolError(f"not Redis: announces {quoted(text)}")
+        raise ProtocolError(f"not Redis: invalid length {quoted(text)}")
     connection.check_room(int(text))
     return int(text)

@@ -108,7 +108,7 @@ async def _view(connection: Connection, master: str) -> SentinelView:
     except RefusalError as error:
         if "NOQUORUM" in str(error):
             return view
-        return replace(view, refused=f"Sentinel refuses: grant +sentinel|{command.lower()}")
+        return replace(view, refused=f"Sentinel denied access: grant +sentinel|{command.lower()}")
     return replace(view, has_quorum=True)
 
 
@@ -141,7 +141,7 @@ def with_sentinel(replicas: Sequence[Replica], view: SentinelView) -> Redundancy
         and works.get(address_of(row), row.get("master-link-status") == "ok")
     ]
     if not candidates:
-        return replace(found, failover_note="Sentinel reaches no replica with a priority above 0")
+        return replace(found, failover_note="Sentinel cannot reach any replica with a priority above 0")
     successor = address_of(min(candidates, key=_rank))
     return replace(found, failover="automatic", successor=successor, failover_note="")
 

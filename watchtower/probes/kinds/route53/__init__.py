@@ -28,7 +28,7 @@ def _read_side(text: str) -> str:
     except ValueError:
         if ":" in text or "/" in text:
             fix = "scheme, port and path go into `check:`, as in check: http://api.example.com:8080/"
-            raise InvalidValue("a side is an address or a host name, as DNS answers it", fix) from None
+            raise InvalidValue("a side is an address or a host name, as DNS returns it", fix) from None
         return _read_name(text)
 
 
@@ -45,7 +45,7 @@ def _read_check(text: str) -> str:
         raise InvalidValue("not an http, https or tcp URL", fix)
     url, credentials = parse_http_url(text)
     if credentials is not None:
-        raise InvalidValue("user info has no place in this URL", "set Authorization in `headers:`")
+        raise InvalidValue("user info is not allowed in this URL", "set Authorization in `headers:`")
     return url
 
 
@@ -56,22 +56,22 @@ class Route53Target(Trusting, frozen=True, kw_only=True, tag="route53"):
     """A name and its sides. `layout` describes the sides as read from AWS, and is None until then."""
 
     name: str
-    primary: Annotated[tuple[str, ...], Key(_SIDE, "what DNS normally answers", unset="from AWS")] = ()
+    primary: Annotated[tuple[str, ...], Key(_SIDE, "what DNS normally returns", unset="from AWS")] = ()
     secondary: Annotated[
-        tuple[str, ...], Key(_SIDE, "what it answers after a failover", unset="from AWS")
+        tuple[str, ...], Key(_SIDE, "what DNS returns after a failover", unset="from AWS")
     ] = ()
     check: Annotated[
         str,
         Key(
             Value(_read_check, "http(s) or tcp URL"),
-            "what to ask at the address of each side",
+            "URL to probe at the address of each side",
             unset="as the health check, or `https://NAME/`",
         ),
     ] = ""
     headers: Headers = ()
     type: Annotated[str, Key(one_of("A", "AAAA"), "record type", unset="that of the sides")] = ""
     servers: Annotated[
-        tuple[str, ...], Key(ListOf(DNS_SERVER, 10), "authoritative nameservers to ask", unset="the zone's")
+        tuple[str, ...], Key(ListOf(DNS_SERVER, 10), "authoritative nameservers to query", unset="the zone's")
     ] = ()
     failover_within_s: Annotated[
         float,

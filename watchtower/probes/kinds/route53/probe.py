@@ -173,7 +173,7 @@ class _Probe:
                 "only its VPCs resolve it" if self._layout.is_private else "name the nameservers in `servers`"
             )
             return _Answers(note=f"{why.partition('; ')[0]}; {hint}")
-        return _Answers(found, note=f"asked the system's resolver: {why}")
+        return _Answers(found, note=f"used the system's resolver: {why}")
 
     async def _resolve(self, host: str) -> tuple[str, ...] | Failure:
         if is_address(host):
@@ -342,7 +342,7 @@ class _Probe:
                 return FailoverJudgement(
                     Opinion.UNKNOWN, Finding.UNKNOWN, f"{found.text}: {self._answers.note}"
                 )
-        return found if has_dns else replace(found, text=f"{found.text}; DNS could not be asked")
+        return found if has_dns else replace(found, text=f"{found.text}; DNS could not be queried")
 
     def _without_sides(self, results: Sequence[SideResult]) -> FailoverJudgement:
         """Evaluate the addresses that DNS returns, when the sides have never been read from AWS.

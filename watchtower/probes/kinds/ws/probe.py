@@ -168,12 +168,12 @@ def _ended(frame: aiohttp.WSMessage) -> Exception:
     """The error for a frame that is not a message, ping or pong."""
     if frame.type is aiohttp.WSMsgType.CLOSE:
         code, reason = frame.data or "no code", f": {quoted(frame.extra)}" if frame.extra else ""
-        return RefusalError(f"closes with {code}{reason}")
+        return RefusalError(f"closed the connection with {code}{reason}")
     if not isinstance(frame.data, aiohttp.WebSocketError):
         return EOFError()
     if frame.data.code == aiohttp.WSCloseCode.MESSAGE_TOO_BIG:
         return ProtocolError(f"a message of more than {MESSAGE_BYTES_MAX} bytes")
-    return ProtocolError(f"breaks the rules of WebSocket: {clean(str(frame.data), SHOWN_MAX)}")
+    return ProtocolError(f"WebSocket protocol error: {clean(str(frame.data), SHOWN_MAX)}")
 
 
 def _not_upgraded(error: aiohttp.WSServerHandshakeError, tools: Tools, run: ProbeRun) -> Observation:
@@ -246,10 +246,10 @@ def _translate_error(error: aiohttp.ClientError) -> Exception:
         case aiohttp.ServerDisconnectedError():
             return EOFError()
         case aiohttp.ClientPayloadError():
-            return TruncatedError("the answer broke off")
+            return TruncatedError("the response was truncated")
         case aiohttp.ClientResponseError():
             # After the colon comes the repr of the received bytes.
-            return ProtocolError(f"not a valid HTTP answer: {error.message.partition(':')[0].lower()}")
+            return ProtocolError(f"not a valid HTTP response: {error.message.partition(':')[0].lower()}")
         case _:
             return ProtocolError(f"{type(error).__name__}: {error}")
 
