@@ -221,14 +221,16 @@ class Names:
             saved = msgspec.json.decode(content, type=dict[str, _Saved])
         except RecursionError:
             raise ValueError("it is nested too deeply") from None
-        if len(saved) > NAMES_MAX or not all(is_address(a) for one in saved.values() for a in one.addresses):
+        if len(saved) > NAMES_MAX or not all(
+            is_address(a) for entry in saved.values() for a in entry.addresses
+        ):
             raise ValueError("it contains something other than addresses")
         now, restored = self._clock.now(), {}
-        for key, one in saved.items():
-            age_s = now.wall - one.at_wall
+        for key, entry in saved.items():
+            age_s = now.wall - entry.at_wall
             # A date in the future says nothing about the age.
             restored[key] = _Known(
-                one.addresses, now.boot - (max(age_s, 0) if age_s > -_SKEW_S else UNVERIFIED_S)
+                entry.addresses, now.boot - (max(age_s, 0) if age_s > -_SKEW_S else UNVERIFIED_S)
             )
         with self._lock:
             self._saved, self._known = restored, restored | self._known

@@ -30,7 +30,9 @@ def read(path: str) -> list[bytes]:
     text = content.decode("utf-16" if is_wide else "ascii", "ignore")
     blocks = _BEGIN.split(text)[1:]
     try:
-        return [one for der in [*map(_decoded, blocks)] or [content] for one in _certificates(der)]
+        return [
+            certificate for der in [*map(_decoded, blocks)] or [content] for certificate in _certificates(der)
+        ]
     except ValueError:
         if blocks:
             raise CaFileError("a certificate in it is damaged or truncated") from None

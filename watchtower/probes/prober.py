@@ -171,12 +171,15 @@ def _result(service: Service, observed: Observation, run: ProbeRun) -> Result:
     secrets = secrets_of(service.target)
     kept = {**kept, "unmet": reason.unmet} if reason.unmet else kept
     if secrets:
-        kept = {name: hidden(fact, secrets) if isinstance(fact, str) else fact for name, fact in kept.items()}
+        kept = {
+            name: mask_secrets(fact, secrets) if isinstance(fact, str) else fact
+            for name, fact in kept.items()
+        }
     return Result(
         service=service.name,
         opinion=reason.opinion,
         kind=observed.unmet_kind if reason.kind is ResultKind.CONDITION else reason.kind,
-        text=hidden(clean(reason.text), secrets),
+        text=mask_secrets(clean(reason.text), secrets),
         at_wall=run.begun.wall,
         duration_ms=round(run.elapsed_s() * 1000, 3),
         phases_ms=run.phases_ms(),
@@ -264,19 +267,19 @@ def secrets_of(target: Target) -> tuple[str, ...]:
     return tuple(sorted((part for part in parts if len(part) >= _SHORTEST), key=len, reverse=True))
 
 
-def hidden(text: str, secrets: tuple[str, ...]) -> str:
+def mask_secrets(text: str, secrets: tuple[str, ...]) -> str:
     """`text` with every secret masked, even if truncation has left only its beginning."""
     for secret in secrets:
         at = text.find(secret[:_SHORTEST])
         while at >= 0:
-            end = at + _shared(text[at:], secret)
+            end = at + _common_prefix_length(text[at:], secret)
             if end - at == len(secret) or text[end : end + 1] in ("", _CUT):
                 text = text[:at] + HIDDEN + text[end:]
             at = text.find(secret[:_SHORTEST], at + 1)
     return text
 
 
-def _shared(text: str, secret: str) -> int:
+def _common_prefix_length(text: str, secret: str) -> int:
     """The length of the common prefix."""
     pairs = enumerate(zip(text, secret, strict=False))
-    return next((at for at, (one, other) in pairs if one != other), min(len(text), len(secret)))
+    return next((at for at, (char, other) in pairs if char != other), min(len(text), len(secret)))

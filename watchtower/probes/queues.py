@@ -20,16 +20,16 @@ class Priorities:
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
-        self.needs = {name: one.needs for name, one in settings.services.items() if one.needs}
+        self.needs = {name: service.needs for name, service in settings.services.items() if service.needs}
         self.causes: dict[str, Severity] = {}
         """The services that others need, directly or not, each with its dependents' highest severity."""
         self._known: dict[str, tuple[Severity, tuple[str, ...]]] = {}
         self._distinct: dict[object, tuple[Severity, tuple[str, ...]]] = {}
-        for name in sorted(self.needs, key=lambda one: settings.services[one].severity.rank):
+        for name in sorted(self.needs, key=lambda dependent: settings.services[dependent].severity.rank):
             path = [name]
             while path:
                 for need in self.needs.get(path.pop(), ()):
-                    found = [one for one in need.names if one not in self.causes]
+                    found = [needed for needed in need.names if needed not in self.causes]
                     self.causes.update(dict.fromkeys(found, settings.services[name].severity))
                     path += found
 

@@ -45,7 +45,7 @@ class Unreported:
 
     def compare(self, name: str, old: Vote | None, new: Vote | None, default: Opinion, state: State) -> None:
         """Queue the service if `new` differs from `old`. None is a vote that the row does not list."""
-        if _essence(old) == _essence(new):
+        if _significant_fields(old) == _significant_fields(new):
             self._needed.discard(name)
             self._hints.discard(name)
             return
@@ -71,7 +71,7 @@ def _is_hint(old: Vote | None, new: Vote, default: Opinion) -> bool:
     return new.opinion is old.opinion and new.suspect and not old.suspect
 
 
-def _essence(vote: Vote | None) -> tuple[Opinion, ResultKind, bool, str] | None:
+def _significant_fields(vote: Vote | None) -> tuple[Opinion, ResultKind, bool, str] | None:
     """The part of a vote whose change is worth an entry in the log. Latency and text are not."""
     if vote is None:
         return None
@@ -79,7 +79,7 @@ def _essence(vote: Vote | None) -> tuple[Opinion, ResultKind, bool, str] | None:
     return vote.opinion, vote.kind, vote.suspect, vote.finding or answer
 
 
-def fitting(votes: Iterable[tuple[str, Vote | None]]) -> dict[str, Vote | None]:
+def votes_that_fit(votes: Iterable[tuple[str, Vote | None]]) -> dict[str, Vote | None]:
     """The leading `votes` that fit into one report. The remaining votes are not consumed."""
     taken: dict[str, Vote | None] = {}
     left = VOTES_BYTES_MAX

@@ -33,7 +33,7 @@ from watchtower.probes.others import SUSPECTS_PER_S, Others, is_plainly_up
 from watchtower.probes.proof import Proof
 from watchtower.probes.queues import PacedQueue, Priorities
 from watchtower.probes.track import STALE_AFTER_AT_LEAST_S, Track
-from watchtower.probes.unreported import VOTES_MAX, Unreported, fitting
+from watchtower.probes.unreported import VOTES_MAX, Unreported, votes_that_fit
 
 _UNKNOWN_ALONE: Final = (Cause.NETWORK, Cause.REFERENCE_NAMES, Cause.DISSENT)
 """Without a majority the other peers are not a usable reference, so Proof assesses the network instead."""
@@ -136,13 +136,13 @@ class Vantage:
             # The peer is alive again. A down vote that remained until it is ready would then count against
             # it.
             track = self._tracks[result.service] = Track(track.service, now.boot)
-        result, is_open = self._judge_lookup(result, track, now)
+        result, is_open = self._discount_lookup(result, track, now)
         in_s = track.take(result, now.boot)
         in_s = track.service.confirm.recheck_s if is_open else in_s
         self._proof.take(result, track, now.boot)
         return None if in_s is None else Recheck(service=result.service, in_s=in_s)
 
-    def _judge_lookup(self, result: Result, track: Track, now: Instant) -> tuple[Result, bool]:
+    def _discount_lookup(self, result: Result, track: Track, now: Instant) -> tuple[Result, bool]:
         """The result that counts, and whether to probe again because the resolver has yet to be checked."""
         self.lookups.take(result)
         other, began_boot = result.without_lookup, now.boot - result.duration_ms / 1000
@@ -329,7 +329,7 @@ class Vantage:
             return Opinion.UP
         # A full row must fit one entry; until then everything not named is unknown, which is always safe.
         votes = ((name, self._vote(self._tracks[name], now)) for name in self._exceptions)
-        fits = len(self._exceptions) <= VOTES_MAX and len(fitting(votes)) == len(self._exceptions)
+        fits = len(self._exceptions) <= VOTES_MAX and len(votes_that_fit(votes)) == len(self._exceptions)
         return Opinion.UP if fits else Opinion.UNKNOWN
 
     def _compare(
@@ -353,7 +353,7 @@ class Vantage:
             return {}
         first = self._exceptions if is_full and self._default is Opinion.UP else {}
         names = chain(first, (name for name in self._unreported.take(now.boot) if name not in first))
-        changes = fitting((name, self._desired(name, now)) for name in names)
+        changes = votes_that_fit((name, self._desired(name, now)) for name in names)
         self._proposed = tuple(changes)
         return changes
 
@@ -380,7 +380,7 @@ class Vantage:
         causes = track.explanations if is_failure or vote.suspect else frozenset()
         if self._troubles and self._proof.is_proven(track.service.name) and vote.kind is not ResultKind.DNS:
             causes -= {Cause.REFERENCE_NAMES}
-        if reason := next((why for one, why in self._troubles.items() if one in causes), ""):
+        if reason := next((why for cause, why in self._troubles.items() if cause in causes), ""):
             return _unknown(vote, f"unhealthy: {reason}") if is_failure else replace(vote, suspect=False)
         if not is_failure or Cause.NETWORK not in causes:
             return vote

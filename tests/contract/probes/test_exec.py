@@ -167,7 +167,7 @@ def test_mistakes_of_the_setup_are_unknown_and_distinguished(tmp_path: Path) -> 
         (tmp_path / "missing", "there is no such program"),
         (plain / "below", "a part of its path is not a folder"),
         (plain, "not executable for this peer's user"),
-        (no_interpreter, "the interpreter in its #! line is missing"),
+        (no_interpreter, "no such interpreter"),
         (garbage, "neither a binary for this machine nor a script"),
         (tmp_path, "not executable for this peer's user"),
     ):

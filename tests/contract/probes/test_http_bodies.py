@@ -16,7 +16,7 @@ from support.servers.targets import HttpServer, http
 from watchtower.config.conditions import parse_condition
 from watchtower.core.model import Result
 from watchtower.probes.kinds.http import HttpTarget
-from watchtower.probes.net.body import JUDGED_BYTES_MAX, BodyReader
+from watchtower.probes.net.body import EVALUATED_BYTES_MAX, BodyReader
 
 if sys.version_info >= (3, 14):
     from compression import zstd
@@ -92,19 +92,19 @@ def test_a_long_page_is_not_held_in_memory(coding: str) -> None:
     """The first megabyte is, and a window."""
     data, line = CODINGS[coding](page() * 3), parse_condition("body contains Sold out", "http")
     with traced() as taken:
-        reader = BodyReader([coding], "", JUDGED_BYTES_MAX, [line])
+        reader = BodyReader([coding], "", EVALUATED_BYTES_MAX, [line])
         for start in range(0, len(data), 16_384):
             reader.feed(data[start : start + 16_384])
         body = reader.body(is_whole=True)
     assert body.searched == {line.clauses[0]: False}
-    assert taken.peak_bytes < 4 * JUDGED_BYTES_MAX
+    assert taken.peak_bytes < 4 * EVALUATED_BYTES_MAX
 
 
 @pytest.mark.parametrize("coding", CODINGS)
 def test_a_body_may_arrive_byte_by_byte(coding: str) -> None:
     """Headers and frames of a coding do not end where packets do."""
     text = b"all systems operational " * 9
-    reader = BodyReader([coding], "", JUDGED_BYTES_MAX, ())
+    reader = BodyReader([coding], "", EVALUATED_BYTES_MAX, ())
     for byte in CODINGS[coding](text):
         reader.feed(bytes([byte]))
     body = reader.body(is_whole=True)

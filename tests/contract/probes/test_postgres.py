@@ -29,7 +29,7 @@ from watchtower.core.model import Opinion, Result, ResultKind
 from watchtower.core.secret import Secret
 from watchtower.probes.kinds.postgres import PostgresTarget
 from watchtower.probes.kinds.tls import STARTTLS, TlsTarget
-from watchtower.probes.net.tls import Server, handshake
+from watchtower.probes.net.tls import TlsEndpoint, handshake
 from watchtower.probes.probe import ProbeRun
 from watchtower.probes.tools import Tools
 
@@ -125,7 +125,9 @@ def test_nothing_waits_for_an_acknowledgement(server: Postgres) -> None:
     async def run() -> int:
         tools, clock = Tools(SystemClock(), "a", lambda _peer: False), SystemClock()
         probed = ProbeRun(clock, clock.now().boot + PATIENCE_S)
-        endpoint = Server(host="localhost", port=server.port, name="localhost", starttls=STARTTLS["postgres"])
+        endpoint = TlsEndpoint(
+            host="localhost", port=server.port, name="localhost", starttls=STARTTLS["postgres"]
+        )
         wire, _ = await handshake(endpoint, tools, probed, verify=False)
         is_set = wire._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
         wire.hang_up()

@@ -11,7 +11,7 @@ from watchtower.core.targets import Target
 from watchtower.probes.kinds.http import HttpTarget
 from watchtower.probes.kinds.tcp import TcpTarget
 from watchtower.probes.kinds.ws import WsTarget
-from watchtower.probes.prober import hidden, secrets_of
+from watchtower.probes.prober import mask_secrets, secrets_of
 
 BASIC = base64.b64encode(b"probe:s3cret-of-basic").decode()
 
@@ -49,4 +49,4 @@ def http(name: str, value: str) -> HttpTarget:
 )
 def test_secrets_of_a_probe_are_hidden(target: Target, text: str, masked: str) -> None:
     """Whole secrets, the decoded password, and truncated ones; nothing else is changed."""
-    assert hidden(text, secrets_of(target)) == masked
+    assert mask_secrets(text, secrets_of(target)) == masked

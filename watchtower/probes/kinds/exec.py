@@ -63,7 +63,7 @@ _LATE_SHARE: Final = 0.1
 _SHORTEST_SECRET: Final = 4
 _NOT_IN_A_FIELD: Final = re.compile(r"[\s=!<>~]")
 _START_ERRORS: Final = {
-    errno.ENOENT: "there is no such program, or the interpreter in its #! line is missing",
+    errno.ENOENT: "there is no such program, or no such interpreter (see its #! line)",
     errno.ENOTDIR: "there is no such program: a part of its path is not a folder",
     errno.EACCES: "the program is not executable for this peer's user",
     errno.EPERM: "running the program is not permitted here",
@@ -107,11 +107,11 @@ class ExecTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", ta
 
     def missing_program(self) -> str:
         """The path of the program and why it cannot be run, or ""."""
-        reason = _no_program(self.program)
+        reason = _why_not_runnable(self.program)
         return reason and f"{self.program} {reason}"
 
 
-def _no_program(path: str) -> str:
+def _why_not_runnable(path: str) -> str:
     try:
         if not Path(path).exists():
             return "does not exist here"
@@ -299,7 +299,7 @@ def _float(written: str) -> float:
 
 def _observation(process: Completed, output: Output, line: str, run: ProbeRun) -> Observation:
     if process.flooded or process.signal or process.code < 0:
-        return _inconclusive(_killed(process, run) + (f": {line}" if line else ""))
+        return _inconclusive(_kill_reason(process, run) + (f": {line}" if line else ""))
     numbers = {_field(metric.label): metric.value for metric in output.metrics if metric.value is not None}
     facts = {
         "exit": float(process.code),
@@ -307,7 +307,7 @@ def _observation(process: Completed, output: Output, line: str, run: ProbeRun) -
         **run.times(),
         **numbers,
     }
-    facts |= _unclear(process, output, facts, run)
+    facts |= _unreadable_facts(process, output, facts, run)
     reason = _exit_failure(process.code, line)
     has_exit_condition = any(
         clause.field == "exit" for condition in run.conditions for clause in condition.clauses
@@ -321,7 +321,9 @@ def _observation(process: Completed, output: Output, line: str, run: ProbeRun) -
     )
 
 
-def _unclear(process: Completed, output: Output, facts: Mapping[str, Any], run: ProbeRun) -> dict[str, str]:
+def _unreadable_facts(
+    process: Completed, output: Output, facts: Mapping[str, Any], run: ProbeRun
+) -> dict[str, str]:
     """Reasons for metrics that conditions use and that could not be read; they do not count as absent."""
     cut = f"only the first {OUTPUT_BYTES_MAX // 1024} KiB of the output are read" if process.cut_bytes else ""
     found = {"body.cut": cut} if cut else {}
@@ -367,7 +369,7 @@ def _unless_condition_fails(
     return reason if not unmet(run.conditions, facts) else None
 
 
-def _killed(process: Completed, run: ProbeRun) -> str:
+def _kill_reason(process: Completed, run: ProbeRun) -> str:
     if process.flooded:
         return f"killed after {process.cut_bytes // 1_000_000} MB of output"
     if process.code < 0:

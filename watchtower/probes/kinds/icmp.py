@@ -18,7 +18,7 @@ from watchtower.core.targets import Target
 from watchtower.core.values import count
 from watchtower.probes.kind import IP, Field, ProbeKind, times
 from watchtower.probes.net.connection import AddressInfo
-from watchtower.probes.net.ping import PERMISSION, Answer, NotPermittedError, Ping, may_ping
+from watchtower.probes.net.ping import PERMISSION, EchoReply, NotPermittedError, Ping, may_ping
 from watchtower.probes.probe import Failure, Observation, ProbeRun, format_address
 
 if TYPE_CHECKING:
@@ -73,7 +73,7 @@ async def probe(target: IcmpTarget, tools: Tools, run: ProbeRun) -> Observation:
     )
 
 
-async def _first_answer(ping: Ping, addresses: list[AddressInfo], run: ProbeRun) -> Answer:
+async def _first_answer(ping: Ping, addresses: list[AddressInfo], run: ProbeRun) -> EchoReply:
     """Ping the addresses in turn, dropping unreachable ones. Raises OSError."""
     turn = 0
     while True:

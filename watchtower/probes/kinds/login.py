@@ -138,7 +138,7 @@ class Rows(Struct, frozen=True, kw_only=True):
         return plural(self.count, "row")
 
 
-class Answer(Struct, frozen=True, kw_only=True):
+class DialogueResult(Struct, frozen=True, kw_only=True):
     """The outcome of a dialogue: a summary, facts for conditions, and reasons to be degraded."""
 
     text: str
@@ -151,7 +151,9 @@ def has_condition(run: ProbeRun, *fields: str) -> bool:
     return any(clause.field in fields for condition in run.conditions for clause in condition.clauses)
 
 
-def observation(answer: Answer, server: str, target: LoginTarget, tools: Tools, run: ProbeRun) -> Observation:
+def observation(
+    answer: DialogueResult, server: str, target: LoginTarget, tools: Tools, run: ProbeRun
+) -> Observation:
     """The result for the answer of a server with this name and version."""
     validity, cert_facts, kept = tls.certificate_facts(tools, run) if run.ssl_object else ("", {}, {})
     version = f", {kept['tls.version']}" if kept else ""

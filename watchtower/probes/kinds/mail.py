@@ -85,12 +85,12 @@ async def probe(target: SmtpTarget | ImapTarget, tools: Tools, run: ProbeRun) ->
     name = target.server_name or target.host
     starttls = _STARTTLS[protocol] if target.starttls and not target.tls else None
     pems = pems_of(target)
-    server = tls.Server(host=target.host, port=target.port, name=name, starttls=starttls, pems=pems)
+    server = tls.TlsEndpoint(host=target.host, port=target.port, name=name, starttls=starttls, pems=pems)
     try:
         over_tls = target.uses_tls()
         connection, banner = await tls.connect(server, tools, run, over_tls=over_tls, verify=target.verify)
     except ssl.SSLCertVerificationError as error:
-        return await tls.unverified(error, server, tools, run)
+        return await tls.observe_rejected_certificate(error, server, tools, run)
     try:
         if banner:
             await _check_accepted(connection, _QUIT[protocol], tools, run)

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from watchtower.core.formatting import clean
 from watchtower.core.model import EVIDENCE_TEXT_MAX, Opinion
 from watchtower.probes.failures import FAILURES, LocalError, ProtocolError, RefusalError, failure
-from watchtower.probes.kinds.login import Answer, Endpoint, LoginTarget, observation, without_password
+from watchtower.probes.kinds.login import DialogueResult, Endpoint, LoginTarget, observation, without_password
 from watchtower.probes.net import tls
 from watchtower.probes.net.banners import Greet
 from watchtower.probes.net.connection import Connection
@@ -68,7 +68,7 @@ async def run_dialogue(
     tools: Tools,
     run: ProbeRun,
     login: Login,
-    dialogue: Callable[[Session], Awaitable[Answer]],
+    dialogue: Callable[[Session], Awaitable[DialogueResult]],
 ) -> Observation:
     """Log in, run `dialogue` and close. The password is masked in whatever the server sends back."""
     try:
@@ -85,7 +85,9 @@ async def run_dialogue(
         finally:
             session.connection.hang_up()
     except ssl.SSLCertVerificationError as error:
-        return await tls.unverified(error, _server(target, target.endpoints()[0], login), tools, run)
+        return await tls.observe_rejected_certificate(
+            error, _server(target, target.endpoints()[0], login), tools, run
+        )
     except ProtocolError as error:
         raise type(error)(without_password(str(error), target)) from None
     if target.more_hosts:
@@ -124,7 +126,7 @@ async def open_session(
 
 
 async def _attempt(
-    server: tls.Server, tools: Tools, run: ProbeRun, login: Login, *, over_tls: bool, verify: bool
+    server: tls.TlsEndpoint, tools: Tools, run: ProbeRun, login: Login, *, over_tls: bool, verify: bool
 ) -> Session:
     connection, greeting = await tls.connect(server, tools, run, over_tls=over_tls, verify=verify)
     try:
@@ -179,7 +181,7 @@ def _combined(failures: Sequence[Failure]) -> Failure:
     return replace(shown[0], text=clean(f"all {len(failures)} hosts fail: {text}", EVIDENCE_TEXT_MAX))
 
 
-def _server(target: LoginTarget, endpoint: Endpoint, login: Login) -> tls.Server:
+def _server(target: LoginTarget, endpoint: Endpoint, login: Login) -> tls.TlsEndpoint:
     host, port = endpoint
     name = target.server_name or host
-    return tls.Server(host=host, port=port, name=name, starttls=login.starttls, pems=target.pems())
+    return tls.TlsEndpoint(host=host, port=port, name=name, starttls=login.starttls, pems=target.pems())

@@ -32,7 +32,7 @@ _NUMBER: Final = re.compile(r"-?[0-9]{1,20}(\.[0-9]{1,20})?")
 _TEXTS: Final = (".note", ".unclear", "failover.to")
 
 
-class Replica(Struct, frozen=True, kw_only=True):
+class SqlReplica(Struct, frozen=True, kw_only=True):
     """A replica. It counts unless it has a `problem`, which continues a sentence that begins with `name`."""
 
     name: str
@@ -40,13 +40,13 @@ class Replica(Struct, frozen=True, kw_only=True):
     lag_s: float = 0.0
 
 
-def redundancy_of(replicas: Sequence[Replica], notes: Sequence[str] = ()) -> Redundancy:
+def redundancy_of(replicas: Sequence[SqlReplica], notes: Sequence[str] = ()) -> Redundancy:
     """The redundancy of a primary with these replicas, of which the first that works is the successor."""
-    working = [one for one in replicas if not one.problem]
-    problems = [f"{one.name} {one.problem}" for one in replicas if one.problem]
+    working = [replica for replica in replicas if not replica.problem]
+    problems = [f"{replica.name} {replica.problem}" for replica in replicas if replica.problem]
     return Redundancy(
         replicas=len(working),
-        lag_s=round(max((0.0, *(one.lag_s for one in replicas))), 3),
+        lag_s=round(max((0.0, *(replica.lag_s for replica in replicas))), 3),
         failover="manual" if working else "none",
         successor=working[0].name if working else "",
         note=listed([*problems, *notes], 3),
@@ -64,14 +64,14 @@ def aurora_redundancy(instances: Sequence[Record]) -> Redundancy:
         if row.get("session_id") == "MASTER_SESSION_ID":
             continue
         if silent_s > AURORA_SILENT_S:
-            readers.append(Replica(name=name, problem=f"has not reported for {span(round(silent_s))}"))
+            readers.append(SqlReplica(name=name, problem=f"has not reported for {span(round(silent_s))}"))
         else:
-            readers.append(Replica(name=name, lag_s=number(row, "lag_ms") / 1000))
+            readers.append(SqlReplica(name=name, lag_s=number(row, "lag_ms") / 1000))
     found = redundancy_of(readers)
     if not found.replicas or len(readers) == len(instances):  # a secondary region has no writer
         return found
     # The choice follows the promotion tiers, which only the API of RDS knows.
-    candidates = listed(sorted(one.name for one in readers if not one.problem), 4)
+    candidates = listed(sorted(reader.name for reader in readers if not reader.problem), 4)
     return replace(found, failover="automatic", successor=candidates, failover_note="")
 
 
@@ -101,7 +101,7 @@ def record_of(names: Iterable[str], values: Iterable[str | None]) -> Record:
     return {name: value for name, value in zip(names, values, strict=False) if value is not None}
 
 
-def only(records: Sequence[Record]) -> Record:
+def single_row(records: Sequence[Record]) -> Record:
     """The row of a query that always has one. Raises ProtocolError."""
     if len(records) != 1:
         raise ProtocolError(f"its replication status has {len(records)} rows instead of 1")

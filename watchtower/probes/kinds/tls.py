@@ -26,7 +26,7 @@ from watchtower.probes.net.banners import (
     starttls_xmpp,
 )
 from watchtower.probes.net.certificates import peer_certificate, pems_of
-from watchtower.probes.net.tls import Server, certificate_facts, handshake, unverified
+from watchtower.probes.net.tls import TlsEndpoint, certificate_facts, handshake, observe_rejected_certificate
 from watchtower.probes.probe import Observation, ProbeRun
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ async def probe(target: TlsTarget, tools: Tools, run: ProbeRun) -> Observation:
     """Perform the handshake and report the certificate."""
     name = target.server_name or target.host
     pems = pems_of(target)
-    server = Server(
+    server = TlsEndpoint(
         host=target.host, port=target.port, name=name, starttls=STARTTLS.get(target.starttls), pems=pems
     )
     try:
@@ -75,7 +75,7 @@ async def probe(target: TlsTarget, tools: Tools, run: ProbeRun) -> Observation:
         finally:
             connection.hang_up()
     except ssl.SSLCertVerificationError as error:
-        return await unverified(error, server, tools, run)
+        return await observe_rejected_certificate(error, server, tools, run)
     except ssl.SSLError as error:
         # A server that requires a client certificate has presented its own first, which is enough.
         if pems.cert or not client_refused(

@@ -17,7 +17,7 @@ from watchtower.probes.net.compression import CompressionError, Decompressor, co
 from watchtower.probes.probe import LIMIT_S, ConditionTimeoutError, cpu_limit
 
 BODY_BYTES_MAX: Final = 65_536
-JUDGED_BYTES_MAX: Final = 1_048_576
+EVALUATED_BYTES_MAX: Final = 1_048_576
 """How much is kept if a condition reads the body."""
 SEARCHED_BYTES_MAX: Final = 32 * 1_048_576
 SEARCH_MAX_S: Final = 2.0
@@ -61,7 +61,7 @@ class BodyReader:
         """The raw input, kept until decompression yields a byte. It may turn out to be uncompressed, and
         can then still be searched."""
         self._received_bytes = self._bytes = 0
-        self._search: _Search | None = None
+        self._search: _BodySearch | None = None
         self._damage = ""
         self.is_done = False
         """No more of the body is wanted."""
@@ -114,13 +114,13 @@ class BodyReader:
             if self._bytes < self._kept_max:
                 return
             if any(map(_searched_clauses, self._lines)):
-                self._search = _Search(self._lines, _Decoder(b"".join(self._kept), self._content_type))
+                self._search = _BodySearch(self._lines, _Decoder(b"".join(self._kept), self._content_type))
                 for kept in self._kept:
                     self._search.feed(kept)
         self.is_done = self._search is None or self._search.is_done or self._bytes > SEARCHED_BYTES_MAX
 
 
-class _Search:
+class _BodySearch:
     """The search of a long body, within limits of CPU time."""
 
     def __init__(self, lines: Sequence[Condition], decoder: _Decoder) -> None:

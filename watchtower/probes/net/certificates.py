@@ -437,10 +437,9 @@ def _expired(seen: Certificate | None, now_wall: float) -> str:
     if seen is None:
         return "certificate has expired"
     if seen.expires_wall <= now_wall:
-        return (
-            f"certificate expired {length(now_wall - seen.expires_wall)} ago, on {_date(seen.expires_wall)}"
-        )
-    old = next((one for one in seen.above if one.expires_wall <= now_wall), None)
+        age = duration_text(now_wall - seen.expires_wall)
+        return f"certificate expired {age} ago, on {_date(seen.expires_wall)}"
+    old = next((issuer for issuer in seen.above if issuer.expires_wall <= now_wall), None)
     if old is None:
         return f"a CA certificate in the chain for {listed(seen.names, _NAMES_MAX)} has expired"
     return f"CA certificate {old.subject} expired on {_date(old.expires_wall)}"
@@ -451,7 +450,7 @@ def _not_yet(seen: Certificate | None, now_wall: float) -> str:
         return "certificate is not valid yet"
     if seen.begins_wall > now_wall:
         return f"certificate is not valid yet, only from {_date(seen.begins_wall)}"
-    young = next((one for one in seen.above if one.begins_wall > now_wall), None)
+    young = next((issuer for issuer in seen.above if issuer.begins_wall > now_wall), None)
     if young is None:
         return f"a CA certificate in the chain for {listed(seen.names, _NAMES_MAX)} is not valid yet"
     return f"CA certificate {young.subject} is valid only from {_date(young.begins_wall)}"
@@ -479,13 +478,13 @@ def _weak(code: int, seen: Certificate | None) -> str:
     if code == _WEAK_LEAF_KEY:
         return f"certificate's key is too weak: {seen.key}"
     if what == "signature":
-        signed = ", ".join(f"{one.subject} {one.signature}" for one in (seen, *seen.above))
+        signed = ", ".join(f"{cert.subject} {cert.signature}" for cert in (seen, *seen.above))
         return f"a signature in the chain is too weak: {signed}"
-    keys = ", ".join(f"{one.subject} {one.key}" for one in seen.above)
+    keys = ", ".join(f"{issuer.subject} {issuer.key}" for issuer in seen.above)
     return f"a CA key is too weak: {keys}"
 
 
-def length(seconds: float) -> str:
+def duration_text(seconds: float) -> str:
     """Format a duration, as in `30 days`, `5 hours` or `10 min`."""
     return f"{seconds / _DAY_S:.0f} days" if seconds > 2 * _DAY_S else span(seconds)
 

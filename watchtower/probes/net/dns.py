@@ -74,7 +74,7 @@ class Question(Struct, frozen=True, kw_only=True):
     wire: bytes
 
 
-class Answer(Struct, frozen=True, kw_only=True):
+class DnsAnswer(Struct, frozen=True, kw_only=True):
     """A response. `records` are exact, `shown` is cleaned for display, `ttl` is the chain's minimum or 0."""
 
     rcode: str
@@ -97,7 +97,7 @@ class Answer(Struct, frozen=True, kw_only=True):
         """Where the CNAMEs lead, if there are any."""
         return self.aliases[-1] if self.aliases else ""
 
-    def within(self, zone: str) -> Answer:
+    def within(self, zone: str) -> DnsAnswer:
         """The part of the answer that a resolver would accept from a nameserver of `zone`.
 
         The server may have an outdated copy of the zone that a CNAME points into.
@@ -156,7 +156,7 @@ def _message(
     )
 
 
-async def ask(query: Question, server: AddressInfo, within_s: float) -> Answer:
+async def ask(query: Question, server: AddressInfo, within_s: float) -> DnsAnswer:
     """Query `server`. Raises OSError (including TimeoutError), DNSException or ProtocolError.
 
     If the server rejects EDNS, the query is repeated without it (RFC 6891, 6.2.2).
@@ -182,7 +182,7 @@ async def ask(query: Question, server: AddressInfo, within_s: float) -> Answer:
     return _to_answer(response, query.mode)
 
 
-async def _over_udp(query: Question, server: AddressInfo, within_s: float) -> Answer:
+async def _over_udp(query: Question, server: AddressInfo, within_s: float) -> DnsAnswer:
     number = secrets.token_bytes(_ID_BYTES)
     with socket.socket(server[0], socket.SOCK_DGRAM) as sock:
         sock.setblocking(False)
@@ -192,7 +192,7 @@ async def _over_udp(query: Question, server: AddressInfo, within_s: float) -> An
         return await _wait_for_answer(sock, number, query, within_s)
 
 
-async def _wait_for_answer(sock: socket.socket, number: bytes, query: Question, within_s: float) -> Answer:
+async def _wait_for_answer(sock: socket.socket, number: bytes, query: Question, within_s: float) -> DnsAnswer:
     answer, ignored = None, -1
     try:
         async with asyncio.timeout(within_s):
@@ -215,7 +215,7 @@ async def _receive(sock: socket.socket) -> bytes:
             continue
 
 
-def _match(datagram: bytes, number: bytes, query: Question) -> Answer | None:
+def _match(datagram: bytes, number: bytes, query: Question) -> DnsAnswer | None:
     """Parse `datagram`; None if it answers another query. Raises DNSException if it is malformed."""
     if len(datagram) >= _HEADER_BYTES and not datagram.startswith(number):
         return None
@@ -223,14 +223,14 @@ def _match(datagram: bytes, number: bytes, query: Question) -> Answer | None:
     return parse(datagram[_ID_BYTES:], query.name, query.kind, query.mode)
 
 
-def _parse(rest: bytes, name: str, kind: str, mode: Mode) -> Answer | None:
+def _parse(rest: bytes, name: str, kind: str, mode: Mode) -> DnsAnswer | None:
     """Parse a datagram whose id has been removed."""
     message = question(name, kind).message
     try:
         found = dns.message.from_wire(bytes(_ID_BYTES) + rest, raise_on_truncation=True)
     except dns.message.Truncated as truncated:
         is_response = message.is_response(truncated.message())  # type: ignore[no-untyped-call] # of dnspython
-        return Answer(rcode="", is_truncated=True) if is_response else None
+        return DnsAnswer(rcode="", is_truncated=True) if is_response else None
     return _to_answer(found, mode) if message.is_response(found) else None
 
 
@@ -238,29 +238,33 @@ def _parse(rest: bytes, name: str, kind: str, mode: Mode) -> Answer | None:
 _parse_cached: Final = lru_cache(_CACHE_SIZE)(_parse)
 
 
-def _to_answer(response: dns.message.Message, mode: Mode) -> Answer:
+def _to_answer(response: dns.message.Message, mode: Mode) -> DnsAnswer:
     rcode = dns.rcode.to_text(response.rcode())
     if not isinstance(response, dns.message.QueryMessage):
         raise ProtocolError("the response does not match the query")
     cnames, found = _chain(response) if rcode in CONCLUSIVE and response.answer else ([], None)
     # An authoritative nameserver may return a loop, but a resolver must report a failure instead.
-    if mode == "recursive" and any(one.name == cnames[-1][0].target for one in cnames):
+    if mode == "recursive" and any(cname.name == cnames[-1][0].target for cname in cnames):
         raise ProtocolError("the CNAMEs in the answer form a loop")
     records = tuple(map(_format_record, found)) if found and rcode == "NOERROR" else ()
 
     def kept(section: list[RRset]) -> tuple[RRset, ...]:
         return (
-            () if mode == "recursive" else tuple(one for one in section if one.rdclass == dns.rdataclass.IN)
+            ()
+            if mode == "recursive"
+            else tuple(rrset for rrset in section if rrset.rdclass == dns.rdataclass.IN)
         )
 
-    return Answer(
+    return DnsAnswer(
         rcode=rcode,
         records=records,
         shown=clean(", ".join(records[:_SHOWN_MAX])),
-        ttl=float(min((one.ttl for one in (*cnames, found) if one), default=0)),
+        ttl=float(min((rrset.ttl for rrset in (*cnames, found) if rrset), default=0)),
         is_authoritative=bool(response.flags & dns.flags.AA),
-        aliases=tuple(name_text(one[0].target) for one in cnames),
-        errors=tuple(int(one.code) for one in response.options if isinstance(one, dns.edns.EDEOption)),
+        aliases=tuple(name_text(cname[0].target) for cname in cnames),
+        errors=tuple(
+            int(option.code) for option in response.options if isinstance(option, dns.edns.EDEOption)
+        ),
         rrsets=kept(response.answer),
         authority=kept(response.authority),
         additional=kept(response.additional),

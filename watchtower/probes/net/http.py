@@ -228,12 +228,12 @@ def first_request(target: HttpTarget, roots: Roots, user_agent: str) -> HttpRequ
     return HttpRequest(
         target,
         roots,
-        url=exactly(target.url),
+        url=parse_url_verbatim(target.url),
         method=target.method,
         headers=tuple(named.items()),
         body=target.body.encode(),
         is_own=True,
-        mark=_mark(target.url),
+        mark=_empty_query_mark(target.url),
     )
 
 
@@ -246,7 +246,7 @@ def _content_type(body: str) -> str:
     return "application/octet-stream"
 
 
-def exactly(text: str) -> URL:
+def parse_url_verbatim(text: str) -> URL:
     """Parse a URL without normalizing it, which would break signed URLs. Raises ValueError.
 
     Only bytes that are invalid in a request line are percent-encoded.
@@ -258,7 +258,7 @@ def exactly(text: str) -> URL:
     return URL(f"{origin}{path}{'?' if query else ''}{query}", encoded=True)
 
 
-def _mark(text: str) -> str:
+def _empty_query_mark(text: str) -> str:
     written = text.partition("#")[0]
     return "?" if written.endswith("?") and written.count("?") == 1 else ""
 
@@ -270,7 +270,7 @@ def redirected(request: HttpRequest, status: int, location: str) -> HttpRequest 
     try:
         joined = urljoin(str(request.url), location)
         known = urlsplit(joined).scheme in ("http", "https") and bool(urlsplit(joined).hostname)
-        url = exactly(joined) if known else request.url
+        url = parse_url_verbatim(joined) if known else request.url
         known = known and bool(url.port)
     except ValueError as error:
         raise ProtocolError(f"redirects to an invalid URL: {_display_location(location, request)}") from error
@@ -293,7 +293,7 @@ def redirected(request: HttpRequest, status: int, location: str) -> HttpRequest 
         headers=headers,
         body=body,
         is_own=is_own,
-        mark=_mark(location),
+        mark=_empty_query_mark(location),
     )
     step.uses = request.uses - 1
     return step

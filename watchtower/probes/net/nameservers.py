@@ -25,9 +25,9 @@ from watchtower.core.model import ResultKind
 from watchtower.core.settings import DnsSettings
 from watchtower.core.status import Clock
 from watchtower.probes.failures import LocalError
-from watchtower.probes.net.authoritative import Reply, Server, ask_first, main_failure
+from watchtower.probes.net.authoritative import Nameserver, NameserverReply, ask_first, main_failure
 from watchtower.probes.net.connection import Resolver, is_address
-from watchtower.probes.net.dns import Answer, host_and_port, name_text, question, system_servers
+from watchtower.probes.net.dns import DnsAnswer, host_and_port, name_text, question, system_servers
 from watchtower.probes.probe import auxiliary_run
 
 ROOTS: Final = (
@@ -70,7 +70,7 @@ class Cut(Struct, frozen=True):
 
     name: Name
     hosts: tuple[str, ...]
-    glue: tuple[Server, ...]
+    glue: tuple[Nameserver, ...]
     above: Cut | None = None
 
 
@@ -78,7 +78,7 @@ class Zone(Struct, frozen=True, kw_only=True):
     """A zone, and every address of the nameservers that it or its parent names."""
 
     name: str
-    servers: tuple[Server, ...]
+    servers: tuple[Nameserver, ...]
     parent: str = ""
     delegated: tuple[str, ...] = ()
     """The NS records at the parent; empty if no referral was seen, and `note` then says why."""
@@ -87,7 +87,7 @@ class Zone(Struct, frozen=True, kw_only=True):
     note: str = ""
 
 
-class _Search:
+class _SearchBudget:
     """The time and the queries that are left for one search."""
 
     def __init__(self, clock: Clock, within_s: float) -> None:
@@ -113,19 +113,19 @@ class Finder:
         self._settings, self._resolver, self._clock = settings, resolver, clock
         roots = [host_and_port(root, settings.port or 53) for root in settings.roots or ROOTS]
         self._port = settings.port or roots[0][1]
-        self._root = Cut(dns.name.root, (), tuple(Server("", *root) for root in roots))
+        self._root = Cut(dns.name.root, (), tuple(Nameserver("", *root) for root in roots))
         self._cuts: dict[Name, tuple[Cut, float]] = {}
-        self._hosts: dict[str, tuple[list[Server], float]] = {}
-        self._signed: dict[tuple[Name, str], tuple[Answer, float]] = {}
+        self._hosts: dict[str, tuple[list[Nameserver], float]] = {}
+        self._signed: dict[tuple[Name, str], tuple[DnsAnswer, float]] = {}
         self._last: dict[Name, Zone] = {}
-        self._answered: dict[Name, Server] = {}
+        self._answered: dict[Name, Nameserver] = {}
 
     async def find(self, name: str, within_s: float) -> Zone:
         """The zone that holds `name`, or the first on the way whose servers all fail.
 
         Raises DiscoveryError.
         """
-        search, wanted = _Search(self._clock, within_s), dns.name.from_text(name)
+        search, wanted = _SearchBudget(self._clock, within_s), dns.name.from_text(name)
         last = self._last.get(wanted)
         try:
             zone = await self._from_roots(wanted, search)
@@ -141,22 +141,24 @@ class Finder:
         _remember(self._last, wanted, zone)
         return zone
 
-    async def named(self, servers: Iterable[str], within_s: float) -> tuple[Server, ...]:
+    async def named(self, servers: Iterable[str], within_s: float) -> tuple[Nameserver, ...]:
         """Every address of servers written as `host` or `host:port`."""
-        search = _Search(self._clock, within_s)
+        search = _SearchBudget(self._clock, within_s)
 
-        async def addresses(host: str, port: int) -> list[Server]:
+        async def addresses(host: str, port: int) -> list[Nameserver]:
             if is_address(host):
-                return [Server("", host, port)]
+                return [Nameserver("", host, port)]
             lookup = self._addresses if self._settings.roots else self._system_addresses
             return [replace(server, port=port) for server in await lookup(host.rstrip("."), search)]
 
-        found = await asyncio.gather(*(addresses(*host_and_port(one, self._port)) for one in servers))
+        found = await asyncio.gather(
+            *(addresses(*host_and_port(endpoint, self._port)) for endpoint in servers)
+        )
         return tuple(dict.fromkeys(server for some in found for server in some))
 
-    async def resolve(self, name: str, kind: str, within_s: float) -> Answer:
+    async def resolve(self, name: str, kind: str, within_s: float) -> DnsAnswer:
         """The answer of one authoritative server, at the end of all CNAMEs. Raises DiscoveryError."""
-        search = _Search(self._clock, within_s)
+        search = _SearchBudget(self._clock, within_s)
         try:
             reply = await self._follow(name, kind, search, ())
         except DiscoveryError:
@@ -169,12 +171,12 @@ class Finder:
             raise UnresolvableError(reply.problem, reply.kind)
         return reply.answer
 
-    async def signed(self, name: Name, kind: str, within_s: float, *, may_remember: bool) -> Answer:
+    async def signed(self, name: Name, kind: str, within_s: float, *, may_remember: bool) -> DnsAnswer:
         """Records with their signatures; DS records come from the parent. Raises DiscoveryError."""
         known = self._signed.get((name, kind))
         if may_remember and known and self._clock.now().boot < known[1]:
             return known[0]
-        search = _Search(self._clock, within_s)
+        search = _SearchBudget(self._clock, within_s)
         start = self._nearest(name.parent() if kind == "DS" else name)
         _, reply = await self._descend(start, name, kind, search, ())
         if reply.answer is None:
@@ -182,7 +184,7 @@ class Finder:
         _remember(self._signed, (name, kind), (reply.answer, self._expiry_boot(reply.answer.ttl)))
         return reply.answer
 
-    async def _from_roots(self, name: Name, search: _Search) -> Zone:
+    async def _from_roots(self, name: Name, search: _SearchBudget) -> Zone:
         nearest = self._nearest(name)
         self._cuts.pop(nearest.name, None)  # the parent may have withdrawn it
         cut, reply = await self._descend(self._nearest(name), name, "SOA", search, ())
@@ -220,12 +222,12 @@ class Finder:
         return self._root
 
     async def _descend(
-        self, cut: Cut, name: Name, kind: str, search: _Search, pending: tuple[str, ...]
-    ) -> tuple[Cut, Reply]:
+        self, cut: Cut, name: Name, kind: str, search: _SearchBudget, pending: tuple[str, ...]
+    ) -> tuple[Cut, NameserverReply]:
         """Follow referrals to an answer or a failure. `pending` are the hosts whose lookup led here."""
         query = question(name_text(name), kind, mode="signed" if kind in ("DS", "DNSKEY") else "direct")
         while True:
-            is_usable, reply = partial(_leads_on, cut.name, name), None
+            is_usable, reply = partial(_is_answer_or_referral, cut.name, name), None
             if cut.glue:
                 reply = await ask_first(self._in_order(cut, cut.glue), query, search.step_s(), is_usable)
             glueless = set(cut.hosts) - {server.name for server in cut.glue}
@@ -247,24 +249,24 @@ class Finder:
             cut = Cut(referral.name, hosts, glue[: SERVERS_MAX + 1], cut)
             _remember(self._cuts, cut.name, (cut, self._expiry_boot(referral.ttl)))
 
-    def _in_order(self, cut: Cut, servers: Sequence[Server]) -> list[Server]:
+    def _in_order(self, cut: Cut, servers: Sequence[Nameserver]) -> list[Nameserver]:
         """The server that answered last comes first, so that a dead one delays only one search."""
         return sorted(servers, key=lambda server: server != self._answered.get(cut.name))
 
     def _expiry_boot(self, ttl_s: float) -> float:
         return self._clock.now().boot + min(ttl_s, REMEMBERED_MAX_S)
 
-    def _glue(self, answer: Answer, zone: Name) -> list[Server]:
+    def _glue(self, answer: DnsAnswer, zone: Name) -> list[Nameserver]:
         return [
-            Server(name_text(rrset.name), record.address, self._port)
+            Nameserver(name_text(rrset.name), record.address, self._port)
             for rrset in answer.additional
             if rrset.rdtype in (A, AAAA) and rrset.name.is_subdomain(zone)
             for record in rrset
         ]
 
     async def _servers(
-        self, hosts: set[str], glue: Sequence[Server], search: _Search, pending: tuple[str, ...]
-    ) -> tuple[Server, ...]:
+        self, hosts: set[str], glue: Sequence[Nameserver], search: _SearchBudget, pending: tuple[str, ...]
+    ) -> tuple[Nameserver, ...]:
         if len(hosts) > SERVERS_MAX:
             raise DiscoveryError(f"a zone has more than {SERVERS_MAX} nameservers")
         known = {server for server in glue if server.name in hosts}
@@ -272,30 +274,38 @@ class Finder:
         found = await asyncio.gather(*(self._addresses(host, search, pending) for host in missing))
         return tuple(sorted(known.union(*found)))
 
-    async def _addresses(self, host: str, search: _Search, pending: tuple[str, ...] = ()) -> list[Server]:
+    async def _addresses(
+        self, host: str, search: _SearchBudget, pending: tuple[str, ...] = ()
+    ) -> list[Nameserver]:
         """The addresses of a nameserver, or a single Nameserver that says why there are none."""
         known = self._hosts.get(host)
         if known and self._clock.now().boot < known[1]:
             return known[0]
         if host in pending or len(pending) > _NESTING_MAX:
-            return [Server(host, "", problem="its name cannot be resolved")]
+            return [Nameserver(host, "", problem="its name cannot be resolved")]
         try:
             first = (await self._follow(host, "A", search, (*pending, host))).answer
             second = first and (await self._follow(host, "AAAA", search, (*pending, host))).answer
         except DiscoveryError as error:
-            return known[0] if known else [Server(host, "", problem=str(error), is_skipped=True)]
+            return known[0] if known else [Nameserver(host, "", problem=str(error), is_skipped=True)]
         answers = [answer for answer in (first, second) if answer and answer.records]
         if not answers:
             return [
-                Server(host, "", problem=f"its name {'has no address' if first else 'cannot be resolved'}")
+                Nameserver(
+                    host, "", problem=f"its name {'has no address' if first else 'cannot be resolved'}"
+                )
             ]
         servers = [
-            Server(host, one, self._port) for answer in answers for one in answer.records[:SERVERS_MAX]
+            Nameserver(host, address, self._port)
+            for answer in answers
+            for address in answer.records[:SERVERS_MAX]
         ]
         _remember(self._hosts, host, (servers, self._expiry_boot(min(answer.ttl for answer in answers))))
         return servers
 
-    async def _follow(self, name: str, kind: str, search: _Search, pending: tuple[str, ...]) -> Reply:
+    async def _follow(
+        self, name: str, kind: str, search: _SearchBudget, pending: tuple[str, ...]
+    ) -> NameserverReply:
         """The answer at the end of the CNAMEs, with all of them and the lowest TTL."""
         aliases: tuple[str, ...] = ()
         ttl = math.inf
@@ -310,13 +320,13 @@ class Finder:
             answer = reply.answer.within(zone)
             aliases, ttl, name = aliases + answer.aliases, min(ttl, answer.ttl), answer.alias
             if len(aliases) > ALIASES_MAX:
-                return Reply(reply.server, problem=TOO_MANY_ALIASES)
+                return NameserverReply(reply.server, problem=TOO_MANY_ALIASES)
             if answer.records or not name:
                 return replace(reply, answer=replace(answer, aliases=aliases, ttl=ttl))
 
     # ---- Closed networks, where only the system's resolver can find the nameservers
 
-    async def _from_system(self, name: Name, search: _Search) -> Zone | None:
+    async def _from_system(self, name: Name, search: _SearchBudget) -> Zone | None:
         answer = await self._ask_system(name_text(name), "SOA", search)
         while answer and answer.alias and name != dns.name.root:
             name = name.parent()
@@ -334,26 +344,26 @@ class Finder:
                 return Zone(name=name_text(apex), servers=servers, listed=hosts)
         return None
 
-    async def _ask_system(self, name: str, kind: str, search: _Search) -> Answer | None:
+    async def _ask_system(self, name: str, kind: str, search: _SearchBudget) -> DnsAnswer | None:
         """The answer of the system's resolver, or None if it fails.
 
         The resolver is not used if root servers are configured, so that names are sent only to those.
         """
-        servers = [] if self._settings.roots else [Server("", *server) for server in system_servers()]
+        servers = [] if self._settings.roots else [Nameserver("", *server) for server in system_servers()]
         with contextlib.suppress(DiscoveryError):
             if servers:
                 query = question(name, kind, mode="unchecked")
                 return (await ask_first(servers, query, search.step_s(), lambda _: True)).answer
         return None
 
-    async def _system_addresses(self, host: str, search: _Search) -> list[Server]:
+    async def _system_addresses(self, host: str, search: _SearchBudget) -> list[Nameserver]:
         try:
             with auxiliary_run(self._clock, search.step_s()) as run:
                 async with asyncio.timeout(run.budget_s):
                     found = await self._resolver.lookup(host, self._port)
         except (OSError, UnicodeError, DiscoveryError):
-            return [Server(host, "", problem="this peer cannot resolve its name", is_skipped=True)]
-        return sorted(Server(host, str(info[4][0]), self._port) for info in found)
+            return [Nameserver(host, "", problem="this peer cannot resolve its name", is_skipped=True)]
+        return sorted(Nameserver(host, str(info[4][0]), self._port) for info in found)
 
 
 def _remember(memory: dict[_Key, _Value], key: _Key, value: _Value) -> None:
@@ -362,24 +372,26 @@ def _remember(memory: dict[_Key, _Value], key: _Key, value: _Value) -> None:
         del memory[next(iter(memory))]
 
 
-def _host_names(answer: Answer | None) -> tuple[str, ...]:
-    rrsets = [one for one in answer.rrsets if one.rdtype == NS] if answer else []
+def _host_names(answer: DnsAnswer | None) -> tuple[str, ...]:
+    rrsets = [rrset for rrset in answer.rrsets if rrset.rdtype == NS] if answer else []
     return tuple(sorted({name_text(record.target) for rrset in rrsets for record in rrset}))
 
 
-def _apex(answer: Answer, name: Name) -> Name | None:
+def _apex(answer: DnsAnswer, name: Name) -> Name | None:
     """The zone of `name`, by the SOA record in a positive or negative answer."""
     rrsets = (*answer.rrsets, *answer.authority)
-    return next((one.name for one in rrsets if one.rdtype == SOA and name.is_subdomain(one.name)), None)
+    return next(
+        (rrset.name for rrset in rrsets if rrset.rdtype == SOA and name.is_subdomain(rrset.name)), None
+    )
 
 
-def _referral(zone: Name, name: Name, answer: Answer) -> RRset | None:
+def _referral(zone: Name, name: Name, answer: DnsAnswer) -> RRset | None:
     """The NS records of a zone below `zone` that holds `name`."""
     if answer.is_authoritative or answer.rrsets:
         return None
-    below = (one for one in answer.authority if one.rdtype == NS and len(one.name) > len(zone))
-    return next((one for one in below if one and name.is_subdomain(one.name)), None)
+    below = (rrset for rrset in answer.authority if rrset.rdtype == NS and len(rrset.name) > len(zone))
+    return next((rrset for rrset in below if rrset and name.is_subdomain(rrset.name)), None)
 
 
-def _leads_on(zone: Name, name: Name, answer: Answer) -> bool:
+def _is_answer_or_referral(zone: Name, name: Name, answer: DnsAnswer) -> bool:
     return answer.is_authoritative or _referral(zone, name, answer) is not None

@@ -47,7 +47,7 @@ _IS_LINUX: Final = sys.platform == "linux"
 """On macOS there are none of these options, and an unprivileged socket receives what a raw one does."""
 
 
-class Answer(Struct, frozen=True, kw_only=True):
+class EchoReply(Struct, frozen=True, kw_only=True):
     """An echo reply: its sender, its round-trip time, and the number of requests sent so far."""
 
     ip: str
@@ -153,7 +153,7 @@ class Ping:
         self.token = secrets.token_bytes(_TOKEN_BYTES)
         self._data = self.token + bytes(size - _TOKEN_BYTES)
         self._sent: list[tuple[_IcmpSocket, int]] = []
-        self._settled: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
+        self._settled: asyncio.Future[EchoReply] = asyncio.get_running_loop().create_future()
 
     def __enter__(self) -> Self:
         return self
@@ -177,7 +177,7 @@ class Ping:
         waiting = _Waiting(ping=self, ip=_bare(address[0]), sent_boot=self._pinger.clock.now().boot)
         self._sent.append((sock, sock.send(waiting, self._data, address)))
 
-    async def answer(self, within_s: float) -> Answer | None:
+    async def answer(self, within_s: float) -> EchoReply | None:
         """The reply, or None after `within_s`. Raises OSError if the host is reported unreachable."""
         try:
             async with asyncio.timeout(within_s):
@@ -185,7 +185,7 @@ class Ping:
         except TimeoutError:
             return None
 
-    def settle(self, answer: Answer | OSError) -> None:
+    def settle(self, answer: EchoReply | OSError) -> None:
         """Complete with a reply or an ICMP error."""
         if self._settled.done():
             return
@@ -274,7 +274,7 @@ class _IcmpSocket:
             return
         if waiting.ip == sender and packet[8 : 8 + _TOKEN_BYTES] == waiting.ping.token:
             took_s = max(now_boot - waiting.sent_boot, 0.0)
-            waiting.ping.settle(Answer(ip=sender, round_trip_s=took_s, sent=waiting.ping.sent))
+            waiting.ping.settle(EchoReply(ip=sender, round_trip_s=took_s, sent=waiting.ping.sent))
 
     def _inner(self, packet: bytes) -> bytes:
         """The request quoted in an ICMP error, without its IP header."""

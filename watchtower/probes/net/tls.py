@@ -22,7 +22,7 @@ from watchtower.probes.net.certificates import (
     NO_PEMS,
     Certificate,
     Pems,
-    length,
+    duration_text,
     peer_certificate,
     verification_failure,
     with_weakest,
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from watchtower.probes.tools import Tools
 
 
-class Server(Struct, frozen=True, kw_only=True):
+class TlsEndpoint(Struct, frozen=True, kw_only=True):
     """Where to connect, and how to start TLS: `name` for SNI, `starttls` as the exchange before it."""
 
     host: str
@@ -48,7 +48,7 @@ class Server(Struct, frozen=True, kw_only=True):
 
 
 async def connect(
-    server: Server, tools: Tools, run: ProbeRun, *, over_tls: bool, verify: bool
+    server: TlsEndpoint, tools: Tools, run: ProbeRun, *, over_tls: bool, verify: bool
 ) -> tuple[Connection, str]:
     """Connect, with a TLS handshake if `over_tls`. Returns and raises as `handshake` does."""
     if over_tls:
@@ -56,7 +56,9 @@ async def connect(
     return Connection(await tools.connect(server.host, server.port, run), run), ""
 
 
-async def handshake(server: Server, tools: Tools, run: ProbeRun, *, verify: bool) -> tuple[Connection, str]:
+async def handshake(
+    server: TlsEndpoint, tools: Tools, run: ProbeRun, *, verify: bool
+) -> tuple[Connection, str]:
     """A TLS connection, which the caller closes, and the greeting before the handshake, if any.
 
     Raises FAILURES, among them SSLCertVerificationError for a rejected certificate.
@@ -99,7 +101,9 @@ def certificate_facts(
     return _validity(certificate, now_wall), facts, {"tls.version": version, **kept}
 
 
-async def unverified(error: BaseException, server: Server, tools: Tools, run: ProbeRun) -> Observation:
+async def observe_rejected_certificate(
+    error: BaseException, server: TlsEndpoint, tools: Tools, run: ProbeRun
+) -> Observation:
     """The result for a certificate that failed verification, with its details."""
     run.enter("")
     budget_s = run.diagnosis_budget_s()
@@ -117,12 +121,14 @@ async def unverified(error: BaseException, server: Server, tools: Tools, run: Pr
     )
 
 
-async def refusal(name: str, pems: Pems, tools: Tools, run: ProbeRun) -> tuple[Certificate | None, str]:
+async def diagnose_client_refusal(
+    name: str, pems: Pems, tools: Tools, run: ProbeRun
+) -> tuple[Certificate | None, str]:
     """The certificate of the server of `run`, and the reason if it refuses a client with `pems`.
 
     Since TLS 1.3 the refusal comes after the handshake; a server that accepts waits for a request.
     """
-    server = Server(host=run.ip, port=int(run.address.rpartition(":")[2]), name=name, pems=pems)
+    server = TlsEndpoint(host=run.ip, port=int(run.address.rpartition(":")[2]), name=name, pems=pems)
     refused, budget_s = "", run.diagnosis_budget_s()
     with auxiliary_run(tools.clock, budget_s) as auxiliary:
         try:
@@ -147,7 +153,7 @@ def _validity(certificate: Certificate | None, now_wall: float) -> str:
         return ""
     left_s = certificate.expires_wall - now_wall
     if left_s < 0:
-        return f", certificate expired {length(-left_s)} ago"
+        return f", certificate expired {duration_text(-left_s)} ago"
     first = certificate.weakest
-    above = f", its CA {first.label} for {length(first.expires_wall - now_wall)}" if first else ""
-    return f", certificate valid for {length(left_s)}{above}"
+    above = f", its CA {first.label} for {duration_text(first.expires_wall - now_wall)}" if first else ""
+    return f", certificate valid for {duration_text(left_s)}{above}"

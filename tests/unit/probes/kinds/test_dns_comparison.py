@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from watchtower.probes.kinds.dns.comparison import Memory, content_text, disagreement, is_behind
+from watchtower.probes.kinds.dns.comparison import AnswerHistory, content_text, disagreement, is_behind
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ def test_disagreement(one: str, other: str, disagree: bool) -> None:
 
 def test_a_rotating_answer_stops_being_reported() -> None:
     """Each report is an entry in the log."""
-    memory = Memory()
+    memory = AnswerHistory()
     seen = [memory.steady(frozenset(record)) for record in "aaaabbbb" * 20]
     assert seen == ["", "", "a", "a", *[""] * 156]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from watchtower.probes.failures import LocalError, ProtocolError
-from watchtower.probes.kinds.postgres.scram import ROUNDS_MAX, Exchange, prepared
+from watchtower.probes.kinds.postgres.scram import ROUNDS_MAX, Exchange, saslprep
 
 NONCE = "rOprNGfwEbeRWgbNEkqO"
 CHALLENGE = b"r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"
@@ -82,4 +82,4 @@ def test_rounds_have_a_limit(rounds: str) -> None:
 )
 def test_passwords_are_prepared(password: str, said: str) -> None:
     """RFC 4013, section 3; what it forbids is sent as it is, as libpq does."""
-    assert prepared(password) == said.encode()
+    assert saslprep(password) == said.encode()

@@ -54,7 +54,7 @@ def test_lag_by_position_is_never_too_high() -> None:
 def test_replies_of_an_idle_standby(age_s: int, replies: str, counted: list[int]) -> None:
     """Probes 20 s apart; each letter is the timestamp of the last reply."""
     clock, seen = SetClock(), []
-    replication = postgres.Replication(clock)
+    replication = postgres.PostgresReplication(clock)
     for reply in replies:
         select = answering(
             may_read={"may_read": "t", "reply_every_s": "10"},
@@ -81,7 +81,7 @@ def test_a_replica_that_is_cut_off_says_it_is_not_behind() -> None:
         yield answering(variables={"server_id": "2", "version": "8.0.36"}, replica_status=status)
 
     clock, lags = SetClock(), []
-    replication = mysql.Replication(clock, connect, [("replica", 3306)])
+    replication = mysql.MysqlReplication(clock, connect, [("replica", 3306)])
     log_end = {"file": "binlog.000002", "position": "4"}
     select = answering(variables={"server_id": "1", "version": "8.4.0"}, binary_log_status=log_end)
     for _ in range(2):
@@ -104,7 +104,7 @@ def test_a_replica_that_is_cut_off_says_it_is_not_behind() -> None:
 def test_group_replication(states: str, replicas: int, failover: str) -> None:
     """As the first member sees it."""
     members = [{"member_state": one, "is_self": str(int(not at))} for at, one in enumerate(states.split())]
-    found = mysql.group(members)
+    found = mysql.group_redundancy(members)
     assert (found.replicas, found.failover) == (replicas, failover)
 
 
@@ -121,7 +121,9 @@ def test_aurora_mysql() -> None:
         return instances if "replica_host_status" in query else await others(query)
 
     clock = SetClock()
-    facts = asyncio.run(mysql.Replication(clock, None, []).read(select, ProbeRun(clock, clock.boot + 60)))
+    facts = asyncio.run(
+        mysql.MysqlReplication(clock, None, []).read(select, ProbeRun(clock, clock.boot + 60))
+    )
     assert [facts[one] for one in ("replicas", "lag", "failover", "failover.to")] == [
         1,
         0.02,
@@ -138,7 +140,7 @@ def test_an_arbitrator_votes_and_is_no_replica() -> None:
         "ready": "ON",
         "incoming_addresses": "a:1,,b:1",
     }
-    found = mysql.galera({f"wsrep_{name}": value for name, value in status.items()})
+    found = mysql.galera_redundancy({f"wsrep_{name}": value for name, value in status.items()})
     assert (found.replicas, found.failover) == (1, "automatic")
 
 

@@ -14,7 +14,7 @@ from pamqp import commands, exceptions, frame, header
 from watchtower.probes.failures import ProtocolError, RefusalError
 from watchtower.probes.kinds.amqp import AmqpTarget
 from watchtower.probes.kinds.amqp.members import read_counts, read_redundancy
-from watchtower.probes.kinds.login import Answer
+from watchtower.probes.kinds.login import DialogueResult
 from watchtower.probes.kinds.sessions import Login, Session, UnsupportedLoginError, run_dialogue
 from watchtower.probes.net.connection import SHOWN_MAX, Connection, quoted
 from watchtower.probes.probe import Observation, ProbeRun
@@ -61,7 +61,7 @@ async def probe(target: AmqpTarget, tools: Tools, run: ProbeRun) -> Observation:
         password = target.password.reveal() if target.password else ""
         return await log_in(connection, target.user, password, target.vhost)
 
-    async def dialogue(session: Session) -> Answer:
+    async def dialogue(session: Session) -> DialogueResult:
         nonlocal node
         connection, node = session.connection, replace(target, host=session.endpoint[0])
         if target.queue or target.publish:
@@ -75,8 +75,10 @@ async def probe(target: AmqpTarget, tools: Tools, run: ProbeRun) -> Observation:
         if facts is None:
             facts = await read_counts(node, tools, run)
         if "messages" not in facts:
-            return Answer(text="logged in", facts=facts)
-        return Answer(text=f"{facts['messages']} messages, {facts['consumers']} consumers", facts=facts)
+            return DialogueResult(text="logged in", facts=facts)
+        return DialogueResult(
+            text=f"{facts['messages']} messages, {facts['consumers']} consumers", facts=facts
+        )
 
     observed = await run_dialogue(target, tools, run, Login(enter, goodbye()), dialogue)
     if observed.failure is not None or not is_wanted(run):

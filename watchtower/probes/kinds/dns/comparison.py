@@ -16,7 +16,7 @@ _STEADY_AFTER: Final = 3
 _STEADY_AFTER_MAX: Final = 48
 
 
-class Memory:
+class AnswerHistory:
     """What the probes of one target have seen before."""
 
     def __init__(self) -> None:

@@ -22,12 +22,12 @@ from watchtower.core.formatting import clean, milliseconds, plural, span
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.probes.failures import FAILURES, failure
 from watchtower.probes.kinds.dns import DnsTarget
-from watchtower.probes.kinds.dns.comparison import Content, Memory, difference_text, disagreement
+from watchtower.probes.kinds.dns.comparison import AnswerHistory, Content, difference_text, disagreement
 from watchtower.probes.net import authoritative
 from watchtower.probes.net.connection import AddressInfo, is_address
 from watchtower.probes.net.dns import (
     CONCLUSIVE,
-    Answer,
+    DnsAnswer,
     Question,
     TcpBlockedError,
     ask,
@@ -56,11 +56,11 @@ _BOGUS: Final = {
 """Explanations by extended error code (RFC 8914)."""
 
 
-class Reply(Struct, frozen=True, kw_only=True):
+class SourcedAnswer(Struct, frozen=True, kw_only=True):
     """An answer and the server that sent it."""
 
     server: str
-    answer: Answer
+    answer: DnsAnswer
     bogus: str = ""
     """Why the server's DNSSEC validation failed, if it did."""
 
@@ -85,28 +85,28 @@ async def probe(target: DnsTarget, tools: Tools, run: ProbeRun) -> Observation:
     if isinstance(reply, Failure):
         return Observation(text=reply.text, failure=reply)
     observed = _observation(reply, target.type, run)
-    return replace(observed, kept={**observed.kept, **_steady(target, reply.answer, tools)})
+    return replace(observed, kept={**observed.kept, **_steady_answer_fact(target, reply.answer, tools)})
 
 
-def _steady(target: DnsTarget, answer: Answer, tools: Tools) -> dict[str, str]:
+def _steady_answer_fact(target: DnsTarget, answer: DnsAnswer, tools: Tools) -> dict[str, str]:
     """The fact by which peers compare their answers."""
-    steady = target.compare and tools.memory(target, Memory).steady(_content(answer, target.type))
+    steady = target.compare and tools.memory(target, AnswerHistory).steady(_content(answer, target.type))
     return {"steady_answer": steady} if steady else {}
 
 
-def _content(answer: Answer, rdtype: str) -> Content:
+def _content(answer: DnsAnswer, rdtype: str) -> Content:
     """The part of an answer that is compared.
 
     For a CNAME this is only the target, because some servers add the target's records and others do not.
     """
     if answer.alias and (answer.rrsets or not answer.records):
-        first = next((one for one in answer.rrsets if one.rdtype == dns.rdatatype.CNAME), None)
+        first = next((rrset for rrset in answer.rrsets if rrset.rdtype == dns.rdatatype.CNAME), None)
         return frozenset({f"CNAME {name_text(first[0].target) if first else answer.alias}"})
     records = answer.records if rdtype in ("TXT", "CAA") else map(str.lower, answer.records)
     return frozenset(records) or frozenset({"NODATA" if answer.rcode == "NOERROR" else answer.rcode})
 
 
-def _observation(reply: Reply, rdtype: str, run: ProbeRun) -> Observation:
+def _observation(reply: SourcedAnswer, rdtype: str, run: ProbeRun) -> Observation:
     rcode, answers = reply.answer.rcode, reply.answer.records
     found = f"{plural(len(answers), 'answer')}: {reply.answer.shown}"
     kept: dict[str, float | str] = {"dns.rcode": rcode, "ip": reply.server}
@@ -130,7 +130,7 @@ def _observation(reply: Reply, rdtype: str, run: ProbeRun) -> Observation:
     )
 
 
-def _empty_answer(reply: Reply, rdtype: str) -> Failure:
+def _empty_answer(reply: SourcedAnswer, rdtype: str) -> Failure:
     texts = {
         "NOERROR": f"the name exists, but has no {rdtype} record",
         "NXDOMAIN": "name does not exist (NXDOMAIN)",
@@ -148,10 +148,10 @@ def _empty_answer(reply: Reply, rdtype: str) -> Failure:
 
 async def _query(
     query: Question, servers: Sequence[tuple[str, int]], tools: Tools, run: ProbeRun
-) -> Reply | Failure:
+) -> SourcedAnswer | Failure:
     """The first conclusive reply. Failing that, the last reply, or the reason why there was none."""
     share_s = 0.95 * run.left_s() / (ROUNDS * max(len(servers), 1))
-    outcome: Reply | Failure = Failure(
+    outcome: SourcedAnswer | Failure = Failure(
         Opinion.DOWN, ResultKind.DNS, "this machine has no DNS server configured"
     )
     without_edns, failed, was_truncated = tools.without_edns, set(), False
@@ -161,22 +161,22 @@ async def _query(
         variant = query if has_edns else question(query.name, query.kind, has_edns=False)
         try:
             reply = await _exchange(variant, server, share_s, tools, run)
-            if reply.answer.rcode in CONCLUSIVE or not (isinstance(outcome, Reply) and outcome.bogus):
+            if reply.answer.rcode in CONCLUSIVE or not (isinstance(outcome, SourcedAnswer) and outcome.bogus):
                 outcome = reply
             if server in failed:  # the next probe starts with the variant that worked
                 without_edns.symmetric_difference_update({server})
         except (*FAILURES, dns.exception.DNSException) as error:
             failed.add(server)
-            if not isinstance(outcome, Reply) and not was_truncated:
+            if not isinstance(outcome, SourcedAnswer) and not was_truncated:
                 outcome, was_truncated = _no_reply(error, server[0], run), isinstance(error, TcpBlockedError)
-        if isinstance(outcome, Reply) and outcome.answer.rcode in CONCLUSIVE:
+        if isinstance(outcome, SourcedAnswer) and outcome.answer.rcode in CONCLUSIVE:
             break
     return outcome
 
 
 async def _exchange(
     query: Question, server: tuple[str, int], within_s: float, tools: Tools, run: ProbeRun
-) -> Reply:
+) -> SourcedAnswer:
     """Send one query to one server. Raises FAILURES and DNSException."""
     until_s = run.elapsed_s() + within_s
     found = await _address(server, within_s, tools)
@@ -184,10 +184,10 @@ async def _exchange(
     run.enter("first_byte")
     answer = await ask(query, found, until_s - run.elapsed_s())
     bogus = await _why_bogus(query, answer, found, until_s - run.elapsed_s())
-    return Reply(server=run.ip, answer=answer, bogus=bogus)
+    return SourcedAnswer(server=run.ip, answer=answer, bogus=bogus)
 
 
-async def _why_bogus(query: Question, answer: Answer, server: AddressInfo, within_s: float) -> str:
+async def _why_bogus(query: Question, answer: DnsAnswer, server: AddressInfo, within_s: float) -> str:
     """Why the resolver's DNSSEC validation failed, or "".
 
     A resolver either reports the reason, or reveals it by answering once validation is turned off.
@@ -239,33 +239,33 @@ async def _probe_nameservers(target: DnsTarget, name: str, tools: Tools, run: Pr
         return Observation(text=failed.text, failure=failed, kept={"nameservers": 0.0})
     answers = {reply.server: reply.answer.within(zone) for reply in replies if reply.answer}
     seen = await _disagreement(answers, name, target.type, run) if target.compare else {}
-    lasted_s = tools.memory(target, Memory).lasted_s(seen.items(), run.begun.boot)
-    chosen = _prevailing(answers, target.type, run)
-    observed = await _followed(chosen, target, replies, tools, run)
+    lasted_s = tools.memory(target, AnswerHistory).lasted_s(seen.items(), run.begun.boot)
+    chosen = _most_common_answer(answers, target.type, run)
+    observed = await _observe_cname_target(chosen, target, replies, tools, run)
 
     differs = f"nameservers disagree: {difference_text(seen)}" if seen else ""
     is_overdue = bool(seen) and lasted_s >= target.grace_s
-    unasked = authoritative.skipped(replies)
+    unasked = authoritative.skipped_servers_text(replies)
     notes = (
         f"{differs} (a warning after {span(target.grace_s)})"
         if seen
         else f"{observed.text} from {plural(len(answers), 'nameserver')}",
         unasked and f"not checked: {unasked}",
     )
-    warnings = tuple(filter(None, (authoritative.lost(replies), differs * is_overdue)))
+    warnings = tuple(filter(None, (authoritative.failing_servers_text(replies), differs * is_overdue)))
     cause = {"finding": f"{len(answers)}-answer" + " disagreement" * is_overdue} if warnings else {}
     count = {"nameservers": float(len(answers))}
     return replace(
         observed,
         text="; ".join(filter(None, notes)),
         facts={**observed.facts, **count},
-        kept={**cause, **observed.kept, **count, **_steady(target, chosen.answer, tools)},
+        kept={**cause, **observed.kept, **count, **_steady_answer_fact(target, chosen.answer, tools)},
         warnings=warnings,
     )
 
 
 async def _disagreement(
-    answers: dict[authoritative.Server, Answer], name: str, rdtype: str, run: ProbeRun
+    answers: dict[authoritative.Nameserver, DnsAnswer], name: str, rdtype: str, run: ProbeRun
 ) -> dict[str, Content]:
     samples = {server.label: [_content(answer, rdtype)] for server, answer in answers.items()}
     spare_s = run.left_s() / 2
@@ -278,20 +278,29 @@ async def _disagreement(
     return disagreement(samples)
 
 
-def _prevailing(answers: dict[authoritative.Server, Answer], rdtype: str, run: ProbeRun) -> Reply:
+def _most_common_answer(
+    answers: dict[authoritative.Nameserver, DnsAnswer], rdtype: str, run: ProbeRun
+) -> SourcedAnswer:
     """The most frequent answer. The best one wins a tie, because a half-finished change is not an outage."""
-    replies = {_content(one, rdtype): Reply(server=at.address, answer=one) for at, one in answers.items()}
+    replies = {
+        _content(answer, rdtype): SourcedAnswer(server=at.address, answer=answer)
+        for at, answer in answers.items()
+    }
     counts = Counter(_content(answer, rdtype) for answer in answers.values())
     tied = [reply for content, reply in replies.items() if counts[content] == max(counts.values())]
 
-    def faults(reply: Reply) -> tuple[int, bool]:
+    def faults(reply: SourcedAnswer) -> tuple[int, bool]:
         return len(unmet(run.conditions, _observation(reply, rdtype, run).facts)), not reply.answer.records
 
     return min(tied, key=faults) if len(tied) > 1 else tied[0]
 
 
-async def _followed(
-    reply: Reply, target: DnsTarget, replies: Sequence[authoritative.Reply], tools: Tools, run: ProbeRun
+async def _observe_cname_target(
+    reply: SourcedAnswer,
+    target: DnsTarget,
+    replies: Sequence[authoritative.NameserverReply],
+    tools: Tools,
+    run: ProbeRun,
 ) -> Observation:
     """The observation at the end of a CNAME into another zone, as a resolver would make it."""
     answer, unclear = reply.answer, ""
@@ -314,10 +323,14 @@ async def _followed(
 
 
 async def _resolve(
-    answer: Answer, target: DnsTarget, replies: Sequence[authoritative.Reply], tools: Tools, run: ProbeRun
-) -> Answer:
+    answer: DnsAnswer,
+    target: DnsTarget,
+    replies: Sequence[authoritative.NameserverReply],
+    tools: Tools,
+    run: ProbeRun,
+) -> DnsAnswer:
     """Follow the CNAMEs. Configured nameservers come first: the roots do not know their private zones."""
-    named = [one.server for one in replies if one.answer] if target.nameservers else []
+    named = [reply.server for reply in replies if reply.answer] if target.nameservers else []
     is_open = bool(answer.alias) and not answer.records
     while is_open and len(answer.aliases) <= ALIASES_MAX:
         query = question(answer.alias, target.type, mode="direct")

@@ -22,7 +22,7 @@ from msgspec import Struct
 
 from watchtower.core.formatting import listed, span
 from watchtower.core.settings import DnsSettings
-from watchtower.probes.net.dns import Answer, name_text
+from watchtower.probes.net.dns import DnsAnswer, name_text
 from watchtower.probes.net.nameservers import DiscoveryError, Finder
 from watchtower.probes.probe import ProbeRun
 
@@ -62,24 +62,26 @@ class Chain(Struct, frozen=True):
     gap: str = ""
 
 
-def records(answer: Answer, name: Name, kind: RdataType) -> RRset | None:
+def records(answer: DnsAnswer, name: Name, kind: RdataType) -> RRset | None:
     """The records of one name and type in an answer."""
-    return next((one for one in answer.rrsets if one.name == name and one.rdtype == kind), None)
+    return next((rrset for rrset in answer.rrsets if rrset.name == name and rrset.rdtype == kind), None)
 
 
-def signatures(answer: Answer, name: Name, kind: RdataType) -> list[Any]:
+def signatures(answer: DnsAnswer, name: Name, kind: RdataType) -> list[Any]:
     """The RRSIG records that cover one name and type, the longest-lived first."""
-    found = (one for one in answer.rrsets if (one.name, one.rdtype, one.covers) == (name, RRSIG, kind))
-    return sorted(next(found, ()), key=lambda one: -one.expiration)[:_RECORDS_MAX]
+    found = (
+        rrset for rrset in answer.rrsets if (rrset.name, rrset.rdtype, rrset.covers) == (name, RRSIG, kind)
+    )
+    return sorted(next(found, ()), key=lambda signature: -signature.expiration)[:_RECORDS_MAX]
 
 
-def verify(answer: Answer, name: Name, kind: RdataType, keys: RRset, now_wall: float) -> Validity:
+def verify(answer: DnsAnswer, name: Name, kind: RdataType, keys: RRset, now_wall: float) -> Validity:
     """The period of the best signature by one of `keys`. Raises BogusError."""
     rrset, found = records(answer, name, kind), signatures(answer, name, kind)
     if rrset is None or not found:
         raise BogusError(f"{kind.name} has no signature")
     tags = [(dns.dnssec.key_id(key), key) for key in islice(keys, _RECORDS_MAX)]
-    pairs = [(one, key) for one in found for tag, key in tags if tag == one.key_tag]
+    pairs = [(signature, key) for signature in found for tag, key in tags if tag == signature.key_tag]
     if not pairs:
         raise BogusError(f"{kind.name} is signed with key {found[0].key_tag}, which is not trusted")
     for signature, key in pairs[:_TRIES_MAX]:
@@ -99,7 +101,7 @@ def verify(answer: Answer, name: Name, kind: RdataType, keys: RRset, now_wall: f
     raise BogusError(f"the signature of {kind.name} does not match the records")
 
 
-def verify_keys(answer: Answer, zone: Name, ds: Sequence[Any], now_wall: float) -> tuple[RRset, Validity]:
+def verify_keys(answer: DnsAnswer, zone: Name, ds: Sequence[Any], now_wall: float) -> tuple[RRset, Validity]:
     """The zone's keys, signed by one that `ds` names, or by any if it is empty. Raises BogusError."""
     keys = records(answer, zone, DNSKEY)
     if not keys:
@@ -107,7 +109,9 @@ def verify_keys(answer: Answer, zone: Name, ds: Sequence[Any], now_wall: float) 
     named = [key for key in islice(keys, _RECORDS_MAX) if not ds or _is_named(zone, key, ds)]
     if not named:
         have = _tags(map(dns.dnssec.key_id, keys))
-        raise BogusError(f"DS {_tags(one.key_tag for one in ds)} matches no DNSKEY (the zone has {have})")
+        raise BogusError(
+            f"DS {_tags(record.key_tag for record in ds)} matches no DNSKEY (the zone has {have})"
+        )
     return keys, verify(answer, zone, DNSKEY, dns.rrset.from_rdata_list(zone, 0, named), now_wall)
 
 

@@ -18,10 +18,18 @@ from msgspec.structs import replace
 from watchtower.core.formatting import clean, listed, plural, span
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.probes.kinds.dns import AUTHORITATIVE
-from watchtower.probes.kinds.dns.comparison import Memory, is_behind
+from watchtower.probes.kinds.dns.comparison import AnswerHistory, is_behind
 from watchtower.probes.kinds.dns_zone import ZoneTarget, dnssec
-from watchtower.probes.net.authoritative import Reply, Server, ask_all, lost, outage, skipped, time_by_slowest
-from watchtower.probes.net.dns import Answer
+from watchtower.probes.net.authoritative import (
+    Nameserver,
+    NameserverReply,
+    ask_all,
+    failing_servers_text,
+    outage,
+    skipped_servers_text,
+    time_by_slowest,
+)
+from watchtower.probes.net.dns import DnsAnswer
 from watchtower.probes.net.nameservers import DiscoveryError, Zone
 from watchtower.probes.probe import Failure, Observation, ProbeRun
 from watchtower.probes.tools import Tools
@@ -34,7 +42,7 @@ EXPIRING_SHARE: Final = 0.1
 async def probe(target: ZoneTarget, tools: Tools, run: ProbeRun) -> Observation:
     """Check the zone. Raises DiscoveryError."""
     check = _Check(target, tools, run)
-    failure = await check.everything()
+    failure = await check.run_all()
     time_by_slowest(check.replies, run)
     return Observation(
         text=failure.text if failure else "; ".join(check.notes),
@@ -57,16 +65,16 @@ class _Check:
         self._named = [server for server in target.servers if server != AUTHORITATIVE]
         # A public zone may have the same name as a private one, and its delegation is then irrelevant.
         self._asks_parent = not self._named or bool(target.dns.roots)
-        self._finder, self._memory = tools.finder(target.dns), tools.memory(target, Memory)
+        self._finder, self._memory = tools.finder(target.dns), tools.memory(target, AnswerHistory)
         self._tested = {clause.field for condition in run.conditions for clause in condition.clauses}
-        self.replies: list[Reply] = []
+        self.replies: list[NameserverReply] = []
         self.notes: list[str] = []
         self.warnings: dict[str, str] = {}
         """The warnings by cause. The cause stays the same while the times in the text change."""
         self.facts: dict[str, Any] = {}
         self.kept: dict[str, float | str] = {}
 
-    async def everything(self) -> Failure | None:
+    async def run_all(self) -> Failure | None:
         """Run the checks, up to the first that finds an outage."""
         zone = await self._zone()
         if zone.name != self._target.name:
@@ -80,16 +88,16 @@ class _Check:
             return replace(failure, text=whose + failure.text)
         answers = {reply.server: reply.answer for reply in self.replies if reply.answer}
         self.kept["nameservers"] = float(len(answers))
-        if text := lost(self.replies):
+        if text := failing_servers_text(self.replies):
             self.warnings[f"{len(answers)}-answer"] = text
         self._serials(answers)
         failure = await self._dnssec(answers)
         self._delegation(zone)
-        if text := skipped(self.replies):
+        if text := skipped_servers_text(self.replies):
             self.notes.append(f"not checked: {text}")
         return failure
 
-    async def _ask(self, servers: Sequence[Server], kind: str) -> list[Reply]:
+    async def _ask(self, servers: Sequence[Nameserver], kind: str) -> list[NameserverReply]:
         return await ask_all(servers, self._target.name, kind, self._run.left_s() / 2, "signed")
 
     async def _zone(self) -> Zone:
@@ -108,12 +116,12 @@ class _Check:
         self._asks_parent = False
         return Zone(name=name, servers=servers, note=note)
 
-    def _with_soa(self, reply: Reply) -> Reply:
+    def _with_soa(self, reply: NameserverReply) -> NameserverReply:
         if reply.answer and not dnssec.records(reply.answer, self._name, SOA):
-            return Reply(reply.server, problem="lame, has no SOA record for the zone")
+            return NameserverReply(reply.server, problem="lame, has no SOA record for the zone")
         return reply
 
-    def _serials(self, answers: dict[Server, Answer]) -> None:
+    def _serials(self, answers: dict[Nameserver, DnsAnswer]) -> None:
         soas = {
             server: soa
             for server, answer in answers.items()
@@ -162,13 +170,13 @@ class _Check:
             return dnssec.Chain(None, "DS not checked")
         return await dnssec.chain(self._name, self._target.dns, self._finder, self._run)
 
-    async def _dnssec(self, soas: dict[Server, Answer]) -> Failure | None:
+    async def _dnssec(self, soas: dict[Nameserver, DnsAnswer]) -> Failure | None:
         try:
             chain = await self._chain()
         except dnssec.BogusError as error:
             return _down(f"DNSSEC is bogus: {error}")
         self.facts["signatures.expires"] = math.inf
-        if not chain.ds and not any(dnssec.signatures(one, self._name, SOA) for one in soas.values()):
+        if not chain.ds and not any(dnssec.signatures(soa, self._name, SOA) for soa in soas.values()):
             self.kept["dnssec"] = "unsigned"
             self.notes.append("not signed")
             return None
@@ -188,11 +196,11 @@ class _Check:
         return None
 
     async def _verify(
-        self, soas: dict[Server, Answer], chain: dnssec.Chain
+        self, soas: dict[Nameserver, DnsAnswer], chain: dnssec.Chain
     ) -> tuple[list[dnssec.Validity], dict[str, str]]:
         """The periods of the signatures at good servers, and what is wrong at the others."""
         all_keys, all_hosts = await asyncio.gather(self._ask([*soas], "DNSKEY"), self._ask([*soas], "NS"))
-        if text := lost(all_keys):
+        if text := failing_servers_text(all_keys):
             self.warnings["keys"] = f"for the DNSKEY query, {text}"
         periods, bogus, now_wall = [], {}, self._run.begun.wall
         published = {}
@@ -202,7 +210,11 @@ class _Check:
             try:
                 keys, period = dnssec.verify_keys(reply.answer, self._name, chain.ds or (), now_wall)
                 signed = ((soas[reply.server], SOA), (hosts.answer, NS))
-                rest = [dnssec.verify(one, self._name, kind, keys, now_wall) for one, kind in signed if one]
+                rest = [
+                    dnssec.verify(answer, self._name, kind, keys, now_wall)
+                    for answer, kind in signed
+                    if answer
+                ]
                 periods += [period, *rest]
                 published[reply.server.label] = keys, dnssec.signatures(soas[reply.server], self._name, SOA)
             except dnssec.BogusError as error:

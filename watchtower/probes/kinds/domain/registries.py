@@ -29,8 +29,8 @@ from watchtower.probes.failures import FAILURES, ProtocolError, failure
 from watchtower.probes.kinds.domain import DomainTarget, rdap
 from watchtower.probes.kinds.domain.registration import DAY_S, PAUSE_MAX_S, Registration
 from watchtower.probes.kinds.http import HttpTarget
-from watchtower.probes.kinds.http.probe import Answer, fetch
-from watchtower.probes.net.body import JUDGED_BYTES_MAX, text_of
+from watchtower.probes.kinds.http.probe import HttpResponse, fetch
+from watchtower.probes.net.body import EVALUATED_BYTES_MAX, text_of
 from watchtower.probes.probe import auxiliary_run
 from watchtower.supervision import TaskSupervisor
 
@@ -59,7 +59,7 @@ class _NoAnswerError(Exception):
         self.wait_s = wait_s
 
 
-class _Server:
+class _RateLimit:
     def __init__(self) -> None:
         self.turn = asyncio.Lock()
         self.next_boot = self.throttled_until_boot = 0.0
@@ -72,7 +72,7 @@ class Registries:
         self._tools = tools
         self._known: dict[str, Registration] = {}
         self._asking: dict[str, asyncio.Task[None]] = {}
-        self._servers: dict[str, _Server] = defaultdict(_Server)
+        self._servers: dict[str, _RateLimit] = defaultdict(_RateLimit)
         self._lists: dict[DomainTarget, tuple[float, dict[str, str] | str]] = {}
         self._list_turn = asyncio.Lock()
         self._threads, self._changed = Threads("domains"), asyncio.Event()
@@ -171,7 +171,7 @@ class Registries:
             except ProtocolError as error:
                 raise _NoAnswerError(f"{host}: {error}", wait_s) from None
 
-    async def _get(self, url: str, target: DomainTarget) -> Answer:
+    async def _get(self, url: str, target: DomainTarget) -> HttpResponse:
         """Fetch `url`. Every failure raises ProtocolError with the reason."""
         is_configured = url.startswith(target.rdap or target.bootstrap)
         request = HttpTarget(
@@ -187,7 +187,7 @@ class Registries:
         with auxiliary_run(self._tools.clock, _TIMEOUT_S) as run:
             try:
                 async with asyncio.timeout(_TIMEOUT_S):
-                    return await fetch(request, self._tools, run, body_max=JUDGED_BYTES_MAX)
+                    return await fetch(request, self._tools, run, body_max=EVALUATED_BYTES_MAX)
             except FAILURES as error:
                 raise ProtocolError(failure(error, run).text) from None
 

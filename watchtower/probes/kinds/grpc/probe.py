@@ -54,11 +54,13 @@ a health service may work well."""
 async def probe(target: GrpcTarget, tools: Tools, run: ProbeRun) -> Observation:
     """Call Check. Without `expect`, SERVING succeeds."""
     name = target.server_name or target.host
-    server = tls.Server(host=target.host, port=target.port, name=name, pems=pems_of(target), alpn=("h2",))
+    server = tls.TlsEndpoint(
+        host=target.host, port=target.port, name=name, pems=pems_of(target), alpn=("h2",)
+    )
     try:
         connection, _ = await tls.connect(server, tools, run, over_tls=target.tls, verify=target.verify)
     except ssl.SSLCertVerificationError as error:
-        return await tls.unverified(error, server, tools, run)
+        return await tls.observe_rejected_certificate(error, server, tools, run)
     chosen = run.ssl_object.selected_alpn_protocol() if run.ssl_object else None
     if target.tls and chosen != "h2":
         connection.hang_up()
@@ -71,7 +73,7 @@ async def probe(target: GrpcTarget, tools: Tools, run: ProbeRun) -> Observation:
     return _observation(target, answer, tools, run)
 
 
-def _observation(target: GrpcTarget, answer: Answer, tools: Tools, run: ProbeRun) -> Observation:
+def _observation(target: GrpcTarget, answer: HealthCheckResult, tools: Tools, run: ProbeRun) -> Observation:
     suffix, cert_facts, cert_kept = tls.certificate_facts(tools, run) if run.ssl_object else ("", {}, {})
     outcome = answer.status or answer.code
     kept = {"grpc.code": answer.code, **({"grpc.status": answer.status} if answer.status else {})}
@@ -85,7 +87,7 @@ def _observation(target: GrpcTarget, answer: Answer, tools: Tools, run: ProbeRun
     )
 
 
-def _reason(target: GrpcTarget, answer: Answer) -> str:
+def _reason(target: GrpcTarget, answer: HealthCheckResult) -> str:
     """The status or code, an explanation where it needs one, and the server's message."""
     explanations = {
         "UNIMPLEMENTED": "the server has no health service",
@@ -101,7 +103,7 @@ def _reason(target: GrpcTarget, answer: Answer) -> str:
     return outcome + (f": {', '.join(details)}" if details else "")
 
 
-class Answer(Struct, frozen=True, kw_only=True):
+class HealthCheckResult(Struct, frozen=True, kw_only=True):
     """The outcome of the call: one of GRPC_CODES, its message, and one of GRPC_STATUSES if it succeeded."""
 
     code: str
@@ -117,7 +119,9 @@ class _Response(Struct, kw_only=True):
     is_complete: bool = False
 
 
-async def check(connection: Connection, target: GrpcTarget, *, left_s: float, user_agent: str) -> Answer:
+async def check(
+    connection: Connection, target: GrpcTarget, *, left_s: float, user_agent: str
+) -> HealthCheckResult:
     """Send the request and read the whole response.
 
     Raises ProtocolError if it is not gRPC, RefusalError for a refusal by HTTP/2, EOFError if there is none.
@@ -212,7 +216,7 @@ def _error_name(code: h2.errors.ErrorCodes | int | None) -> str:
     return code.name if isinstance(code, h2.errors.ErrorCodes) else str(code)
 
 
-def _answer(response: _Response) -> Answer:
+def _answer(response: _Response) -> HealthCheckResult:
     """Decode the headers, message and trailers. Raises ProtocolError and RefusalError."""
     status, kind = response.headers.get(":status", ""), response.headers.get("content-type", "")
     code = response.headers.get("grpc-status", "")
@@ -225,7 +229,9 @@ def _answer(response: _Response) -> Answer:
     number = int(code)
     name = GRPC_CODES[number] if number < len(GRPC_CODES) else f"code {number}"
     message = unquote_to_bytes(response.headers.get("grpc-message", "")).decode("utf-8", "replace")
-    return Answer(code=name, message=message, status=_status(_unframed(response.body)) if number == 0 else "")
+    return HealthCheckResult(
+        code=name, message=message, status=_status(_unframed(response.body)) if number == 0 else ""
+    )
 
 
 def _unframed(body: bytes) -> bytes:

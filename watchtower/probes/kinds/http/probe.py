@@ -28,7 +28,7 @@ from watchtower.probes.failures import (
 )
 from watchtower.probes.kinds.http import SERVER_ERRORS, HttpTarget
 from watchtower.probes.net import tls
-from watchtower.probes.net.body import BODY_BYTES_MAX, JUDGED_BYTES_MAX, Body, text_of
+from watchtower.probes.net.body import BODY_BYTES_MAX, EVALUATED_BYTES_MAX, Body, text_of
 from watchtower.probes.net.certificates import (
     BY_DATE,
     UNSPECIFIED,
@@ -96,7 +96,7 @@ _VERSIONS: Final = {
 }
 
 
-class Answer(Struct, frozen=True, kw_only=True):
+class HttpResponse(Struct, frozen=True, kw_only=True):
     """The last response of a redirect chain, with a decompressed, bounded body.
 
     `hops` are the redirect URLs without secrets, `logins` the authentication schemes that a 401 offers.
@@ -118,15 +118,15 @@ async def probe(target: HttpTarget, tools: Tools, run: ProbeRun) -> Observation:
     try:
         answer = await fetch(target, tools, run)
     except VerificationError as error:
-        return await _unverified(error, tools, run)
+        return await _observe_rejected_certificate(error, tools, run)
     except (HandshakeError, HungUpError) as error:
-        return await _refused(error, tools, run)
+        return await _observe_client_refusal(error, tools, run)
     if answer.status == 401 and target.oauth2 is not None:
         tools.tokens.forget(target.oauth2)
     summary = f"HTTP {answer.status}"
     count = len(answer.hops)
     chain = f" after {plural(count, 'redirect')}" if count else ""
-    login = _login_wanted(answer, target) if answer.status == 401 else ""
+    login = _explain_401(answer, target) if answer.status == 401 else ""
     facts = _facts(answer, run, tools.clock.now().wall)
     if facts and (login or run.redirect_note):
         facts["status.note"] = login + f" {run.redirect_note}" * bool(run.redirect_note)
@@ -141,7 +141,7 @@ async def probe(target: HttpTarget, tools: Tools, run: ProbeRun) -> Observation:
     )
 
 
-def _login_wanted(answer: Answer, target: HttpTarget) -> str:
+def _explain_401(answer: HttpResponse, target: HttpTarget) -> str:
     """The explanation of a 401: which authentication the server wants, and why it did not get it."""
     wants = f", requires {' or '.join(answer.logins)} authentication" if answer.logins else ""
     sent = "Digest" if target.digest is not None else "Bearer" if target.oauth2 is not None else ""
@@ -157,7 +157,9 @@ def _login_wanted(answer: Answer, target: HttpTarget) -> str:
     return f"{wants}, not {sent}" if sent in _LOGINS else wants
 
 
-async def fetch(target: HttpTarget, tools: Tools, run: ProbeRun, *, body_max: int = BODY_BYTES_MAX) -> Answer:
+async def fetch(
+    target: HttpTarget, tools: Tools, run: ProbeRun, *, body_max: int = BODY_BYTES_MAX
+) -> HttpResponse:
     """Follow redirects and return the last response. Raises FAILURES."""
     request = await _authorized(first_request(target, tools.roots, tools.user_agent), tools, run)
     hops: list[str] = []
@@ -168,7 +170,7 @@ async def fetch(target: HttpTarget, tools: Tools, run: ProbeRun, *, body_max: in
         easy = tools.engine().take(request.next_options())
         easy.response.body_max = body_max
         if _needs_body(run):
-            easy.response.body_max, easy.response.conditions = JUDGED_BYTES_MAX, run.conditions
+            easy.response.body_max, easy.response.conditions = EVALUATED_BYTES_MAX, run.conditions
         try:
             is_whole = await _transfer(request, easy, tools, run)
             shown = _with_earliest(_certificate(request, easy, tools), shown)
@@ -184,7 +186,7 @@ async def fetch(target: HttpTarget, tools: Tools, run: ProbeRun, *, body_max: in
         hops.append(_hop(request.url))
         count = "a redirect" if len(hops) == 1 else f"{len(hops)} redirects"
         # A redirect to https or to a trailing slash repeats the path, and this text goes into messages.
-        last = without_secrets(hops[-1], (one.reveal() for one in target.hidden))
+        last = without_secrets(hops[-1], (secret.reveal() for secret in target.hidden))
         run.redirect_note = f"after {count} to {clean(last, _HOP_MAX)}"
     run.redirect_note = ""
     raise ProtocolError(f"more than {target.follow_redirects} redirects, the last one to {last}")
@@ -367,7 +369,7 @@ def _record_timings(
         run.note_address(at, info(pycurl.PRIMARY_PORT))
     spent: dict[str, float] = {}
     since_us = info(pycurl.NAMELOOKUP_TIME_T)
-    for phase, until_us in _marks(request, easy):
+    for phase, until_us in _phase_ends(request, easy):
         if not until_us:
             in_tls = phase == "connect" and request.is_tls and easy.was_connected
             run.add_timings("tls" if in_tls else phase, began_boot, spent)
@@ -379,7 +381,7 @@ def _record_timings(
     run.add_timings("" if is_complete else "transfer", began_boot, spent)
 
 
-def _marks(request: HttpRequest, easy: Easy) -> list[tuple[str, int]]:
+def _phase_ends(request: HttpRequest, easy: Easy) -> list[tuple[str, int]]:
     """The phases before the body, each with the microsecond of its end, 0 when it has not ended."""
     info = easy.getinfo
     first_byte = ("first_byte", info(pycurl.STARTTRANSFER_TIME_T) if easy.response.has_head else 0)
@@ -401,13 +403,13 @@ def _answer(
     certificate: Certificate | None,
     *,
     is_whole: bool,
-) -> Answer:
+) -> HttpResponse:
     version = _VERSIONS.get(easy.getinfo(pycurl.INFO_HTTP_VERSION), "")
     wanted = request.target.http_version
     if wanted not in ("1.1", version):
         raise ProtocolError(f"speaks HTTP/{version or '?'}, not HTTP/{wanted}")
     headers = easy.response.headers()
-    return Answer(
+    return HttpResponse(
         status=status,
         version=version,
         headers=headers,
@@ -426,7 +428,9 @@ def _logins(challenges: list[str]) -> tuple[str, ...]:
     return tuple(one for one in _LOGINS if one.casefold() in summary) or tuple(filter(None, unknown))
 
 
-async def _refused(error: HandshakeError | HungUpError, tools: Tools, run: ProbeRun) -> Observation:
+async def _observe_client_refusal(
+    error: HandshakeError | HungUpError, tools: Tools, run: ProbeRun
+) -> Observation:
     """The result for a server that refuses the client certificate or requires one; else re-raises `error`.
 
     libcurl does not expose the server's certificate then, and may miss its alert, so a separate handshake is
@@ -438,7 +442,7 @@ async def _refused(error: HandshakeError | HungUpError, tools: Tools, run: Probe
     if request is None or not request.is_tls or not is_known or run.by_proxy:
         raise error
     target = request.target
-    seen, refused = await tls.refusal(request.host, pems_of(target), tools, run)
+    seen, refused = await tls.diagnose_client_refusal(request.host, pems_of(target), tools, run)
     if not refused:
         raise error
     text = with_redirect(f"TLS failed: {refused}", run)
@@ -450,7 +454,7 @@ async def _refused(error: HandshakeError | HungUpError, tools: Tools, run: Probe
     )
 
 
-async def _unverified(error: VerificationError, tools: Tools, run: ProbeRun) -> Observation:
+async def _observe_rejected_certificate(error: VerificationError, tools: Tools, run: ProbeRun) -> Observation:
     """The result for a certificate that failed verification, with its details."""
     run.enter("")
     if error.seen is None and not error.is_of_proxy:
@@ -499,7 +503,7 @@ async def _fetch_certificate(error: VerificationError, tools: Tools, budget_s: f
         tools.engine().release(easy)
 
 
-def _facts(answer: Answer, run: ProbeRun, now_wall: float) -> dict[str, Any]:
+def _facts(answer: HttpResponse, run: ProbeRun, now_wall: float) -> dict[str, Any]:
     if not run.conditions:
         return {}
     facts: dict[str, Any] = {"status": answer.status, "ip": run.ip, **run.times()}
@@ -522,7 +526,7 @@ def _json(text: str, cut: str) -> dict[str, Any]:
     return {"json.error": cut, "json.unclear": cut} if cut and "json" not in found else found
 
 
-def _kept(answer: Answer, run: ProbeRun) -> dict[str, float | str]:
+def _kept(answer: HttpResponse, run: ProbeRun) -> dict[str, float | str]:
     return {
         "status": float(answer.status),
         "ip": run.ip,

@@ -26,7 +26,7 @@ from watchtower.probes.kind import CERTIFICATE, IP, ProbeKind
 from watchtower.probes.kinds.login import (
     LOGIN_TIMES,
     ROW_FIELDS,
-    Answer,
+    DialogueResult,
     Endpoint,
     LoginTarget,
     Rows,
@@ -47,7 +47,7 @@ from watchtower.probes.kinds.login_urls import (
     with_ssl_mode,
 )
 from watchtower.probes.kinds.mysql.ed25519 import sign
-from watchtower.probes.kinds.mysql.replication import REPLICAS_MAX, Replication
+from watchtower.probes.kinds.mysql.replication import REPLICAS_MAX, MysqlReplication
 from watchtower.probes.kinds.sessions import (
     IN_THE_CLEAR,
     Login,
@@ -141,7 +141,7 @@ def parse_mysql_target(text: str) -> MysqlTarget:
 async def probe(target: MysqlTarget, tools: Tools, run: ProbeRun) -> Observation:
     """Read the greeting, log in and run the query; read the replication too if a condition uses it."""
 
-    async def dialogue(session: Session) -> Answer:
+    async def dialogue(session: Session) -> DialogueResult:
         connection = session.connection
         connection.begin("query")
         with connection.long_result():
@@ -150,10 +150,10 @@ async def probe(target: MysqlTarget, tools: Tools, run: ProbeRun) -> Observation
         if is_wanted(run):
             connect = partial(_replica_session, target, tools)
             replication = tools.memory(
-                target, lambda: Replication(tools.clock, connect, target.replica_hosts)
+                target, lambda: MysqlReplication(tools.clock, connect, target.replica_hosts)
             )
             facts |= await read_in_time(replication.read(partial(_select, connection), run), target, run)
-        return Answer(text=str(rows), facts=facts)
+        return DialogueResult(text=str(rows), facts=facts)
 
     return await run_dialogue(target, tools, run, _login(target), dialogue)
 

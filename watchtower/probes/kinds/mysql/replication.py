@@ -24,12 +24,12 @@ from watchtower.probes.failures import FAILURES, RefusalError, failure
 from watchtower.probes.kinds.login import Endpoint
 from watchtower.probes.kinds.sql_replication import (
     Record,
-    Replica,
     Select,
+    SqlReplica,
     aurora_redundancy,
     number,
-    only,
     redundancy_of,
+    single_row,
 )
 from watchtower.probes.probe import ProbeRun, auxiliary_run, format_address
 from watchtower.probes.redundancy import LogPositions, Redundancy, unreadable
@@ -84,7 +84,7 @@ class _Status(Struct, frozen=True):
     channels: Sequence[Record]
 
 
-class Replication:
+class MysqlReplication:
     """Reads the replication of one service. `hosts` are its configured replicas, if any."""
 
     def __init__(self, clock: Clock, connect: Connect, hosts: Sequence[Endpoint]) -> None:
@@ -106,19 +106,19 @@ class Replication:
         if variables.get("server_id", "") != self._server_id:  # the name now points to another server
             self._server_id, self._positions = variables.get("server_id", ""), LogPositions()
         if log_end := await _unless_denied(select(dialect.log_end)):
-            self._positions.add(_position(only(log_end), "file", "position"), self._clock.now().boot)
+            self._positions.add(_position(single_row(log_end), "file", "position"), self._clock.now().boot)
         replicas = await self._replicas(self._hosts, min(ANSWER_MAX_S, run.left_s() / 2))
-        return redundancy_of(sorted(replicas, key=lambda one: (int(one.lag_s), one.name))).facts()
+        return redundancy_of(sorted(replicas, key=lambda replica: (int(replica.lag_s), replica.name))).facts()
 
-    async def _replicas(self, hosts: Sequence[Endpoint], budget_s: float) -> list[Replica]:
+    async def _replicas(self, hosts: Sequence[Endpoint], budget_s: float) -> list[SqlReplica]:
         asked_boot = self._clock.now().boot
-        answers = await asyncio.gather(*(self._ask(one, budget_s) for one in hosts), return_exceptions=True)
+        answers = await asyncio.gather(*(self._ask(host, budget_s) for host in hosts), return_exceptions=True)
         replicas, seen = [], {self._server_id}
         for name, answer in zip(map(format_address, hosts), answers, strict=True):
             if isinstance(answer, BaseException):
                 raise answer
             if isinstance(answer, str):
-                replicas.append(Replica(name=name, problem=answer))
+                replicas.append(SqlReplica(name=name, problem=answer))
             elif answer.server_id not in seen:  # skip the primary itself and aliases of a replica
                 seen.add(answer.server_id)
                 replicas.append(self._replica(name, answer, asked_boot))
@@ -142,23 +142,25 @@ class Replication:
                 return "is unreachable" if isinstance(error, OSError) else "sends an invalid response"
         return _Status(variables.get("server_id", ""), channels)
 
-    def _replica(self, name: str, status: _Status, asked_boot: float) -> Replica:
+    def _replica(self, name: str, status: _Status, asked_boot: float) -> SqlReplica:
         for channel in status.channels:
             if channel.get("source_server_id") == self._server_id:
                 received = _position(channel, "source_log_file", "read_source_log_pos")
                 return replica_of(name, channel, self._positions.lag_s(received, asked_boot))
-        return Replica(name=name, problem="does not replicate from this server")
+        return SqlReplica(name=name, problem="does not replicate from this server")
 
 
-def replica_of(name: str, channel: Record, unreceived_s: float = 0.0) -> Replica:
+def replica_of(name: str, channel: Record, unreceived_s: float = 0.0) -> SqlReplica:
     """Evaluate a row of the replica's status. Error texts are left out, because they quote data."""
     for thread, verb in (("io", "receive"), ("sql", "apply")):
         if channel.get(f"replica_{thread}_running") != "Yes":
             error = number(channel, f"last_{thread}_errno")
-            return Replica(name=name, problem=f"does not {verb} changes" + f": error {error}" * bool(error))
+            return SqlReplica(
+                name=name, problem=f"does not {verb} changes" + f": error {error}" * bool(error)
+            )
     if "seconds_behind_source" not in channel:
-        return Replica(name=name, problem="does not report its lag")
-    return Replica(name=name, lag_s=max(number(channel, "seconds_behind_source"), unreceived_s))
+        return SqlReplica(name=name, problem="does not report its lag")
+    return SqlReplica(name=name, lag_s=max(number(channel, "seconds_behind_source"), unreceived_s))
 
 
 async def _without_hosts(select: Select, dialect: Dialect) -> dict[str, Any]:
@@ -181,18 +183,18 @@ async def _cluster(select: Select, variables: Record) -> dict[str, Any] | None:
     if variables.get("wsrep_provider", "").lower() not in ("", "none"):
         status = _by_name(await select(_GALERA))
         if number(status, "wsrep_cluster_size"):  # 0 with `wsrep_on = off`
-            return galera(status).facts()
+            return galera_redundancy(status).facts()
     if not variables.get("group_replication_group_name"):
         return None
     members = await _unless_denied(select(_GROUP))
     if members is None:
         raise RefusalError("the user needs SELECT on replication_group_members")
-    facts = group(members).facts()
+    facts = group_redundancy(members).facts()
     del facts["lag"]
     return facts | unreadable("not read for Group Replication", "lag")
 
 
-def galera(status: Record) -> Redundancy:
+def galera_redundancy(status: Record) -> Redundancy:
     """The redundancy of a Galera cluster, from the `wsrep_` status of one node."""
     size = int(number(status, "wsrep_cluster_size"))
     # An arbitrator votes, but has no data and no address for clients.
@@ -202,11 +204,11 @@ def galera(status: Record) -> Redundancy:
     return _by_majority(size, size, size - arbitrators, is_member=is_member)
 
 
-def group(members: Sequence[Record]) -> Redundancy:
+def group_redundancy(members: Sequence[Record]) -> Redundancy:
     """The redundancy of a replication group, from one member's list of members."""
-    online = [one for one in members if one.get("member_state") == "ONLINE"]
-    voters = len(online) + sum(one.get("member_state") == "RECOVERING" for one in members)
-    is_member = any(one.get("is_self") == "1" for one in online) and voters * 2 > len(members)
+    online = [member for member in members if member.get("member_state") == "ONLINE"]
+    voters = len(online) + sum(member.get("member_state") == "RECOVERING" for member in members)
+    is_member = any(member.get("is_self") == "1" for member in online) and voters * 2 > len(members)
     return _by_majority(len(members), voters, len(online), is_member=is_member)
 
 

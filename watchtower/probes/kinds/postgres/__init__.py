@@ -20,7 +20,7 @@ from watchtower.probes.kind import CERTIFICATE, IP, Field, ProbeKind
 from watchtower.probes.kinds.login import (
     LOGIN_TIMES,
     ROW_FIELDS,
-    Answer,
+    DialogueResult,
     LoginTarget,
     Rows,
     SqlQuery,
@@ -28,8 +28,8 @@ from watchtower.probes.kinds.login import (
     has_condition,
     role_field,
 )
-from watchtower.probes.kinds.postgres.replication import WAL_FIELDS, Replication
-from watchtower.probes.kinds.postgres.scram import Exchange, end_point
+from watchtower.probes.kinds.postgres.replication import WAL_FIELDS, PostgresReplication
+from watchtower.probes.kinds.postgres.scram import Exchange, channel_binding_hash
 from watchtower.probes.kinds.postgres.urls import METHODS, read_url
 from watchtower.probes.kinds.sessions import (
     IN_THE_CLEAR,
@@ -100,7 +100,7 @@ def parse_postgres_target(text: str) -> PostgresTarget:
 async def probe(target: PostgresTarget, tools: Tools, run: ProbeRun) -> Observation:
     """Log in and run the query; query the role and the replication too if a condition uses them."""
 
-    async def dialogue(session: Session) -> Answer:
+    async def dialogue(session: Session) -> DialogueResult:
         connection = session.connection
         connection.begin("query")
         with connection.long_result():
@@ -109,10 +109,10 @@ async def probe(target: PostgresTarget, tools: Tools, run: ProbeRun) -> Observat
         if has_condition(run, "role"):
             facts["role"] = await _role(connection)
         if is_wanted(run) or has_condition(run, *WAL_FIELDS):
-            replication = tools.memory(target, lambda: Replication(tools.clock))
+            replication = tools.memory(target, lambda: PostgresReplication(tools.clock))
             reading = replication.read(partial(_select, connection), run)
             facts |= await read_in_time(reading, target, run, *WAL_FIELDS)
-        return Answer(text=str(rows), facts=facts)
+        return DialogueResult(text=str(rows), facts=facts)
 
     login = Login(partial(_log_in, target, run), GOODBYE, starttls, partial(_check_session, target))
     return await run_dialogue(target, tools, run, login, dialogue)
@@ -166,7 +166,7 @@ async def _log_in(target: PostgresTarget, run: ProbeRun, connection: Connection,
         _VERSION + "".join(f"{name}\0{value}\0" for name, value in fields.items() if value).encode() + b"\0"
     )
     await connection.send((len(data) + 4).to_bytes(4) + data)
-    binding = end_point(run.ssl_object) if target.binds_channel else b""
+    binding = channel_binding_hash(run.ssl_object) if target.binds_channel else b""
     login, version = _Authentication(connection, target, binding), ""
     for _ in range(_MESSAGES_MAX):
         kind, body = await _message(connection, _LOGIN)

@@ -16,12 +16,12 @@ from watchtower.core.status import Clock
 from watchtower.probes.failures import RefusalError
 from watchtower.probes.kinds.sql_replication import (
     Record,
-    Replica,
     Select,
+    SqlReplica,
     aurora_redundancy,
     number,
-    only,
     redundancy_of,
+    single_row,
 )
 from watchtower.probes.probe import ProbeRun
 from watchtower.probes.redundancy import LogPositions, unreadable
@@ -63,7 +63,7 @@ _RECEIVER: Final = """select (select status from pg_stat_wal_receiver where (now
     extract(epoch from clock_timestamp() - pg_last_xact_replay_timestamp())::numeric as transaction_age_s"""
 
 
-class Replication:
+class PostgresReplication:
     """Reads the replication status of one service, and keeps the state needed to compare two probes."""
 
     def __init__(self, clock: Clock) -> None:
@@ -79,7 +79,7 @@ class Replication:
         if await select(_IS_AURORA):  # Aurora rejects the WAL functions
             facts = aurora_redundancy(await select(_AURORA)).facts()
             return facts | unreadable("Aurora does not replicate by WAL", *WAL_FIELDS)
-        server = only(await select(_SERVER))
+        server = single_row(await select(_SERVER))
         if server.get("may_read") != "t":
             raise RefusalError("the user needs the role pg_read_all_stats or pg_monitor")
         if server.get("started", "") != self._started:  # the name may now point to another server
@@ -109,13 +109,13 @@ class Replication:
         if not reply_every_s:  # replies are switched off
             return rows, {}
         # WAL that was sent a moment ago looks the same as WAL that is never acknowledged.
-        owing = _owing(rows)
+        owing = _unacknowledged(rows)
         until_boot = self._clock.now().boot + min(ACKNOWLEDGE_S, run.left_s() / 2)
         while owing and self._clock.now().boot < until_boot:
             await _pause(run)
             rows = await select(_STANDBYS)
             silent_s = self._note_replies(rows)
-            owing &= _owing(rows)
+            owing &= _unacknowledged(rows)
         limits_s = {pid: ACKNOWLEDGE_S for pid, _ in owing}
         idle_limit_s = _MISSED_REPLIES * max(reply_every_s, IDLE_REPLY_S)
         return rows, {pid: s for pid, s in silent_s.items() if s >= limits_s.get(pid, idle_limit_s)}
@@ -129,7 +129,7 @@ class Replication:
             self._replies[_pid(row)] = known if known[0] == replied else (replied, now_boot)
         return {pid: now_boot - at_boot for pid, (_, at_boot) in self._replies.items()}
 
-    def _standby(self, row: Record, end: int, hung_s: float | None) -> Replica:
+    def _standby(self, row: Record, end: int, hung_s: float | None) -> SqlReplica:
         replayed, lag_s = int(number(row, "replayed")), 0.0
         if replayed < end:
             seen_s = self._positions.lag_s(replayed, self._clock.now().boot)
@@ -138,15 +138,15 @@ class Replication:
             problem = f"has not replied for {span(round(hung_s))}"
         else:
             problem = "" if row.get("state") == "streaming" else f"is in state {row.get('state')}"
-        return Replica(name=_name(row), problem=problem, lag_s=lag_s)
+        return SqlReplica(name=_name(row), problem=problem, lag_s=lag_s)
 
-    def _own_state(self, row: Record, end: int) -> Replica:
+    def _own_state(self, row: Record, end: int) -> SqlReplica:
         now_boot, replayed = self._clock.now().boot, int(number(row, "replayed"))
         if replayed >= end:
             self._caught_up_boot = now_boot
         # The age of the last transaction includes the time in which the primary was idle.
         age_s = min(number(row, "transaction_age_s"), now_boot - self._caught_up_boot)
-        return Replica(
+        return SqlReplica(
             name="this standby",
             problem="" if row.get("status") == "streaming" else "does not stream from a primary",
             lag_s=max(age_s, self._positions.lag_s(replayed, now_boot)),
@@ -155,11 +155,11 @@ class Replication:
 
 async def _receiver(select: Select, run: ProbeRun, end: int) -> Record:
     """The state of a standby, which gets a moment to replay what it has just received."""
-    row = only(await select(_RECEIVER))
+    row = single_row(await select(_RECEIVER))
     if number(row, "replayed") >= end:
         return row
     await _pause(run)
-    return only(await select(_RECEIVER))
+    return single_row(await select(_RECEIVER))
 
 
 async def _pause(run: ProbeRun) -> None:
@@ -170,7 +170,7 @@ def _pid(row: Record) -> str:
     return row.get("pid", "")
 
 
-def _owing(rows: Sequence[Record]) -> set[tuple[str, str]]:
+def _unacknowledged(rows: Sequence[Record]) -> set[tuple[str, str]]:
     """The standbys with unacknowledged WAL, each with its last reply."""
     return {(_pid(row), row.get("replied", "")) for row in rows if row.get("owes_reply") == "t"}
 

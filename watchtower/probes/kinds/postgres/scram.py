@@ -37,7 +37,7 @@ class Exchange:
         self.mechanism = "SCRAM-SHA-256-PLUS" if binding else "SCRAM-SHA-256"
         self._header = b"p=tls-server-end-point,," if binding else b"n,,"
         self._binding = base64.b64encode(self._header + binding).decode()
-        self._password = prepared(password)
+        self._password = saslprep(password)
         self._nonce = nonce
         self._bare = f"n=,r={nonce}"
         self._signature = b""
@@ -92,7 +92,7 @@ def _attributes(data: bytes) -> dict[str, str]:
     return {piece[0]: piece[2:] for piece in pieces if piece[1:2] == "="}
 
 
-def prepared(password: str) -> bytes:
+def saslprep(password: str) -> bytes:
     """The password after SASLprep (RFC 4013); an invalid one is used unchanged, as in libpq."""
     if password.isascii():
         return password.encode()
@@ -109,7 +109,7 @@ def prepared(password: str) -> bytes:
     return (password if is_refused else unicodedata.normalize("NFKC", mapped)).encode()
 
 
-def end_point(secured: ssl.SSLObject | None) -> bytes:
+def channel_binding_hash(secured: ssl.SSLObject | None) -> bytes:
     """The hash of the server's certificate, which binds a login to it (RFC 5929). Raises RefusalError."""
     if secured is not None and (der := secured.getpeercert(binary_form=True)):
         with contextlib.suppress(ValueError):

@@ -60,7 +60,7 @@ class ClusterState:
         run.overhead_s += run.elapsed_s() - began_s
         before, self._refused = self._refused, None
         if "cluster_state" in info or not self._is_cluster:
-            return judge(info)
+            return cluster_warnings(info)
         if not info:
             return ("cluster state not checked: no answer to CLUSTER INFO",)
         # The only remaining signal is how often the node has returned CLUSTERDOWN to other clients.
@@ -94,7 +94,7 @@ async def _info(connection: Connection, *command: str) -> dict[str, str]:
     return parse_info((await run_command(connection, *command)).value or "")
 
 
-def judge(info: dict[str, str]) -> tuple[str, ...]:
+def cluster_warnings(info: dict[str, str]) -> tuple[str, ...]:
     """The warnings for this CLUSTER INFO. Raises RefusalError if the cluster has failed."""
     assigned = integer(info.get("cluster_slots_assigned", str(_SLOTS))) or 0
     lost = _SLOTS - assigned + (integer(info.get("cluster_slots_fail", "")) or 0)

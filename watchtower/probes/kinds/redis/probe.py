@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec.structs import replace
 
 from watchtower.probes.failures import LocalError, RefusalError
-from watchtower.probes.kinds.login import Answer, Endpoint, has_condition
+from watchtower.probes.kinds.login import DialogueResult, Endpoint, has_condition
 from watchtower.probes.kinds.redis import RedisTarget
 from watchtower.probes.kinds.redis.cluster import (
     ClusterState,
-    judge,
+    cluster_warnings,
     permitted_node,
     read_state,
     run_at_owner,
@@ -45,7 +45,7 @@ async def probe(target: RedisTarget, tools: Tools, run: ProbeRun) -> Observation
         return Observation(text=view.text, failure=view)
     server = await _primary(target, view.primary, tools) if view else target
 
-    async def dialogue(session: Session) -> Answer:
+    async def dialogue(session: Session) -> DialogueResult:
         connection = session.connection
         connection.begin("query")
         reply = await run_at_owner(session, shlex.split(target.query.reveal()), target, tools, run)
@@ -57,10 +57,10 @@ async def probe(target: RedisTarget, tools: Tools, run: ProbeRun) -> Observation
             facts |= await _redundancy(connection, target, view, tools)
         text = "PONG" if reply.value == "PONG" else "an answer"
         if view:
-            return Answer(text=f"{text} from {server.instance()}", facts=facts)
+            return DialogueResult(text=f"{text} from {server.instance()}", facts=facts)
         cluster = tools.memory(target, _Memory).clusters[session.endpoint]
         warnings = await cluster.check(connection, run)
-        return Answer(text=text, facts=facts, warnings=warnings)
+        return DialogueResult(text=text, facts=facts, warnings=warnings)
 
     login = login_as(target.user, target.password, target.database)
     if not server.more_hosts:
@@ -95,7 +95,7 @@ async def _check_ready(connection: Connection) -> None:
 async def _check_node(connection: Connection) -> None:
     """Reject a node that is not ready or is cut off from its cluster."""
     await _check_ready(connection)
-    judge(await read_state(connection))
+    cluster_warnings(await read_state(connection))
 
 
 async def _redundancy(

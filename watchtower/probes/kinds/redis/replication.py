@@ -26,7 +26,7 @@ _REPLICA: Final = re.compile(r"slave\d+")
 _NO_SENTINEL: Final = "no Sentinel is configured: set `master`"
 
 
-class Replica(Struct, frozen=True):
+class RedisReplica(Struct, frozen=True):
     """A connected replica. `fault` is why it does not count, or ""."""
 
     name: str
@@ -43,7 +43,7 @@ class Progress:
         self._behind_boot: dict[tuple[str, int], float] = {}
         """Since when a replica has been behind at the same offset."""
 
-    def replicas(self, info: Mapping[str, str], now_boot: float) -> list[Replica]:
+    def replicas(self, info: Mapping[str, str], now_boot: float) -> list[RedisReplica]:
         """Record the INFO of a primary and return its replicas."""
         if (stream := info.get("master_replid", "")) != self._stream:
             self._stream, self._positions, self._behind_boot = stream, LogPositions(), {}
@@ -53,7 +53,7 @@ class Progress:
         replicas = []
         for name, row in _connected(info).items():
             if row.get("state") != "online":
-                replicas.append(Replica(name, 0.0, "is still synchronizing"))
+                replicas.append(RedisReplica(name, 0.0, "is still synchronizing"))
                 continue
             offset, silent_s = integer(row.get("offset", "")), integer(row.get("lag", "")) or 0
             lag_s = stalled_s = float(silent_s if silent_s >= STALLED_S else 0)
@@ -63,7 +63,7 @@ class Progress:
                 stalled_s = max(stalled_s, now_boot - since_boot)
                 lag_s = max(stalled_s, self._positions.lag_s(offset, now_boot))
                 is_stalled = stalled_s >= STALLED_S
-            replicas.append(Replica(name, lag_s, f"has stalled for {duration(stalled_s)}" * is_stalled))
+            replicas.append(RedisReplica(name, lag_s, f"has stalled for {duration(stalled_s)}" * is_stalled))
         return replicas
 
 
@@ -93,15 +93,15 @@ def address_of(row: Mapping[str, str]) -> str:
     return format_address((shortened(row.get("ip", "")), integer(row.get("port", "")) or 0))
 
 
-def of_primary(replicas: Sequence[Replica]) -> Redundancy:
+def of_primary(replicas: Sequence[RedisReplica]) -> Redundancy:
     """The redundancy of a primary, without regard to Sentinel."""
-    working = [one for one in replicas if not one.fault]
+    working = [replica for replica in replicas if not replica.fault]
     return Redundancy(
         replicas=len(working),
-        lag_s=max((one.lag_s for one in replicas), default=0.0),
+        lag_s=max((replica.lag_s for replica in replicas), default=0.0),
         failover="manual" if working else "none",
-        successor=min(working, key=lambda one: (one.lag_s, one.name)).name if working else "",
-        note=listed([f"{one.name} {one.fault}" for one in replicas if one.fault], 2),
+        successor=min(working, key=lambda replica: (replica.lag_s, replica.name)).name if working else "",
+        note=listed([f"{replica.name} {replica.fault}" for replica in replicas if replica.fault], 2),
         failover_note=_NO_SENTINEL if working else "no working replica",
     )
 

@@ -33,7 +33,7 @@ _EXPLANATIONS: Final = {
 """Explanations by error prefix; the server's own text is appended."""
 
 
-class Reply(Rows, frozen=True, kw_only=True):
+class RedisReply(Rows, frozen=True, kw_only=True):
     """A RESP reply. For an array, `values` has its elements, flattened and without nulls."""
 
     values: tuple[str, ...] = ()
@@ -90,7 +90,7 @@ async def run_query(connection: Connection, *data: str) -> Rows:
         return await _reply(connection, "query failed", keeps_all=False)
 
 
-async def run_command(connection: Connection, *data: str, otherwise: str = "query failed") -> Reply:
+async def run_command(connection: Connection, *data: str, otherwise: str = "query failed") -> RedisReply:
     """Run a command. An error raises RefusalError, explained by `otherwise` if it is not a known one."""
     await _send(connection, data)
     return await _reply(connection, otherwise, keeps_all=True)
@@ -102,7 +102,7 @@ async def _send(connection: Connection, data: tuple[str, ...]) -> None:
     await connection.send(b"*%d\r\n%s" % (len(encoded), parts))
 
 
-async def _reply(connection: Connection, otherwise: str, *, keeps_all: bool) -> Reply:
+async def _reply(connection: Connection, otherwise: str, *, keeps_all: bool) -> RedisReply:
     kind, rest = await _head(connection)
     if kind == "-":
         if rest.startswith(("MOVED ", "ASK ")):
@@ -115,7 +115,7 @@ async def _reply(connection: Connection, otherwise: str, *, keeps_all: bool) -> 
     if kind != "*":
         return await _scalar(connection, kind, rest)
     left = count = max(_length(connection, rest), 0)
-    first, values = Reply(count=0), []
+    first, values = RedisReply(count=0), []
     while left > 0:
         left -= 1
         connection.count_message()
@@ -131,17 +131,17 @@ async def _reply(connection: Connection, otherwise: str, *, keeps_all: bool) -> 
     return replace(first, count=count, values=tuple(values))
 
 
-async def _scalar(connection: Connection, kind: str, rest: str) -> Reply:
+async def _scalar(connection: Connection, kind: str, rest: str) -> RedisReply:
     """A simple string, an integer, a bulk string or null."""
     if kind != "$":
-        return Reply(count=1, value=rest)
+        return RedisReply(count=1, value=rest)
     length = _length(connection, rest)
     if length < 0:
-        return Reply(count=0)
+        return RedisReply(count=0)
     data = await connection.beginning_of(length)
     if await connection.exactly(2) != b"\r\n":
         raise ProtocolError("not Redis: a string does not match its declared length")
-    return Reply(count=1, value=data.decode("utf-8", "replace"), is_cut=len(data) < length)
+    return RedisReply(count=1, value=data.decode("utf-8", "replace"), is_cut=len(data) < length)
 
 
 async def _head(connection: Connection) -> tuple[str, str]:

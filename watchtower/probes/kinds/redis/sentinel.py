@@ -16,9 +16,9 @@ from watchtower.core.addresses import parse_endpoint
 from watchtower.core.keys import InvalidValue
 from watchtower.core.model import Opinion
 from watchtower.probes.failures import FAILURES, ProtocolError, RefusalError, failure
-from watchtower.probes.kinds.login import Answer
+from watchtower.probes.kinds.login import DialogueResult
 from watchtower.probes.kinds.redis import RedisTarget
-from watchtower.probes.kinds.redis.replication import Replica, address_of, of_primary
+from watchtower.probes.kinds.redis.replication import RedisReplica, address_of, of_primary
 from watchtower.probes.kinds.redis.resp import integer, log_in, login_as, run_command
 from watchtower.probes.kinds.sessions import Session, run_dialogue
 from watchtower.probes.net.connection import Connection
@@ -71,7 +71,7 @@ async def _ask(target: RedisTarget, tools: Tools, run: ProbeRun) -> SentinelView
     if target.sentinel_password is not None:
         target = replace(target, user=target.sentinel_user, password=target.sentinel_password)
 
-    async def dialogue(session: Session) -> Answer:
+    async def dialogue(session: Session) -> DialogueResult:
         connection = session.connection
         try:
             view = await _view(connection, target.master)
@@ -81,7 +81,7 @@ async def _ask(target: RedisTarget, tools: Tools, run: ProbeRun) -> SentinelView
                 raise
             await log_in(connection, target.user, target.password)
             view = await _view(connection, target.master)
-        return Answer(text="", facts={"view": view})
+        return DialogueResult(text="", facts={"view": view})
 
     observed = await run_dialogue(
         target, tools, run, login_as(target.sentinel_user, target.sentinel_password), dialogue
@@ -122,14 +122,14 @@ def _records(values: Sequence[str]) -> tuple[dict[str, str], ...]:
     return tuple(records)
 
 
-def with_sentinel(replicas: Sequence[Replica], view: SentinelView) -> Redundancy:
+def with_sentinel(replicas: Sequence[RedisReplica], view: SentinelView) -> Redundancy:
     """The redundancy of a primary with these replicas, which Sentinel monitors."""
     found = of_primary(replicas)
     if not found.replicas:
         return found
     if not view.has_quorum:
         return replace(found, failover_note="too few Sentinels are left to agree on a failover")
-    works = {one.name: not one.fault for one in replicas}
+    works = {replica.name: not replica.fault for replica in replicas}
     candidates = [
         row
         for row in view.replicas

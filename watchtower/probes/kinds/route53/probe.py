@@ -32,7 +32,7 @@ from watchtower.probes.kinds.route53 import Route53Target
 from watchtower.probes.kinds.route53.sides import probe_address
 from watchtower.probes.kinds.tcp import TcpTarget, parse_tcp_target
 from watchtower.probes.net import authoritative
-from watchtower.probes.net.authoritative import Server
+from watchtower.probes.net.authoritative import Nameserver
 from watchtower.probes.net.connection import is_address
 from watchtower.probes.net.dns import question
 from watchtower.probes.net.nameservers import UnresolvableError
@@ -51,7 +51,7 @@ _WORST_FIRST: Final = (Opinion.DOWN, Opinion.UNKNOWN, Opinion.DEGRADED, Opinion.
 _HEALTH: Final = {None: "", True: "; healthy for Route 53", False: "; unhealthy for Route 53"}
 
 
-class _Past(Struct):
+class _ProbeHistory(Struct):
     """The state kept between probes. `owners` maps each address to its side and when it was last seen."""
 
     memory: Memory | None = None
@@ -64,7 +64,7 @@ class _Answers(Struct, frozen=True):
     """The addresses or CNAME targets from `servers`. If DNS could not be queried, `note` says why."""
 
     values: tuple[str, ...] = ()
-    servers: tuple[Server, ...] = ()
+    servers: tuple[Nameserver, ...] = ()
     note: str = ""
 
 
@@ -87,8 +87,8 @@ class _Probe:
         self._type = target.type or ("AAAA" if layout.type == "AAAA" else "A")
         self._finder = tools.finder(target.dns)
         # Services that differ only in their conditions see different sides fail.
-        pasts = tools.memory(replace(target, layout=None), dict[tuple[Condition, ...], _Past])
-        self._past = pasts.setdefault(run.conditions, _Past())
+        pasts = tools.memory(replace(target, layout=None), dict[tuple[Condition, ...], _ProbeHistory])
+        self._past = pasts.setdefault(run.conditions, _ProbeHistory())
         self._answers = _Answers()
 
     async def observe(self) -> Observation:
@@ -109,7 +109,7 @@ class _Probe:
         if not self._layout.sides:
             return self._observation(self._without_sides(results), results)
         known = tuple(results[: len(self._layout.sides)])
-        return self._observation(self._judge(known, results[-1] if foreign else None), results)
+        return self._observation(self._evaluate(known, results[-1] if foreign else None), results)
 
     # ---- Which side DNS returns
 
@@ -129,7 +129,7 @@ class _Probe:
                 return await self._ask_resolver(str(error))
         return await self._ask_servers(servers)
 
-    async def _ask_servers(self, servers: Sequence[Server]) -> _Answers | Failure:
+    async def _ask_servers(self, servers: Sequence[Nameserver]) -> _Answers | Failure:
         target = self._target
         kind = "CNAME" if self._layout.type == "CNAME" else self._type
         replies = await authoritative.ask_all(servers, target.name, kind, self._step_s())
@@ -140,7 +140,7 @@ class _Probe:
                 return await self._unless_private(failure)
             return failure if failure.opinion is Opinion.DOWN else _Answers(note=failure.text)
         answers = [reply.answer for reply in replies if reply.answer]
-        values = {value.lower() for one in answers for value in one.records or (one.alias,) if value}
+        values = {value.lower() for answer in answers for value in answer.records or (answer.alias,) if value}
         if not values:
             if not self._layout.sides and not target.type and answers[0].rcode != "NXDOMAIN":
                 if kind == "A":  # a guess, because AWS was never read
@@ -151,7 +151,7 @@ class _Probe:
             return await self._unless_private(Failure(Opinion.DOWN, ResultKind.DNS, f"{target.name} {what}"))
         self._past.was_answered = True
         answering = tuple(reply.server for reply in replies if reply.answer)
-        return _Answers(tuple(sorted(values)), answering, authoritative.lost(replies))
+        return _Answers(tuple(sorted(values)), answering, authoritative.failing_servers_text(replies))
 
     async def _unless_private(self, failure: Failure) -> _Answers | Failure:
         """Return `failure`, unless the name is in a private zone that these nameservers have never served."""
@@ -320,7 +320,7 @@ class _Probe:
 
     # ---- The result
 
-    def _judge(self, sides: tuple[SideResult, ...], other: SideResult | None) -> FailoverJudgement:
+    def _evaluate(self, sides: tuple[SideResult, ...], other: SideResult | None) -> FailoverJudgement:
         layout, has_dns = self._layout, bool(self._answers.values)
         has_hosts = any(not is_address(value) for side in layout.sides for value in side.values)
         if other and not other.is_down and has_hosts:

@@ -67,7 +67,9 @@ async def probe(target: WsTarget, tools: Tools, run: ProbeRun) -> Observation:
         found = _translate_error(error)
         if isinstance(found, OSError | EOFError) and run.ssl_object and run.phase == "first_byte":
             # The refusal of a client certificate is lost when the server closes at once.
-            _, refused = await tls.refusal(URL(target.url).raw_host or "", pems_of(target), tools, run)
+            _, refused = await tls.diagnose_client_refusal(
+                URL(target.url).raw_host or "", pems_of(target), tools, run
+            )
             found = ssl.SSLError(1, refused) if refused else found
         raise found from None
 
@@ -80,8 +82,8 @@ async def _exchange(target: WsTarget, tools: Tools, run: ProbeRun) -> Observatio
         socket = await _open(target, url, tools)
     except aiohttp.ClientConnectorCertificateError as error:
         pems = pems_of(target)
-        server = tls.Server(host=error.host, port=error.port or 443, name=error.host, pems=pems)
-        return await tls.unverified(error.certificate_error, server, tools, run)
+        server = tls.TlsEndpoint(host=error.host, port=error.port or 443, name=error.host, pems=pems)
+        return await tls.observe_rejected_certificate(error.certificate_error, server, tools, run)
     except aiohttp.WSServerHandshakeError as error:
         return _not_upgraded(error, tools, run)
     try:
@@ -160,11 +162,11 @@ async def _message(socket: Socket, *, awaited: bool) -> str | None:
             case aiohttp.WSMsgType.PONG:
                 continue
             case _:
-                raise _ended(frame)
+                raise _frame_error(frame)
     raise ProtocolError(f"more than {FRAMES_MAX} pings and pongs, and no message")
 
 
-def _ended(frame: aiohttp.WSMessage) -> Exception:
+def _frame_error(frame: aiohttp.WSMessage) -> Exception:
     """The error for a frame that is not a message, ping or pong."""
     if frame.type is aiohttp.WSMsgType.CLOSE:
         code, reason = frame.data or "no code", f": {quoted(frame.extra)}" if frame.extra else ""
