@@ -63,8 +63,7 @@ def test_a_login(broker: RabbitMq) -> None:
     assert list(result.phases_ms) == ["resolve", "connect", "login"]
 
 
-def test_a_queue(broker: RabbitMq) -> None:
-    """How many messages wait, and who takes them."""
+def test_a_queue_reports_messages_and_consumers(broker: RabbitMq) -> None:
     nobody = condition("consumers > 0", "consumers", ">", 0.0)
     result = see(broker, {"warn": (nobody,)}, queue="jobs")
     assert (result.opinion, result.text) == (Opinion.DEGRADED, "consumers is 0 (minimum 0)")
@@ -74,7 +73,6 @@ def test_a_queue(broker: RabbitMq) -> None:
 
 
 def test_over_tls(broker: RabbitMq) -> None:
-    """A trusted certificate can be judged, another is reported with its names."""
     soon = condition("cert.expires > 60d", "cert.expires", ">", 60 * 86_400.0)
     result = see(broker, {"warn": (soon,)}, tls=True)
     assert (result.opinion, result.text[:22]) == (Opinion.DEGRADED, "certificate expires in")
@@ -101,7 +99,7 @@ def test_over_tls(broker: RabbitMq) -> None:
         ({"vhost": "closed", "publish": True}, "not permitted: ACCESS_REFUSED"),
     ],
 )
-def test_what_the_broker_refuses(broker: RabbitMq, fields: dict[str, Any], text: str) -> None:
+def test_refusals_are_reported(broker: RabbitMq, fields: dict[str, Any], text: str) -> None:
     """Each is down with the broker's own reason and what it means, without the password."""
     result = see(broker, **fields)
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.STATUS), result.text
@@ -109,7 +107,7 @@ def test_what_the_broker_refuses(broker: RabbitMq, fields: dict[str, Any], text:
     assert PASSWORD not in result.text
 
 
-def test_a_broker_that_takes_no_messages(broker: RabbitMq) -> None:
+def test_a_broker_that_blocks_publishers_is_down(broker: RabbitMq) -> None:
     """During a disk alarm logins still succeed; only publishers are blocked."""
     broker.control("set_disk_free_limit", str(10**15))
     try:
@@ -121,7 +119,6 @@ def test_a_broker_that_takes_no_messages(broker: RabbitMq) -> None:
 
 
 def test_timeouts_name_their_phase(broker: RabbitMq) -> None:
-    """A broker that stands still."""
     with stopped(broker.beam()):
         assert_timeout("logging in", lambda timeout_s: see(broker, {"timeout_s": timeout_s}))
 
@@ -211,7 +208,7 @@ async def goes_after_the_login(reader: asyncio.StreamReader, writer: asyncio.Str
         ),
     ],
 )
-def test_what_else_may_answer(handler: Handler, outcome: ResultKind, text: str) -> None:
+def test_unexpected_responses_are_classified(handler: Handler, outcome: ResultKind, text: str) -> None:
     """Each failure has its own kind and message, and none costs time or memory."""
     result = answer(handler, queue="jobs")
     opinion = Opinion.UNKNOWN if outcome is ResultKind.INCONCLUSIVE else Opinion.DOWN
@@ -220,7 +217,6 @@ def test_what_else_may_answer(handler: Handler, outcome: ResultKind, text: str) 
 
 
 def test_frames_in_single_bytes_are_understood() -> None:
-    """How the bytes are cut into segments does not matter."""
 
     async def bytewise(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         for byte in IN:
@@ -269,7 +265,7 @@ def monitored(broker: RabbitMq, pattern: str, **keys: Any) -> Result:
 
 
 def test_a_quorum_queue_on_one_node(broker: RabbitMq) -> None:
-    """The broker's own check passes."""
+    """RabbitMQ's own health check passes in this state."""
     broker.declare("orders", "quorum")
     assert broker.api("health/checks/node-is-quorum-critical")["status"] == "ok"
     result = monitored(
@@ -306,14 +302,12 @@ def check_the_documented_user(broker: RabbitMq) -> None:
     assert (untagged.opinion, untagged.text[:31]) == (Opinion.UNKNOWN, "grant a permission on the queue")
 
 
-def test_the_documented_user(broker: RabbitMq) -> None:
-    """On Debian's RabbitMQ."""
+def test_the_documented_user_works_on_debians_rabbitmq(broker: RabbitMq) -> None:
     check_the_documented_user(broker)
 
 
 @pytest.mark.full
 def test_the_newest_rabbitmq(trusted: Authority, measured: Callable[[str], None]) -> None:
-    """That of conda-forge."""
     with rabbitmq(trusted, prefix=downloaded("rabbitmq-server")) as newest:
         check_the_documented_user(newest)
         newest.declare("orders", "quorum")

@@ -145,7 +145,7 @@ def generated(random: Random, site: str, lines: str) -> tuple[dict[str, Any], st
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(one, marks=pytest.mark.full) for one in range(2, 8))])
-def test_both_judge_alike(tmp_path: Path, seed: int) -> None:
+def test_the_probe_agrees_with_blackbox_exporter(tmp_path: Path, seed: int) -> None:
     """Only a service that the report lists as converted in part may differ."""
     random = Random(seed)  # noqa: S311 - test data
     with listening(Site) as site, listening(Lines) as lines:

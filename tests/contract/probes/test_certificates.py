@@ -156,7 +156,7 @@ def test_a_fault_behind_a_redirect(authority: Authority) -> None:
 
 
 @VERSIONS
-def test_a_client_certificate_that_is_wanted(authority: Authority, version: ssl.TLSVersion) -> None:
+def test_a_server_that_requires_a_client_certificate(authority: Authority, version: ssl.TLSVersion) -> None:
     """Probes that need a session report the missing certificate; a tls probe checks only the server's."""
     context = authority.context("localhost")
     context.minimum_version = context.maximum_version = version
@@ -195,12 +195,12 @@ def left_days(context: ssl.SSLContext) -> dict[str, float]:
     }
 
 
-def test_what_ends_first_in_the_chain_counts(authority: Authority, tmp_path: Path) -> None:
-    """The certificate itself is good for 5 days, the authority above it for 3: then every client refuses."""
+def test_the_first_expiry_in_the_chain_counts(authority: Authority, tmp_path: Path) -> None:
+    """The certificate is valid for 5 days and its CA for 3, after which every client rejects it."""
     assert left_days(below_intermediate(authority, tmp_path, ends_days=3)) == {"https": 3.0, "tls": 3.0}
 
 
-def test_whose_certificate_ends_first_is_reported(authority: Authority, tmp_path: Path) -> None:
+def test_the_certificate_that_expires_first_is_named(authority: Authority, tmp_path: Path) -> None:
     """Otherwise users would renew the wrong certificate."""
     long = condition("cert.expires > 21d", "cert.expires", ">", 21 * 86_400.0)
 
@@ -217,7 +217,7 @@ def test_whose_certificate_ends_first_is_reported(authority: Authority, tmp_path
 
 
 @pytest.mark.parametrize("ends_days", [-30, 2], ids=["expired", "ends soon"])
-def test_what_is_sent_and_not_needed_does_not_count(
+def test_an_unneeded_certificate_in_the_chain_is_ignored(
     authority: Authority, tmp_path: Path, ends_days: float
 ) -> None:
     """An old root has signed an authority that clients trust by itself, as with Let's Encrypt in 2021."""
@@ -226,7 +226,6 @@ def test_what_is_sent_and_not_needed_does_not_count(
 
 
 def test_every_host_in_a_redirect_chain_counts(authority: Authority) -> None:
-    """The first, middle and last host, each with a different expiry."""
 
     async def run(*days: float) -> float:
         last = HttpServer({"/": http(200)}, authority.context("localhost", ends_days=days[2]))
@@ -278,8 +277,7 @@ def test_a_kept_connection_keeps_the_facts_of_its_handshake(authority: Authority
 
 @pytest.mark.filterwarnings("ignore:ssl.TLSVersion.TLSv1 is deprecated")  # the server's, which is old
 @pytest.mark.parametrize("protocol", ["https", "tls", "rediss", "smtp"])
-def test_old_devices_are_spoken_to_where_that_is_wanted(authority: Authority, protocol: str) -> None:
-    """TLS 1.0 with a weak key: refused, unless `legacy_tls` says otherwise."""
+def test_legacy_tls_allows_old_protocols_and_weak_keys(authority: Authority, protocol: str) -> None:
     context = authority.context("localhost")
     context.minimum_version = context.maximum_version = ssl.TLSVersion.TLSv1
     context.set_ciphers("ALL:@SECLEVEL=0")

@@ -63,8 +63,7 @@ def url() -> Iterator[str]:
         ('json["a.b"].c exists', Opinion.DOWN),
     ],
 )
-def test_a_condition_on_what_was_really_seen(url: str, line: str, opinion: Opinion) -> None:
-    """From the text of the condition to the opinion."""
+def test_conditions_apply_to_a_real_response(url: str, line: str, opinion: Opinion) -> None:
     service = build_service(
         url + "long" * ("transfer" in line), expect=[line], warn=[], timeout_s=PATIENCE_S, verify=True
     )

@@ -131,14 +131,14 @@ def look_often(target: Target, counts: Counter[str]) -> dict[str, float]:
 
 
 def test_a_tcp_probe(counts: Counter[str]) -> None:
-    """One socket, one wait for it, and the deadline."""
+    """It costs one socket, one wait and one timer."""
     with served(socket.SOCK_STREAM, accept) as port:
         each = look_often(TcpTarget(host="127.0.0.1", port=port), counts)
     assert each == {"sockets": 1, "waits": 1, "timers": 1}
 
 
 def test_a_dns_probe(counts: Counter[str]) -> None:
-    """One socket, one wait, the deadline and the time for one try; what was read once is not read again."""
+    """It costs one socket, one wait and two timers, and a repeated answer is not parsed again."""
     with served(socket.SOCK_DGRAM, answer) as port:
         target = DnsTarget(name="www.example", servers=(f"127.0.0.1:{port}",))
         each = look_often(target, counts)
@@ -146,7 +146,7 @@ def test_a_dns_probe(counts: Counter[str]) -> None:
 
 
 def test_a_tls_probe(authority: Authority, counts: Counter[str]) -> None:
-    """One socket, a wait for the connection, one or two for what the server sends; no certificate is read."""
+    """It costs one socket and two or three waits, and the certificate is not parsed again."""
     with served(socket.SOCK_STREAM, shake(authority.context("127.0.0.1"))) as port:
         each = look_often(TlsTarget(host="127.0.0.1", port=port), counts)
     assert each.pop("waits") <= 3, "the server may send its part in two pieces"

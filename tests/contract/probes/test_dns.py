@@ -83,8 +83,7 @@ def test_answers_can_be_expected(name: str, kind: str, op: str, value: str | tup
         ("lame.example", "A", "REFUSED from 127.0.0.1: the server will not answer"),
     ],
 )
-def test_each_no_has_its_name(name: str, kind: str, text: str) -> None:
-    """NXDOMAIN, no data, SERVFAIL and a lame server are four different things, all of kind dns."""
+def test_each_negative_response_has_its_own_message(name: str, kind: str, text: str) -> None:
     result, _ = see(name, kind)
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.DNS)
     assert re.fullmatch(text, result.text)
@@ -99,14 +98,13 @@ def test_each_no_has_its_name(name: str, kind: str, text: str) -> None:
     ],
 )
 def test_a_server_without_an_answer_shows_no_content(name: str, kind: ResultKind) -> None:
-    """A forwarder answers so when the uplink is gone, so the peer's own trouble must be able to void it."""
+    """A forwarder responds like this when the uplink is down, so a local problem must be able to void it."""
     wanted = condition("answers contains 192.0.2.10", "answers", "contains", "192.0.2.10")
     result, _ = see(name, expect=(wanted,))
     assert (result.opinion, result.kind) == (Opinion.DOWN, kind)
 
 
-def test_a_no_can_be_expected() -> None:
-    """`dns.rcode == NXDOMAIN` makes a missing name good."""
+def test_nxdomain_can_be_expected() -> None:
     gone = condition("dns.rcode == NXDOMAIN", "dns.rcode", "==", "NXDOMAIN")
     assert see("nobody.example", expect=(gone,))[0].opinion is Opinion.UP
     assert see("www.example", expect=(gone,))[0].opinion is Opinion.DOWN
@@ -120,8 +118,8 @@ def test_a_no_can_be_expected() -> None:
         ("nobody.example", "name does not exist (NXDOMAIN) (expected {} 192.0.2.1)"),
     ],
 )
-def test_a_no_behind_a_condition_keeps_its_name(name: str, text: str) -> None:
-    """Who refuses says nothing of the records; that a name does not exist is certain."""
+def test_a_failed_condition_names_the_negative_response(name: str, text: str) -> None:
+    """A refusal says nothing about the records, whereas NXDOMAIN is conclusive."""
     there = condition("answers contains 192.0.2.1", "answers", "contains", "192.0.2.1")
     absent = replace(there, clauses=(replace(there.clauses[0], negated=True),))
     result = see(name, expect=(there,))[0]
@@ -185,7 +183,6 @@ def test_an_error_response_outranks_a_timeout() -> None:
 
 
 def test_garbage_is_not_dns() -> None:
-    """A server that sends what is no DNS is reported as such."""
 
     class Babbler(asyncio.DatagramProtocol):
         def connection_made(self, transport: asyncio.DatagramTransport) -> None:  # type: ignore[override] # a datagram transport is what UDP gets
@@ -245,8 +242,7 @@ class OldDnsServer(DnsServer):
 
 @pytest.mark.parametrize("is_silent", [False, True], ids=["FORMERR", "silence"])
 @pytest.mark.parametrize("truncate", [False, True], ids=["UDP", "TCP"])
-def test_servers_without_edns(is_silent: bool, truncate: bool) -> None:
-    """They are asked again without it."""
+def test_servers_without_edns_are_queried_again_without_it(is_silent: bool, truncate: bool) -> None:
 
     async def run(timeout_s: float) -> Result:
         async with OldDnsServer(ZONE, truncate=truncate) as server:
@@ -286,8 +282,7 @@ def test_a_server_that_drops_edns_is_slow_only_once() -> None:
         ("7.2.0.192.in-addr.arpa", "7.2.0.192.in-addr.arpa."),
     ],
 )
-def test_who_an_address_belongs_to(address: str, name: str) -> None:
-    """PTR takes an address, and the name in the reverse tree as before."""
+def test_ptr_takes_an_address_or_a_reverse_name(address: str, name: str) -> None:
 
     async def run() -> tuple[Result, list[str]]:
         async with DnsServer({name.rstrip("."): ["PTR host7.example."]}) as server:

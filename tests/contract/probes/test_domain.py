@@ -82,13 +82,12 @@ def peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Peer]:
     ],
 )
 def test_expiry_and_status(peer: Peer, days: float, status: str, seen: str) -> None:
-    """What the registry says."""
     peer.register(days, status)
     assert peer.sees().startswith(seen)
 
 
 def test_one_query_a_day_for_all_hosts_of_a_domain(peer: Peer) -> None:
-    """Also across a restart; and a renewal is seen."""
+    """The limit holds across a restart, and a renewal is still detected."""
     peer.register(200)
     peer.sees()
     peer.restart()
@@ -132,7 +131,7 @@ def test_a_registry_without_rdap(peer: Peer) -> None:
 
 
 def test_only_an_answer_makes_a_domain_expire(peer: Peer) -> None:
-    """It may have been renewed. While it is down it is asked for every hour, also without the list."""
+    """It may have been renewed. While it is down it is queried hourly, even without the server list."""
     peer.register(3)
     peer.sees()
     peer.restart()
@@ -165,7 +164,6 @@ def test_the_registrar_knows_what_was_paid(peer: Peer, registry: Any, registrar:
 
 
 def test_a_pause_holds_for_all_domains_of_the_registry(peer: Peer) -> None:
-    """For as long as Retry-After says."""
     peer.registry.answers[SHOP] = 429, {"Retry-After": str(DAY_S)}, b""
     assert peer.sees().endswith("HTTP 429")
     assert peer.sees(0.9, "blog.test").endswith("is rate-limiting queries")
@@ -175,8 +173,9 @@ def test_a_pause_holds_for_all_domains_of_the_registry(peer: Peer) -> None:
     assert peer.sees(0.2).startswith("up: the domain expires")
 
 
-def test_queries_wait_for_their_turn(peer: Peer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The probes do not."""
+def test_queries_are_rate_limited_without_delaying_probes(
+    peer: Peer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(registries, "QUERY_EVERY_S", 600.0)
     peer.sees()
     monkeypatch.setattr(probe, "_WAIT_S", 0.2)
@@ -210,8 +209,7 @@ def test_a_daily_interval_does_not_delay_the_answer() -> None:
 
 
 @pytest.mark.parametrize("name", ["com", "co.uk", "192.0.2.1", "https://example.com", "a b.com"])
-def test_what_is_no_domain_is_refused(name: str) -> None:
-    """With an example."""
+def test_an_invalid_domain_is_refused(name: str) -> None:
     with pytest.raises(ConfigError, match="write it like example"):
         service_from_url(f"domain:{name}")
 
@@ -227,7 +225,6 @@ def test_a_single_probe_does_not_need_the_registrar(peer: Peer, monkeypatch: pyt
 
 
 def test_the_domain_of_somebody_else_is_never_watched_instead(peer: Peer) -> None:
-    """Neither strasse.test nor uk.com."""
     peer.sees(name="www.Straße.test")
     probe_url("domain:www.shop.uk.com", rdap=peer.registry.url)
     assert peer.registry.asked[1:] == ["/registry/domain/xn--strae-oqa.test", "/domain/shop.uk.com"]

@@ -208,13 +208,11 @@ PG_STATEMENTS = [
     Row(PG, "select 1 / (50000 - n) from generate_series(1, 50000) n", works=False),
     Row(PG, "select 1; select 1/0", works=False),
 )
-def test_postgres(pg: Places, row: Row) -> None:
-    """As psycopg."""
+def test_postgres_agrees_with_psycopg(pg: Places, row: Row) -> None:
     compare(row, pg, by_psycopg)
 
 
 def test_a_long_value_of_postgres(pg: Places) -> None:
-    """Of 3 MB."""
     check_long_value(PG.format(**pg), "select repeat('x', 3000000) || 'y'", "role == primary")
 
 
@@ -225,7 +223,7 @@ def test_a_clear_password_without_tls_needs_consent(pg: Places) -> None:
 
 
 def test_a_certificate_with_only_a_common_name(trusted: Authority, common: Places) -> None:
-    """PostgreSQL's manual makes such ones, and libpq accepts them."""
+    """PostgreSQL's manual creates such certificates, and libpq accepts them."""
     with postgres(trusted) as server:
         pem = trusted.pem("localhost", common_name_only=True)
         (server.folder / "data/server.pem").write_bytes(pem.read_bytes())
@@ -247,8 +245,8 @@ def test_a_host_that_hangs_leaves_time_for_the_next(pg: Places) -> None:
     )
 
 
-def test_tls_only_where_the_server_wants_it(pg: Places, tmp_path: Path) -> None:
-    """And the server logs one refused login, not one for each probe."""
+def test_tls_is_used_only_where_the_server_requires_it(pg: Places, tmp_path: Path) -> None:
+    """The server logs one refused login, not one for each probe."""
     assert "tls.version" not in probe_url(PG.format(**pg)).facts
     url, log = at_pg("only_tls:{pw}").format(**pg), pg["server"].folder / "log"
     assert probe_url(url, tls="false").opinion is Opinion.DOWN
@@ -261,7 +259,6 @@ def test_tls_only_where_the_server_wants_it(pg: Places, tmp_path: Path) -> None:
 
 @pytest.mark.full
 def test_behind_pgbouncer(pg: Places, measured: Callable[[str], None]) -> None:
-    """The statements, the pool's own console, and the replication."""
     with pgbouncer(pg["server"]) as port:
         for row in (
             *(Row(PG, statement) for statement in PG_STATEMENTS),
@@ -367,19 +364,17 @@ MY_STATEMENTS = [
     Row(MY, "call late()", works=False),
     Row(MY, "select 1; select 2", works=False),
 )
-def test_mysql(my: Places, row: Row) -> None:
-    """As PyMySQL, each time with an empty cache of logins."""
+def test_mysql_agrees_with_pymysql(my: Places, row: Row) -> None:
+    """The server's login cache is emptied before each attempt."""
     my["server"].admin("flush privileges")
     compare(row, my, by_pymysql)
 
 
 def test_a_long_value_of_mysql(my: Places) -> None:
-    """Of 3 MB."""
     check_long_value(MY.format(**my), "select concat(repeat('x', 3000000), 'y')")
 
 
 def test_a_server_that_requires_tls(my: Places) -> None:
-    """Of every user."""
     my["server"].admin("set global require_secure_transport = on")
     try:
         compare(Row(MY), my, by_pymysql)
@@ -466,19 +461,17 @@ COMMANDS = [
     *(Row(REDIS + "/3", command) for command in COMMANDS),
     Row(REDIS + "/3", "GET jobs", works=False),
 )
-def test_redis(cache: Places, row: Row) -> None:
-    """As redis-py."""
+def test_redis_agrees_with_redis_py(cache: Places, row: Row) -> None:
     compare(row, cache, by_redis_py, "PING")
 
 
 def test_a_long_value_of_redis(cache: Places) -> None:
-    """Of 3 MB."""
     query = "EVAL \"return string.rep('x', 3000000) .. 'y'\" 0"
     check_long_value(REDIS.format(**cache), query, "role == primary")
 
 
 def test_a_cluster_without_the_grant(program: str, tmp_path: Path) -> None:
-    """Users from the manuals of earlier releases. A failed cluster is never up, and a single server is."""
+    """Earlier manuals omitted the grant. A failed cluster is never up, but a single server is."""
     users = "user old on >PASSWORD +ping +info +role", "user least on >PASSWORD +ping +role"
     url, unchecked = (
         "redis://{}:PASSWORD@127.0.0.1:{}".format,
@@ -501,8 +494,7 @@ def test_a_cluster_without_the_grant(program: str, tmp_path: Path) -> None:
         until(healthy)
 
 
-def test_a_cluster(program: str) -> None:
-    """Keys on other nodes, a slot on the move, where the password goes, and the loss of a shard."""
+def test_a_cluster_with_redirects_a_migrating_slot_and_a_lost_shard(program: str) -> None:
     guide = (Path(__file__).parents[3] / "docs/reference/redundancy.md").read_text()
     users = [f"user {re.findall('ACL SETUSER (.*)', guide)[0]}", "user shop on >PASSWORD ~* +@all"]
     with cluster(*users, "bind 127.0.0.1 127.0.0.2", program=program) as (a, b, c):

@@ -110,8 +110,7 @@ def test_each_exit_code(script: Write, code: int, opinion: Opinion, kind: Result
     assert set(result.phases_ms) == {"run"}
 
 
-def test_without_output_the_complaint_is_the_text(script: Write) -> None:
-    """The message is the script's stderr, or else its exit code."""
+def test_without_output_the_text_is_stderr_or_the_exit_code(script: Write) -> None:
     assert run(script("echo 'no such database' >&2\nexit 2")).text == "no such database"
     assert run(script("exit 2")).text == "exit code 2, no output"
     assert run(script("exit 0")).text == "exit code 0, no output"
@@ -126,8 +125,7 @@ def test_a_condition_on_exit_replaces_the_convention(script: Write) -> None:
     assert (other.opinion, other.text) == (Opinion.DOWN, "exit is 1 (expected one of 0 7)")
 
 
-def test_conditions_join_the_convention(script: Write) -> None:
-    """A condition on something else takes nothing from the code: the worse of the two counts."""
+def test_the_worse_of_exit_code_and_conditions_counts(script: Write) -> None:
     few = condition("perf.load1 < 5", "perf.load1", "<", 5.0)
     say = "echo 'LOAD | load1=%s'\nexit %d"
     for load, code, opinion in (
@@ -154,7 +152,6 @@ def test_killed_by_a_signal_is_unknown(script: Write) -> None:
 
 
 def test_mistakes_of_the_setup_are_unknown_and_distinguished(tmp_path: Path) -> None:
-    """Missing, not executable, no program at all, no interpreter: each says what it is."""
     plain = tmp_path / "plain"
     plain.write_text("echo\n")
     no_interpreter = tmp_path / "no-interpreter"
@@ -193,8 +190,7 @@ def test_a_program_that_hangs_is_down() -> None:
     _until(lambda: all(state == "Z" for _, state in _children()))
 
 
-def test_one_that_ignores_sigterm_is_killed_while_the_prober_goes_on(script: Write, tmp_path: Path) -> None:
-    """After the grace period nothing of the group is left."""
+def test_a_program_that_ignores_sigterm_is_killed_in_the_background(script: Write, tmp_path: Path) -> None:
     pids = tmp_path / "pids"
     stubborn = script(f"trap '' TERM\nsleep 300 & echo $! $$ > {pids}\nwait; sleep 300")
 
@@ -209,9 +205,7 @@ def test_one_that_ignores_sigterm_is_killed_while_the_prober_goes_on(script: Wri
     asyncio.run(run())
 
 
-def test_it_is_asked_to_end_before_it_is_killed(
-    script: Write, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_sigterm_precedes_sigkill(script: Write, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A program tidies up on SIGTERM, and the probe does not wait for that."""
     monkeypatch.setattr(subprocesses, "TERM_GRACE_S", GUARD_S)
     ready, over, tidy = tmp_path / "ready", tmp_path / "over", tmp_path / "tidy"
@@ -253,8 +247,7 @@ def test_a_daemon_that_left_the_session_does_not_hold_the_probe(script: Write, t
     os.kill(daemon, 9)
 
 
-def test_one_that_closes_its_output_and_sleeps_is_waited_for(script: Write) -> None:
-    """The end of the output is not the end of the program."""
+def test_a_program_that_closes_its_output_is_still_awaited(script: Write) -> None:
     late = run(script("echo early\nexec >&- 2>&-\nsleep 0.5\nexit 2"))
     assert (late.opinion, late.text) == (Opinion.DOWN, "early")
     assert late.duration_ms > 400
@@ -280,7 +273,7 @@ def test_a_flood_is_drained_and_counted(script: Write) -> None:
 
 
 def test_an_endless_flood_is_killed(script: Write) -> None:
-    """Reading for ever would cost a core: beyond the bound the program is ended, and that is our trouble."""
+    """Reading for ever would take a whole core."""
     result = run(script("yes"), timeout_s=50.0)
     assert result.opinion is Opinion.UNKNOWN
     assert result.text.startswith("killed after 268 MB of output: y")
@@ -357,8 +350,7 @@ def test_arguments_do_not_pass_through_a_shell(script: Write) -> None:
     assert run(script('echo "$#:$1:$2"', "a b; $HOME `id`", "'")).text == "2:a b; $HOME `id`:'"
 
 
-def test_limits_hold(script: Write) -> None:
-    """CPU, memory, files, cores: each is bounded, and running into one is no verdict on the service."""
+def test_a_resource_limit_does_not_make_the_service_down(script: Write) -> None:
     limits = run(
         script(
             "import resource as r, time\n"
@@ -441,8 +433,7 @@ def _owner(path: Path) -> int:
         return -1
 
 
-def test_too_many_at_once_wait_and_are_never_down_for_it(script: Write) -> None:
-    """A place is waited for; a timeout after that is this peer's doing, and says so."""
+def test_a_timeout_after_waiting_for_a_slot_is_not_down(script: Write) -> None:
 
     async def run() -> list[Result]:
         clock = SystemClock()
@@ -475,7 +466,7 @@ asyncio.run(probe_once(ExecTarget(program=sys.argv[1]), timeout_s=60.0))
 """
 
 
-def test_what_a_killed_process_left_is_ended(script: Write, tmp_path: Path) -> None:
+def test_orphans_of_a_killed_worker_are_killed(script: Write, tmp_path: Path) -> None:
     """The supervisor kills the programs of a killed worker, and no others."""
     theirs = tmp_path / "theirs"
     program = script(f"sleep 300 & echo $! $$ > {theirs}.new; mv {theirs}.new {theirs}; wait").program
@@ -496,8 +487,7 @@ def test_what_a_killed_process_left_is_ended(script: Write, tmp_path: Path) -> N
         neighbour.kill()
 
 
-def test_closing_ends_what_runs(script: Write, tmp_path: Path) -> None:
-    """A peer that stops leaves no program behind."""
+def test_closing_kills_running_programs(script: Write, tmp_path: Path) -> None:
     pid = tmp_path / "pid"
 
     async def run() -> None:
@@ -552,10 +542,10 @@ def test_a_hundred_plugins_leave_nothing_open(script: Write) -> None:
         ("size=5B", Opinion.DOWN, "perf.time is not known"),
     ],
 )
-def test_a_metric_that_cannot_be_read_is_not_a_bad_one(
+def test_an_unreadable_metric_does_not_fail_its_condition(
     script: Write, written: str, opinion: Opinion, why: str
 ) -> None:
-    """Only one that is not there at all fails its condition."""
+    """Only a metric that is missing altogether fails its condition."""
     is_fast = condition("perf.time < 1", "perf.time", "<", 1.0)
     result = run(script(f"echo 'OK | {written}'"), expect=(is_fast,))
     assert result.opinion is opinion, result.text
@@ -563,7 +553,6 @@ def test_a_metric_that_cannot_be_read_is_not_a_bad_one(
 
 
 def test_programs_compare_numbers_in_one_locale(script: Write, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whatever the peer's is, and unless the service says otherwise; its language stays."""
     monkeypatch.setenv("LC_ALL", "hu_HU.UTF-8")
     says = 'echo "$LANG ${LC_ALL:-none} $LC_NUMERIC"'
     assert run(script(says)).text == "hu_HU.UTF-8 none C"

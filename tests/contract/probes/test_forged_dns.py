@@ -1,4 +1,4 @@
-"""DNS answers that are no answers to our question, late or forged: none of them may decide a probe."""
+"""Late or forged DNS answers that do not match the query must not decide a probe."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def answer(question: dns.message.Message, address: str, name: str = "", number: 
     ],
     ids=["another number", "another name", "the question itself"],
 )
-def test_what_answers_no_question_of_ours_is_passed_over(
+def test_a_datagram_that_matches_no_query_is_ignored(
     forge: Callable[[dns.message.Message], bytes],
 ) -> None:
     """A late or forged datagram before the true answer changes nothing; alone it is reported as no answer."""
@@ -91,14 +91,13 @@ def test_what_answers_no_question_of_ours_is_passed_over(
 
 
 def test_a_flood_of_forged_answers_ends_with_the_deadline() -> None:
-    """However many come, the probe ends."""
     result = at_deadline(
         lambda timeout_s: see(lambda question: [answer(question, "192.0.2.66", number=7)] * 500, timeout_s)[0]
     )
     assert result.kind is ResultKind.PROTOCOL
 
 
-def test_every_question_has_a_number_and_a_port_of_its_own() -> None:
+def test_every_query_has_its_own_id_and_port() -> None:
     """One query does not reveal the id or port of the next."""
     _, server = see(lambda question: [answer(question, "192.0.2.1")], probes=20)
     numbers, ports = ({one[i] for one in server.asked} for i in (0, 1))
@@ -106,8 +105,7 @@ def test_every_question_has_a_number_and_a_port_of_its_own() -> None:
     assert min(len(numbers), len(ports)) > 15
 
 
-def test_an_answer_that_changes_is_read_anew() -> None:
-    """The same bytes are read once, others are read: nothing of an answer is kept beyond its bytes."""
+def test_a_changed_answer_is_parsed_again() -> None:
     addresses = iter(("192.0.2.1", "192.0.2.1", "192.0.2.2"))
     result, _ = see(lambda question: [answer(question, next(addresses))], probes=3)
     assert result.text.partition(" in ")[0] == "1 answer: 192.0.2.2"

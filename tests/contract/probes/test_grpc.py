@@ -60,7 +60,7 @@ def see(handler: Handler, context: ssl.SSLContext | None = None, **fields: Any) 
     return asyncio.run(run())
 
 
-def test_what_the_health_service_says() -> None:
+def test_each_serving_status_is_reported() -> None:
     """SERVING is up; any other status is down and is named, as is an unknown service."""
     statuses = {
         "": "SERVING",
@@ -100,8 +100,7 @@ def test_what_the_health_service_says() -> None:
         (grpc.StatusCode.INTERNAL, "käputt\n\x1b[31m at ann:s3cret@db", 'INTERNAL: "käputt'),
     ],
 )
-def test_how_a_call_may_end(code: grpc.StatusCode, said: str, text: str) -> None:
-    """Each status code is named, with the server's cleaned message."""
+def test_each_status_code_is_reported(code: grpc.StatusCode, said: str, text: str) -> None:
     servicer = Aborting(code, said)
     with grpc_server(servicer=servicer) as port:
         result = see_port(port)
@@ -158,7 +157,6 @@ def test_over_tls(authority: Authority) -> None:
 
 
 def test_tls_and_no_tls_mistaken_for_each_other(authority: Authority) -> None:
-    """TLS without HTTP/2, TLS where none was expected, and none where TLS was."""
     context = authority.context("localhost")
     no_h2 = see(hang, context)
     assert (no_h2.kind, no_h2.text) == (
@@ -169,7 +167,6 @@ def test_tls_and_no_tls_mistaken_for_each_other(authority: Authority) -> None:
 
 
 def test_an_http1_server() -> None:
-    """The plain old web server is recognised."""
 
     async def run() -> Result:
         async with HttpServer({"*": http(400)}) as server:
@@ -228,7 +225,7 @@ def ending(*headers: tuple[str, str]) -> Frame:
         ((NONSENSE,), ResultKind.PROTOCOL, "HTTP/2 protocol error: "),
     ],
 )
-def test_what_else_may_answer(said: tuple[Frame, ...], kind: ResultKind, text: str) -> None:
+def test_unexpected_responses_are_classified(said: tuple[Frame, ...], kind: ResultKind, text: str) -> None:
     """Each HTTP/2 failure has its own message."""
     result = see(answering(*said))
     assert (result.opinion, result.kind) == (Opinion.DOWN, kind), result.text
@@ -252,8 +249,7 @@ OK_TAIL = head(("grpc-status", "0"), ends=True)
         (b"\0" * 1025, "a message of more than 1024 bytes"),
     ],
 )
-def test_messages_that_are_none(body: bytes, text: str) -> None:
-    """Wrong lengths, endless numbers and what does not fit are no answer."""
+def test_malformed_messages_are_rejected(body: bytes, text: str) -> None:
     result = see(answering(head(*OK_HEAD), data(body), OK_TAIL))
     assert (result.kind, result.text) == (ResultKind.PROTOCOL, text)
 
@@ -267,15 +263,14 @@ def test_messages_that_are_none(body: bytes, text: str) -> None:
         (b"\x08\x63", "status 99"),
     ],
 )
-def test_messages_as_protobuf_has_them(message: bytes, word: str) -> None:
-    """What is not written is zero, the last one counts, unknown fields and numbers do no harm."""
+def test_messages_follow_the_rules_of_protobuf(message: bytes, word: str) -> None:
+    """An absent field is zero, the last value wins, and unknown fields and numbers are tolerated."""
     body = b"\0" + len(message).to_bytes(4, "big") + message
     result = see(answering(head(*OK_HEAD), data(body), OK_TAIL))
     assert result.facts["grpc.status"] == word
 
 
-def test_how_the_bytes_are_cut_does_not_matter() -> None:
-    """An answer in single bytes, with pings in between, is the same answer."""
+def test_segmentation_does_not_matter() -> None:
     whole = frames(settings(), PingFrame(0, b"12345678"), head(*OK_HEAD), data(SERVING), OK_TAIL)
 
     async def bytewise(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -303,8 +298,7 @@ NO_ANSWER = "connection closed while "
         (say(b"\xff" * 64), ResultKind.PROTOCOL, "not HTTP/2: begins with 64 bytes of binary data"),
     ],
 )
-def test_every_phase_in_which_it_may_end(handler: Handler, kind: ResultKind, text: str) -> None:
-    """Silence, a reset and an end are distinguished, each with the phase."""
+def test_a_failure_names_its_phase(handler: Handler, kind: ResultKind, text: str) -> None:
     result = ending_with(text, lambda timeout_s: see(handler, timeout_s=timeout_s))
     assert (result.opinion, result.kind) == (Opinion.DOWN, kind), result.text
     assert result.text.startswith(text), result.text
@@ -321,7 +315,6 @@ def test_every_phase_in_which_it_may_end(handler: Handler, kind: ResultKind, tex
     ids=["pings", "settings", "continuations", "data"],
 )
 def test_floods_end_soon(flood: bytes) -> None:
-    """Frames without end are left after 16 KiB, or at the first that breaks the rules."""
 
     async def pour(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(frames(settings(), head(*OK_HEAD)))
@@ -332,13 +325,11 @@ def test_floods_end_soon(flood: bytes) -> None:
 
 
 def test_a_drip_ends_at_the_deadline() -> None:
-    """A ping now and then is no answer."""
     drip = endless(frames(settings()), 0.02)
     assert_timeout("reading the answer", lambda timeout_s: see(drip, timeout_s=timeout_s))
 
 
-def test_headers_that_swell_when_unpacked() -> None:
-    """A few hundred bytes of header block that stand for megabytes are refused by their sum."""
+def test_a_header_compression_bomb_is_rejected() -> None:
     # One entry of 4000 bytes for the dynamic table (0x40: name and value follow), then it 4000 times over.
     block = b"\x88\x40\x01a\x7f" + b"\xa1\x1e" + b"x" * 4000 + b"\xbe" * 4000
     result = see(answering(HeadersFrame(1, block, flags=["END_HEADERS"])))
@@ -346,8 +337,7 @@ def test_headers_that_swell_when_unpacked() -> None:
     assert result.text.startswith("HTTP/2 protocol error: "), result.text
 
 
-def test_random_answers_never_surprise() -> None:
-    """Whatever bytes come, well-formed frames in part, the probe has an outcome that it knows."""
+def test_random_responses_are_always_classified() -> None:
     chance = random.Random(4)  # noqa: S311 - a fixed stream of garbage
     pieces: list[Frame] = [
         head(*OK_HEAD),

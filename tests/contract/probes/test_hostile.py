@@ -71,7 +71,6 @@ def doing(name: str, said: int) -> str:
 
 
 def test_silence_at_every_stage() -> None:
-    """A timeout says the phase."""
     texts = {stage: f"timeout after N s while {doing(*stage)}" for stage in STAGES}
     for stage, result in all_at_deadline(partial(at_every_stage, hang), texts).items():
         assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.TIMEOUT), stage
@@ -85,14 +84,13 @@ def test_a_drip_at_every_stage() -> None:
 
 
 def test_a_reset_at_every_stage() -> None:
-    """A reset says where it struck."""
     for stage, result in at_every_stage(reset).items():
         assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.RESET), stage
         assert result.text == f"connection reset while {doing(*stage)}", stage
 
 
-def test_an_end_at_every_stage() -> None:
-    """So does a close in order; in the handshake it is TLS that was broken off."""
+def test_a_close_at_every_stage() -> None:
+    """The message names the phase. A close during the handshake is a TLS failure."""
     for stage, result in at_every_stage(hang_up).items():
         if doing(*stage) == "in the TLS handshake":
             assert result.kind in (ResultKind.TLS, ResultKind.RESET), stage
@@ -127,7 +125,6 @@ def test_garbage_at_every_stage(payload: bytes) -> None:
     ids=["one line", "many lines", "empty lines", "zeros"],
 )
 def test_a_flood_at_every_stage(flood: bytes) -> None:
-    """Left after a few kilobytes, long before the deadline, with little memory."""
     with traced() as taken:
         found = at_every_stage(endless(flood))
     for stage, result in found.items():
@@ -160,8 +157,7 @@ WARNINGS = record(0x15, b"\x01\x5a") * 1_000
     ],
     ids=["endless hello", "warnings", "empty records", "data", "change of cipher", "long record", "bytes"],
 )
-def test_handshakes_without_end(payload: bytes) -> None:
-    """OpenSSL's limits hold in a pump of our own: no handshake takes memory or time without end."""
+def test_endless_handshakes_are_bounded_in_time_and_memory(payload: bytes) -> None:
 
     async def run() -> Result:
         async with Listener(endless(payload)) as server:
@@ -225,7 +221,6 @@ def bytewise(port: int) -> Handler:
 
 @pytest.mark.parametrize("kind", ["tls", "smtps", "imap", "ssh", "tcp"])
 def test_single_bytes(authority: Authority, kind: str) -> None:
-    """How the bytes are cut into segments does not matter, neither to lines nor to TLS."""
     context = authority.context("localhost") if kind in ("tls", "smtps") else None
     greeting = {"imap": b"* OK slow\r\n", "ssh": b"SSH-2.0-slow\r\n"}.get(kind, b"220 slow\r\n")
 

@@ -98,8 +98,7 @@ MALFORMED: dict[str, Reply] = {
 }
 
 
-def test_malformed_answers_are_no_answers() -> None:
-    """Whatever breaks the rules of DNS is reported as no DNS at the deadline, never as an answer."""
+def test_malformed_answers_are_rejected() -> None:
     for name, result in all_at_deadline(partial(see_all, MALFORMED), {}).items():
         assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.PROTOCOL), (name, result.text)
         assert result.text.startswith("invalid DNS response from 127.0.0.1"), name
@@ -145,16 +144,15 @@ ODD: dict[str, tuple[Reply, ResultKind, str]] = {
 }
 
 
-def test_sound_but_odd_answers() -> None:
-    """Rings end, records of other names do not count, codes without a name are numbers."""
+def test_valid_but_unusual_answers() -> None:
+    """Loops are detected, records of other names are ignored, and unnamed codes are shown as numbers."""
     found = all_at_deadline(partial(see_all, {name: reply for name, (reply, _, _) in ODD.items()}), {})
     for name, (_, kind, text) in ODD.items():
         assert (found[name].opinion, found[name].kind) == (Opinion.DOWN, kind), (name, found[name].text)
         assert found[name].text.startswith(text), (name, found[name].text)
 
 
-def test_what_an_answer_says_is_hostile() -> None:
-    """Text with control characters and credentials is cleaned and cut, before it is shown or kept."""
+def test_text_in_an_answer_is_sanitized() -> None:
     payload = '"\\027[31m <!channel> \\000\\010 http://ann:s3cret@db/ ' + "x" * 150 + '"'
 
     async def run() -> Result:
@@ -237,10 +235,9 @@ def other_number(number: int) -> bytes:
         "drip", "flood", "another number",
     ],
 )  # fmt: skip
-def test_what_tcp_may_bring_after_a_truncated_answer(
+def test_failures_of_the_tcp_retry_after_truncation(
     handler: Handler | None, kinds: tuple[ResultKind, ...]
 ) -> None:
-    """The fetch over TCP has limits and outcomes of its own."""
 
     def truncated(question: dns.message.Message) -> bytes:
         made = dns.message.make_response(question)

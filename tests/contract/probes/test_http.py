@@ -44,7 +44,6 @@ def outcome(result: Result) -> tuple[Opinion, ResultKind]:
 
 
 def test_a_system_without_epoll_probes_alike(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As on macOS and the BSDs."""
     monkeypatch.delattr(select, "epoll", raising=False)
     assert outcome(see(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")) == (Opinion.UP, ResultKind.OK)
 
@@ -73,8 +72,7 @@ def test_a_name_is_resolved_as_a_phase_of_its_own() -> None:
     assert "resolve" in result.phases_ms
 
 
-def test_the_peer_introduces_itself() -> None:
-    """The request names version and peer, the configured headers go along, nothing packed is wanted."""
+def test_the_request_has_the_user_agent_and_configured_headers() -> None:
 
     async def run() -> str:
         async with HttpServer({"/": http(200)}) as server:
@@ -89,8 +87,7 @@ def test_the_peer_introduces_itself() -> None:
 
 @pytest.mark.parametrize("method", ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"])
 @pytest.mark.parametrize("body", ["", "so"])
-def test_each_method_is_asked_as_it_is(method: str, body: str) -> None:
-    """Method and body arrive as configured; what carries a body says its length even when there is none."""
+def test_method_and_body_are_sent_as_configured(method: str, body: str) -> None:
 
     async def run() -> tuple[Result, str]:
         async with HttpServer({"/": http(200, b"" if method == "HEAD" else b"hi")}) as server:
@@ -149,7 +146,6 @@ def test_expect_replaces_the_default(answer: bytes, expect: tuple[Condition, ...
 
 
 def test_warn_degrades() -> None:
-    """A failing warning makes degraded; a failing expectation beside it wins with down."""
     assert outcome(see(http(200), warn=(IN_NO_TIME,))) == (Opinion.DEGRADED, ResultKind.CONDITION)
     assert outcome(see(http(200), warn=(IN_NO_TIME,), expect=(SAYS_OK,))) == (
         Opinion.DOWN,
@@ -158,8 +154,8 @@ def test_warn_degrades() -> None:
     assert outcome(see(http(500), warn=(IN_NO_TIME,))) == (Opinion.DOWN, ResultKind.STATUS)
 
 
-def test_every_condition_that_fails_is_seen() -> None:
-    """As many as there is room for in the text, warnings after the others, and all of them in `unmet`."""
+def test_every_failed_condition_is_reported() -> None:
+    """The text has as many as fit, with warnings last, and `unmet` has all of them."""
     wanted = [condition(f"json.k{n} == up", f"json.k{n}", "==", "up") for n in range(6)]
     document = json.dumps({f"k{n}": "down" for n in range(6)}).encode()
     result = see(http(200, document), expect=tuple(wanted[:5]), warn=tuple(wanted[5:]))
@@ -199,8 +195,7 @@ def test_every_condition_that_fails_is_seen() -> None:
     ],
     ids=["slow head", "slow body", "broken off", "no HTTP", "long header"],
 )
-def test_every_bad_answer_has_its_name(handler: object, kind: ResultKind, text: str) -> None:
-    """Silence, resets, halves and garbage are distinguished, each with the phase."""
+def test_each_bad_response_has_its_own_message(handler: object, kind: ResultKind, text: str) -> None:
 
     async def run(timeout_s: float) -> Result:
         async with HttpServer({"/": handler}) as server:  # type: ignore[dict-item] # handlers of several shapes
@@ -307,13 +302,12 @@ def test_a_body_without_end_is_cut() -> None:
     ],
     ids=["gzip", "deflate", "headless deflate", "unknown", "a lie"],
 )
-def test_a_packed_body_is_unpacked(packed: bytes, encoding: str) -> None:
+def test_a_compressed_body_is_decompressed(packed: bytes, encoding: str) -> None:
     """Unrequested compression is decoded; an undecodable body is left as it is."""
     assert see(http(200, packed, Content_Encoding=encoding), expect=(SAYS_OK,)).opinion is Opinion.UP
 
 
-def test_a_bomb_does_not_go_off() -> None:
-    """A body that unpacks to 60 MB costs neither the memory nor the time of one."""
+def test_a_compression_bomb_is_bounded() -> None:
     packer = zlib.compressobj(9, zlib.DEFLATED, 31)
     bomb = b"".join(packer.compress(b"\0" * 1_000_000) for _ in range(60)) + packer.flush()
     assert len(bomb) < 65_536
@@ -324,8 +318,7 @@ def test_a_bomb_does_not_go_off() -> None:
     assert taken.peak_bytes < 10_000_000
 
 
-def test_what_a_service_says_is_hostile() -> None:
-    """Evidence keeps no control characters, no credentials, and no more than its limit."""
+def test_text_from_a_service_is_sanitized() -> None:
     body = b"\x1b[31m <!channel>\r\n\x00" + "\u202e".encode() + b"http://ann:s3cret@db/ " + b"x" * 999
     text = see(http(200, body), expect=(SAYS_OK,)).text
     assert text.isprintable()
@@ -333,14 +326,13 @@ def test_what_a_service_says_is_hostile() -> None:
     assert "s3cret" not in text
 
 
-def test_a_strange_charset_breaks_nothing() -> None:
-    """A charset that is none, or is no text at all, is read as UTF-8."""
+def test_an_invalid_charset_is_read_as_utf8() -> None:
     for charset in ("klingon", "rot13", "hex"):
         answer = http(200, b"all ok", Content_Type=f"text/plain; charset={charset}")
         assert see(answer, expect=(SAYS_OK,)).opinion is Opinion.UP
 
 
-def test_each_probe_asks_on_a_connection_of_its_own() -> None:
+def test_each_probe_opens_its_own_connection() -> None:
     """Nothing is kept alive between probes: a service that takes no new connections is seen."""
 
     async def run() -> tuple[Opinion, ResultKind]:

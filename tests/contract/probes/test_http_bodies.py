@@ -82,14 +82,13 @@ def test_conditions_on_a_long_page(line: str, opinion: str) -> None:
     [("utf-8", ""), ("latin-1", ""), ("utf-16", ""), ("utf-16-le", "utf-16"), ("utf-8", "idna")],
 )
 def test_the_charset_holds_to_the_end(charset: str, declared: str) -> None:
-    """Also where the first megabyte does not show it."""
     answer = http(200, page("Grüße!", charset), Content_Type=f"text/html; charset={declared}")
     assert see(answer, "body contains Grüße").opinion == "up"
 
 
 @pytest.mark.parametrize("coding", ["identity", "gzip", "br", "zstd"])
 def test_a_long_page_is_not_held_in_memory(coding: str) -> None:
-    """The first megabyte is, and a window."""
+    """Only the first megabyte and a sliding window are kept."""
     data, line = CODINGS[coding](page() * 3), parse_condition("body contains Sold out", "http")
     with traced() as taken:
         reader = BodyReader([coding], "", EVALUATED_BYTES_MAX, [line])
@@ -146,7 +145,6 @@ def test_repeated_headers_and_a_status_above_599(line: str, opinion: str) -> Non
 
 
 def test_a_failure_shows_every_value_of_a_header() -> None:
-    """As the one header that means the same."""
     assert see(http(200, Age="1", age="20"), "header.age == 3").text == 'header.age is "1, 20" (expected 3)'
 
 
@@ -168,7 +166,7 @@ def test_patterns_on_a_page_without_line_breaks(line: str, paragraphs: int) -> N
 
 
 def test_a_quadratic_search_is_interrupted() -> None:
-    """To its end it would take a minute, in which the worker probes nothing else."""
+    """The full search would take a minute, during which the worker could probe nothing else."""
     began_s = time.process_time()
     assert see(http(200, b"<p>some text</p>" * 60_000), "body ~ <p>.*Q").opinion == "unknown"
     assert time.process_time() - began_s < 10

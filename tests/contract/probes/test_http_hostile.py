@@ -117,7 +117,7 @@ OUTCOMES: dict[str, tuple[Handler, ResultKind, str]] = {
 
 
 @pytest.mark.parametrize("name", OUTCOMES)
-def test_every_malice_has_its_outcome(name: str) -> None:
+def test_each_hostile_response_is_classified(name: str) -> None:
     """The probe ends with a printable message and retains nothing of a flood."""
     handler, kind, text = OUTCOMES[name]
 
@@ -184,8 +184,7 @@ def test_a_bad_handshake_has_its_outcome(payload: bytes, kind: ResultKind, text:
 
 
 @pytest.mark.parametrize("encoding", ["gzip", "deflate", "br", "zstd", "gzip, gzip"])
-def test_no_bomb_goes_off(encoding: str, full: bool) -> None:
-    """What would unpack to many MiB is unpacked up to the limit, or not at all."""
+def test_compression_bombs_are_bounded(encoding: str, full: bool) -> None:
     body = bomb(512 if full else 40)
     answer = http(200, body, Content_Encoding=encoding)
     wants_text = condition("body contains x", "body", "contains", "x")
@@ -200,8 +199,7 @@ def test_no_bomb_goes_off(encoding: str, full: bool) -> None:
     assert taken.peak_bytes < 4 * MEBIBYTE
 
 
-def test_a_hall_of_mirrors_ends() -> None:
-    """Redirects that never repeat an address end at the configured number, and nothing else grows."""
+def test_endless_distinct_redirects_stop_at_the_limit() -> None:
     count = 0
 
     async def onward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -243,7 +241,6 @@ def test_redirects_lead_to_no_other_scheme(location: str) -> None:
 
 
 def test_many_evil_probes_leave_nothing_behind() -> None:
-    """Hundreds of probes of floods, resets and silence: memory and descriptors are what they were."""
 
     async def round_of(prober: Prober, urls: list[str]) -> None:
         targets = [service("web", HttpTarget(url=url), timeout_s=0.3) for url in urls]

@@ -98,7 +98,6 @@ def test_our_own_missing_files_say_nothing_about_the_service(authority: Authorit
 
 
 def test_mutual_tls(authority: Authority, tmp_path: Path) -> None:
-    """With `cert` the service lets us in; without it says that it wants one, or hangs up."""
     pem = client_certificate(authority, tmp_path, "watchtower")
     assert see(wants_certificate(authority), cert=pem).opinion is Opinion.UP
     shut_out = see(wants_certificate(authority))
@@ -107,7 +106,6 @@ def test_mutual_tls(authority: Authority, tmp_path: Path) -> None:
 
 
 def test_a_certificate_stays_with_its_origin(authority: Authority, tmp_path: Path) -> None:
-    """A redirect to another origin is followed without our certificate."""
     pem = client_certificate(authority, tmp_path, "watchtower")
     shown: list[bool] = []
 
@@ -289,8 +287,7 @@ def test_a_proxy_failure_names_the_proxy() -> None:
     assert "hunter2" not in f"{refused}{absent}{unnamed}{silent}"
 
 
-def test_a_proxy_of_the_environment_counts_for_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Probes go where the configuration says."""
+def test_proxy_variables_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("http_proxy", "HTTP_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"):
         monkeypatch.setenv(name, f"http://127.0.0.1:{free_port()}")
     assert see(host="127.0.0.1").opinion is Opinion.UP
@@ -305,7 +302,6 @@ def test_a_version_that_is_not_spoken(authority: Authority) -> None:
 
 @pytest.mark.parametrize("over_tls", [False, True])
 def test_http_2(authority: Authority, *, over_tls: bool) -> None:
-    """HTTP/2 is spoken over TLS, and in the clear to who is known to speak it."""
     context = authority.context("localhost") if over_tls else None
     if context is not None:
         context.set_alpn_protocols(["h2"])
@@ -328,8 +324,7 @@ def test_http_3_to_a_closed_port() -> None:
     assert result.text == f"connection refused by 127.0.0.1:{port}"
 
 
-def test_one_in_ten_connects_anew() -> None:
-    """With `reuse` probes share a connection, and every tenth makes one of its own all the same."""
+def test_with_reuse_every_tenth_probe_reconnects() -> None:
     connections = 0
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -393,7 +388,6 @@ def test_a_token_is_fetched_once_and_kept() -> None:
 
 
 def test_the_token_request_uses_the_options_of_its_service() -> None:
-    """Who reaches a service through a proxy fetches the token through it as well."""
 
     async def run() -> tuple[Result, list[str]]:
         async with Proxy() as proxy, HttpServer({"/": http(200), "/token": grant("t0k3n")}) as server:
@@ -412,7 +406,6 @@ def test_the_token_request_uses_the_options_of_its_service() -> None:
 
 
 def test_a_token_that_expires_is_renewed() -> None:
-    """An expired token is requested again."""
     _, asked, issued = with_token([grant("one", expires_in=0.01), grant("two")], probes=1)
     assert len(issued) == 1
     _, asked, issued = with_token([grant("one"), grant("two")], probes=3, status=401)
@@ -445,8 +438,7 @@ def test_without_a_token_the_service_is_not_probed(answer: bytes, why: str) -> N
     assert "hunter2" not in repr(result)
 
 
-def test_a_silent_token_endpoint_is_not_the_service() -> None:
-    """However many probes wait for the same token: all say whose silence it was."""
+def test_a_silent_token_endpoint_is_not_blamed_on_the_service() -> None:
 
     async def run() -> list[Result]:
         prober = Prober(SystemClock(), "a", lambda _: True)

@@ -118,7 +118,6 @@ def test_forged_answers_do_not_count() -> None:
 
 @pytest.mark.usefixtures("invalid_names")
 def test_a_name_that_does_not_exist() -> None:
-    """DNS trouble is reported as such."""
     result = asyncio.run(probe_once(IcmpTarget(host="nobody.invalid")))
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.DNS)
 

@@ -98,18 +98,16 @@ def test_every_kind_of_record(
         ("www.foreign.test", "A", "REFUSED", "REFUSED from 127.0.0.1: the server will not answer"),
     ],
 )
-def test_every_no(
+def test_every_negative_response(
     server: tuple[str, subprocess.Popen[bytes]], name: str, kind: str, code: str, text: str
 ) -> None:
-    """No name, no data, a zone that could not be loaded, one of somebody else; each can be expected."""
     result = see(server, name, kind)
     assert (result.opinion, result.kind, result.text) == (Opinion.DOWN, ResultKind.DNS, text)
     wanted = condition(f"dns.rcode == {code}", "dns.rcode", "==", code)
     assert see(server, name, kind, expect=(wanted,)).opinion is Opinion.UP
 
 
-def test_what_is_found_is_judged(server: tuple[str, subprocess.Popen[bytes]]) -> None:
-    """Answers and TTL with their actual values."""
+def test_conditions_apply_to_answers_and_ttl(server: tuple[str, subprocess.Popen[bytes]]) -> None:
     other = condition("answers == 192.0.2.1", "answers", "==", ("192.0.2.1",))
     unmet = see(server, "long.example", expect=(other,))
     assert (unmet.kind, unmet.text) == (ResultKind.CONDITION, "answers 192.0.2.12 (expected 192.0.2.1)")

@@ -49,7 +49,6 @@ def cookies(head: str) -> set[str]:
 
 
 def test_cookies_live_through_the_redirects_of_one_probe() -> None:
-    """Each goes where it belongs, beside what is configured, and the newer one of a name counts."""
     first = http(302, Location="/app/home", Set_Cookie="SID=7; Path=/; HttpOnly")
     second = http(302, Location="/other", Set_Cookie="here=1; Path=/app")
     answers = {"/login": first, "/app/home": second, "/other": http(200)}
@@ -74,7 +73,6 @@ def test_cookies_of_a_domain(domain: str, sent: str) -> None:
 
 
 def test_cookies_stay_with_their_host() -> None:
-    """What one host sets, another does not get."""
 
     async def run() -> tuple[Result, list[str]]:
         async with HttpServer({"/": http(200)}) as other:
@@ -117,7 +115,6 @@ def test_urls_are_sent_as_they_are_written(location: str, asked: str) -> None:
     ],
 )
 def test_a_json_body_goes_out_as_json(body: str, sent_as: str) -> None:
-    """Unless a header says otherwise."""
     _, heads = see({"/": http(200)}, method="POST", body=body)
     assert f"Content-Type: {sent_as}\r\n" in heads[0]
     named = (("content-type", Secret("text/x-own")),)
@@ -181,7 +178,7 @@ DIGEST, BASIC = 'Digest realm="a, b c", nonce="x"', 'Basic realm="cam"'
         (BASIC, {"headers": (("Authorization", Secret("s3cret")),)}, "requires Basic authentication"),
     ],
 )
-def test_a_login_that_is_wanted_is_reported(offered: str, login: dict[str, Any], text: str) -> None:
+def test_a_required_login_is_reported(offered: str, login: dict[str, Any], text: str) -> None:
     """The message names the required scheme, or says that the credentials were rejected."""
 
     async def refuse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -227,14 +224,13 @@ def test_what_was_found_behind_a_redirect_says_so(expect: Any) -> None:
     ],
     ids=["stream", "stream with a status", "radio", "found in it"],
 )
-def test_an_answer_without_an_end_is_judged_as_soon_as_it_is_met(kind: bytes, expect: Any) -> None:
-    """The probe does not wait for the end of an endless stream."""
+def test_an_endless_response_is_evaluated_once_its_conditions_hold(kind: bytes, expect: Any) -> None:
     result, _ = see({"/": say(STREAM % kind + b"data: tick\n\n", hang)}, expect=expect)
     assert result.opinion is Opinion.UP, result.text
 
 
 def test_documents_without_an_end() -> None:
-    """An API that reports changes calls them a document: what is found in it counts, or its status."""
+    """Some APIs stream changes under the content type of a document."""
     watch = say(STREAM % b"application/json", endless(b'{"type": "tick"}\n', 0.05))
     found, _ = see({"/": watch}, expect=(TICK,))
     assert found.opinion is Opinion.UP, found.text
@@ -243,7 +239,6 @@ def test_documents_without_an_end() -> None:
 
 
 def test_a_stream_that_fails_a_condition_is_down() -> None:
-    """What is wrong of it is wrong, whatever may still come."""
     drip = say(STREAM % b"text/event-stream", endless(b"data: tick\n\n", 0.1))
     bad = condition("status == 201", "status", "==", 201.0)
     result = at_deadline(lambda timeout_s: see({"/": drip}, expect=(bad,), timeout_s=timeout_s)[0])
@@ -307,7 +302,6 @@ DOCUMENT = {"state": "läuft"}
     ids=["byte order mark", "UTF-16 with a mark", "Latin-1", "UTF-16 by name", "NaN"],
 )
 def test_json_is_read_as_it_is_written(body: bytes, kind: str) -> None:
-    """With a BOM, in a declared charset, and with NaN or Infinity."""
     runs = condition("json.state == läuft", "json.state", "==", "läuft")
     result, _ = see({"/": http(200, body, Content_Type=kind)}, expect=(runs,))
     assert result.opinion is Opinion.UP, result.text
@@ -340,7 +334,7 @@ CUT = [
     ("answer", "why"), CUT, ids=["too long", "unknown packing", "half a packing", "endless"]
 )
 @pytest.mark.parametrize("op", ["contains", "~"])
-def test_what_was_cut_off_is_not_absent(answer: bytes | Handler, why: str, op: str) -> None:
+def test_a_truncated_body_proves_no_absence(answer: bytes | Handler, why: str, op: str) -> None:
     """The rest is not known, so the result is unknown, with the reason."""
     expect = (absent("Fatal error", op),)
     result = at_deadline(lambda timeout_s: see({"/": answer}, expect=expect, timeout_s=4 * timeout_s)[0])
@@ -348,8 +342,8 @@ def test_what_was_cut_off_is_not_absent(answer: bytes | Handler, why: str, op: s
     assert why[:50] in result.text
 
 
-def test_a_body_packed_in_parts_is_read_to_its_end() -> None:
-    """Many servers pack each part of a page by itself; a thousand parts are no page any more."""
+def test_a_body_compressed_in_parts_is_read_to_its_end() -> None:
+    """Many servers compress each part of a page separately. The number of parts is limited."""
     parts = gzip.compress(b"fine") + gzip.compress(b"Fatal error")
     result, _ = see({"/": http(200, parts, Content_Encoding="gzip")}, expect=(absent("Fatal error"),))
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.CONDITION), result.text

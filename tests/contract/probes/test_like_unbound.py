@@ -184,7 +184,6 @@ def in_a_namespace(folder: str) -> None:
 
 @pytest.mark.timeout(300)
 def test_the_probes_agree_with_unbound(tmp_path: Path) -> None:
-    """Down exactly where Unbound has no records; elsewhere they have its records."""
     if subprocess.run(["unshare", "-rn", "true"], check=False).returncode:
         pytest.skip("this machine allows no network namespace")
     code = f"from contract.probes.test_like_unbound import in_a_namespace; in_a_namespace({str(tmp_path)!r})"

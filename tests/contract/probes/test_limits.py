@@ -1,4 +1,4 @@
-"""What this peer itself lacks is never blamed on a service: descriptors, resolver threads, ports."""
+"""A local shortage of descriptors, resolver threads or ports is never blamed on a service."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ def test_all_resolver_threads_hang(kind: str, timeout_s: float) -> None:
     assert found.duration_ms < 30_000, "it must leave the queue to probes that still have their time"
 
 
-def test_one_hanging_name_is_that_names_trouble() -> None:
+def test_one_hanging_lookup_is_blamed_on_its_service() -> None:
     """A lookup that had a thread and got no answer is a timeout of the service, while resolving."""
 
     async def run(timeout_s: float) -> Result:

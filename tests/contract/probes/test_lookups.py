@@ -91,10 +91,9 @@ def probe(host: str, status: int, expect: tuple[Condition, ...], timeout_s: floa
         ("missing", 200, (), PATIENCE_S, None),
     ],
 )
-def test_what_a_lookup_explains(
+def test_the_result_with_and_without_a_slow_lookup(
     host: str, status: int, expect: tuple[Condition, ...], timeout_s: float, without_lookup: Opinion | None
 ) -> None:
-    """The result is what a client sees; beside it is what remains without the lookup."""
     found = probe(host, status, expect, timeout_s)
     assert found.opinion is Opinion.DOWN
     assert (found.without_lookup and found.without_lookup.opinion) is without_lookup
@@ -120,8 +119,8 @@ def test_what_a_lookup_explains(
         ("lossy", "lossy", "lossy", ""),
     ],
 )
-def test_the_check_tells_a_name_from_the_resolver(other: str, slow: str, fault: str) -> None:
-    """Any quick response of a nameserver speaks for the resolver, even that there is no such name."""
+def test_the_check_distinguishes_a_name_from_the_resolver(other: str, slow: str, fault: str) -> None:
+    """Any fast response shows that the resolver works, even NXDOMAIN."""
     lookups = Lookups()
     hosts = {"web": f"{slow}.one.example", "db": f"{other}.two.example" if other else "192.0.2.1"}
     lookups.reload(watching(*(service(name, HttpTarget(url=f"http://{at}/")) for name, at in hosts.items())))
@@ -143,7 +142,7 @@ def test_the_check_tells_a_name_from_the_resolver(other: str, slow: str, fault: 
 
 @pytest.mark.parametrize(("control", "fault"), [("lossy", UNRELIABLE), ("quick", "")])
 def test_a_resolver_recovers_only_when_it_is_reliable(fault: str) -> None:
-    """Losses that begin no fault do not end one either."""
+    """A loss rate that is too low to start a fault still prevents a recovery."""
     lookups = Lookups()
     lookups.fault = SLOW
     check = ResolverCheck(lookups, SystemClock(), partial(responds, Resolver()))

@@ -72,7 +72,6 @@ def see(handler: Handler, kind: str = "smtp", *, timeout_s: float = PATIENCE_S, 
 
 
 def test_smtp_in_the_clear() -> None:
-    """The server greets with 220: up, and the greeting is kept and can be judged."""
     wanted = condition("banner contains Python", "banner", "contains", "Python")
     result = see_smtp(service={"expect": (wanted,)})
     assert (result.opinion, result.kind) == (Opinion.UP, ResultKind.OK)
@@ -112,7 +111,6 @@ def test_smtp_with_a_bad_certificate(authority: Authority, over_tls: bool) -> No
 
 
 def test_smtp_without_starttls() -> None:
-    """A server that does not offer what was asked for is down, and that is what is said."""
     result = see_smtp(starttls=True)
     assert (result.opinion, result.kind, result.text) == (
         Opinion.DOWN,
@@ -139,7 +137,6 @@ def test_imap_in_the_clear_over_tls_and_with_starttls(authority: Authority) -> N
 
 
 def test_the_name_of_a_missing_intermediate(authority: Authority, tmp_path: Path) -> None:
-    """IMAP with STARTTLS whose server forgets the intermediate."""
     result = see_imap(imap(below_intermediate(authority, tmp_path, is_sent=False)), starttls=True)
     assert result.text == (
         "certificate has an unknown issuer: CN=Middle (not trusted here, no intermediate was sent)"
@@ -219,14 +216,15 @@ def test_tls_after_starttls_of_a_protocol(
         ("smtp", say(b"220-x\r\n"), ResultKind.TIMEOUT, "timeout after N s while reading the answer"),
     ],
 )
-def test_what_else_may_answer(kind: str, handler: Handler, outcome: ResultKind, text: str) -> None:
+def test_unexpected_responses_are_classified(
+    kind: str, handler: Handler, outcome: ResultKind, text: str
+) -> None:
     """Each failure has its own kind and message, credentials hidden."""
     result = ending_with(text, lambda timeout_s: see(handler, kind, timeout_s=timeout_s))
     assert (result.opinion, result.kind, result.text) == (Opinion.DOWN, outcome, text)
 
 
 def test_garbage_where_tls_begins(authority: Authority) -> None:
-    """A server in the clear, one that closes, and one that speaks on after its go-ahead are distinguished."""
     plain = see(say(b"220 hi\r\n"), tls=True)
     assert plain.kind is ResultKind.TLS
     assert plain.text == "TLS failed: the server does not speak TLS on this port (WRONG_VERSION_NUMBER)"
@@ -239,7 +237,6 @@ def test_garbage_where_tls_begins(authority: Authority) -> None:
 
 
 def test_hostile_greetings_end_in_time() -> None:
-    """Greetings without an end are left after a few kilobytes, and a dripping one at the deadline."""
     flood = see(endless(b"x" * 65_536))
     assert (flood.kind, flood.text[:33]) == (ResultKind.PROTOCOL, 'a line of more than 4096 bytes: "')
     assert len(flood.text) <= 160
@@ -249,7 +246,6 @@ def test_hostile_greetings_end_in_time() -> None:
 
 
 def test_a_greeting_in_single_bytes_is_received() -> None:
-    """How the bytes are cut into segments does not matter."""
 
     async def bytewise(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         for byte in b"220 slow but sure\r\n":

@@ -65,7 +65,6 @@ def test_without_database_and_without_password(server: MariaDb) -> None:
 
 
 def test_over_tls(server: MariaDb) -> None:
-    """A user that must, a certificate that can be judged, and one that is not accepted."""
     soon = condition("cert.expires > 60d", "cert.expires", ">", 60 * 86_400.0)
     result = see(server, {"warn": (soon,)}, user="only_tls", tls=True)
     assert (result.opinion, result.text[:22]) == (Opinion.DEGRADED, "certificate expires in")
@@ -106,7 +105,7 @@ def test_a_certificate_without_a_login(server: MariaDb) -> None:
         ({"query": "kill connection_id()"}, "connection ended by the server: Connection was killed (1927)"),
     ],
 )
-def test_what_the_server_refuses(server: MariaDb, fields: dict[str, Any], text: str) -> None:
+def test_refusals_are_reported(server: MariaDb, fields: dict[str, Any], text: str) -> None:
     """Each is down with the server's own reason and what it means, without the password."""
     result = see(server, **fields)
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.STATUS), result.text
@@ -115,7 +114,6 @@ def test_what_the_server_refuses(server: MariaDb, fields: dict[str, Any], text: 
 
 
 def test_states_of_the_server(server: MariaDb) -> None:
-    """A database that is not there for who may see all, too many connections, and one that only reads."""
     server.admin("grant select on *.* to probe@'%'; set global read_only = 1")
     try:
         gone = see(server, database="nope")
@@ -130,8 +128,7 @@ def test_states_of_the_server(server: MariaDb) -> None:
     assert second.text.startswith("too many connections: User 'crowded' has exceeded")
 
 
-def test_what_a_query_gives_is_judged(server: MariaDb) -> None:
-    """Rows and the first value of the first row, with the actual value in the failure."""
+def test_conditions_apply_to_the_query_result(server: MariaDb) -> None:
     two = condition("value == 2", "value", "==", 2.0)
     found = see(server, {"expect": (two,)}, query="select id from orders where note = 'second'")
     assert found.opinion is Opinion.UP
@@ -157,15 +154,13 @@ def test_what_a_query_gives_is_judged(server: MariaDb) -> None:
     assert (changed.opinion, changed.facts["rows"]) == (Opinion.UP, 1)
 
 
-def test_a_result_that_is_too_large_is_left(server: MariaDb) -> None:
-    """Neither many rows nor a large one are read to their end."""
+def test_an_oversized_result_is_abandoned(server: MariaDb) -> None:
     rows = "with recursive n as (select 1 i union all select i + 1 from n where i < 900) select 1 from n a, n"
     assert see(server, query=rows).text == TOO_MANY
     assert see(server, query="select repeat('x', 6000000) from orders").text == TOO_MUCH
 
 
 def test_ed25519(server: MariaDb) -> None:
-    """Passwords of any length, as with PyMySQL."""
     for password in ("a", "long" * 30, PASSWORD):
         server.admin(f"alter user modern identified via ed25519 using password('{password}')")
         pymysql.connect(host="127.0.0.1", port=server.port, user="modern", password=password.encode()).close()
@@ -173,7 +168,6 @@ def test_ed25519(server: MariaDb) -> None:
 
 
 def test_timeouts_name_their_phase(server: MariaDb) -> None:
-    """A server that stands still, and a query that takes too long."""
     assert_timeout(
         "waiting for the result of the query",
         lambda timeout_s: see(server, {"timeout_s": timeout_s}, query="select sleep(9)"),
@@ -308,7 +302,7 @@ def test_the_fast_login_of_mysql_8() -> None:
         ),
     ],
 )
-def test_what_else_may_answer(handler: Handler, outcome: ResultKind, text: str) -> None:
+def test_unexpected_responses_are_classified(handler: Handler, outcome: ResultKind, text: str) -> None:
     """Each failure has its own kind and message, and none costs time or memory."""
     result = answer(handler)
     opinion = Opinion.UNKNOWN if outcome is ResultKind.INCONCLUSIVE else Opinion.DOWN
@@ -325,8 +319,8 @@ def test_what_else_may_answer(handler: Handler, outcome: ResultKind, text: str) 
     ],
     ids=["sha2 in full", "in clear text", "switched to sha2"],
 )
-def test_a_password_is_said_over_tls_only(trusted: Authority, asked: tuple[bytes, ...]) -> None:
-    """What MySQL 8 asks for at the first login of a user: the password itself, where TLS hides it."""
+def test_a_clear_password_is_sent_only_over_tls(trusted: Authority, asked: tuple[bytes, ...]) -> None:
+    """MySQL 8 requests the password itself at a user's first login."""
     received: list[bytes] = []
 
     def serve(listener: socket.socket) -> None:
@@ -375,17 +369,15 @@ def test_the_first_login_of_mysql_8_without_tls() -> None:
 
 
 def test_preferred_tls_goes_on_without_it() -> None:
-    """On the same connection: MySQL counts an abandoned one against the client's host."""
+    """The same connection is used, because MySQL counts an abandoned one against the client's host."""
     assert answer(after_login(packet(2, OK), RESULT), ssl_mode="prefer").opinion is Opinion.UP
 
 
 def test_tls_that_is_not_offered() -> None:
-    """The greeting says so, and no password has been said."""
     assert answer(say(greeting()), tls=True).text == "does not offer TLS"
 
 
 def test_an_answer_in_single_bytes_is_understood() -> None:
-    """How the bytes are cut into segments does not matter; floods end, drips end at the deadline."""
 
     async def bytewise(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         for payload in (greeting(), packet(2, OK), RESULT):

@@ -62,7 +62,7 @@ def keys(server: MariaDb, *replicas: MariaDb, warn: str = "replicas >= 1", user:
 
 
 def test_a_hung_replica_is_still_listed(primary: MariaDb, replica: MariaDb, tmp_path: Path) -> None:
-    """So it is asked itself."""
+    """The primary's list cannot be trusted, so the replica is queried directly."""
     name = f"127.0.0.1:{replica.port}"
     with watching(tmp_path, keys(primary, replica)) as until:
         well = until("up")
@@ -84,7 +84,6 @@ def test_only_configured_hosts_get_the_login(primary: MariaDb, replica: MariaDb,
 
 
 def test_a_replica_whose_threads_have_stopped(primary: MariaDb, replica: MariaDb, tmp_path: Path) -> None:
-    """From both sides."""
     with watching(tmp_path, keys(primary, replica)) as above, watching(tmp_path, keys(replica)) as below:
         replica.admin("rename table shop.orders to shop.hidden")
         primary.admin("insert into shop.orders values (4, null)")
@@ -97,8 +96,7 @@ def test_a_replica_whose_threads_have_stopped(primary: MariaDb, replica: MariaDb
         below("up")
 
 
-def test_lag(primary: MariaDb, replica: MariaDb, tmp_path: Path) -> None:
-    """A late replica still counts."""
+def test_a_lagging_replica_still_counts(primary: MariaDb, replica: MariaDb, tmp_path: Path) -> None:
     with watching(tmp_path, keys(primary, replica, warn="lag < 1s")) as until:
         replica.admin("stop slave; change master to master_delay = 600; start slave")
         primary.admin("create database late")
@@ -127,7 +125,6 @@ def test_replicas_are_verified_like_the_primary(primary: MariaDb, replica: Maria
 
 
 def test_missing_grants_are_unknown(primary: MariaDb, replica: MariaDb, tmp_path: Path) -> None:
-    """Each with what to do."""
     with watching(tmp_path, keys(primary)) as until:
         assert "set `replica_hosts`" in until("unknown").text
     with watching(tmp_path, keys(primary, replica, user="probe")) as until:
@@ -180,7 +177,7 @@ def test_galera_needs_three(trusted: Authority, tmp_path: Path) -> None:
 
 
 def test_the_statement_for_aurora(primary: MariaDb) -> None:
-    """On a table with the columns of Aurora's."""
+    """It runs on a table that has the columns of Aurora's."""
     rows = primary.admin(f"""create table shop.replica_host_status as select 'a' server_id, '1' session_id,
         19.7e0 replica_lag_in_milliseconds, now(6) last_update_timestamp
         union select 'b', '2', 9e5, now(6) - interval 9 minute;

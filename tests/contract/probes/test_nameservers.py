@@ -86,8 +86,8 @@ def assert_like(text: str, pattern: str) -> None:
         ("www.behind.test, nameservers: [127.0.53.3, ns1.good.test], expect: answers == 192.0.2.10", "up: *"),
     ],
 )
-def test_a_name(see: See, keys: str, wanted: str) -> None:
-    """The second probe, which knows the way to the parent, finds the same."""
+def test_authoritative_answers_for_a_name(see: See, keys: str, wanted: str) -> None:
+    """The second probe uses the cached path to the parent and gets the same result."""
     for _ in range(2):
         assert_like(see(f"dns: {keys}, {ALL}"), wanted)
 
@@ -117,8 +117,7 @@ def test_a_name(see: See, keys: str, wanted: str) -> None:
         ("half.test", "degraded: DNSSEC is bogus at ns3.*"),
     ],
 )
-def test_a_zone(see: See, keys: str, wanted: str) -> None:
-    """Each fault has its own words."""
+def test_each_zone_fault_has_its_own_message(see: See, keys: str, wanted: str) -> None:
     for _ in range(2):
         assert_like(see(f"dns_zone: {keys}"), wanted)
 
@@ -157,23 +156,20 @@ def test_truncated_with_tcp_blocked(see: See, world: Hierarchy) -> None:
             assert_like(text, "down: *the answer is truncated, and TCP is blocked (refused)")
 
 
-def test_a_silent_server(see: See, world: Hierarchy) -> None:
-    """The wait for it is not the response time."""
+def test_the_wait_for_a_silent_server_is_not_response_time(see: See, world: Hierarchy) -> None:
     with stopped(world.processes[ADDRESSES[1]].pid):
         text = see(f"dns: www.good.test, {ALL}, expect: time < 2900ms")
     assert text == "degraded: 1 of 3 nameservers fails: ns1.good.test (127.0.53.1): no answer"
 
 
-def test_ipv6_that_leads_nowhere(see: See, world: Hierarchy) -> None:
-    """It is said, and is no warning, whether this machine has IPv6 or not."""
+def test_unreachable_ipv6_is_noted_without_a_warning(see: See, world: Hierarchy) -> None:
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError):
             stack.enter_context(socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)).bind(("::1", world.port))
         assert_like(see(f"dns: www.six.test, {ALL}"), "up: *not checked: *(::1): no IPv6 from this peer")
 
 
-def test_without_the_way_to_the_zone(see: See, world: Hierarchy) -> None:
-    """Unknown, unless the nameservers are named or known from before."""
+def test_an_undiscoverable_zone_is_unknown_unless_its_servers_are_known(see: See, world: Hierarchy) -> None:
     dead = f"{ADDRESSES[4]}:{world.port}"
     assert_like(see("dns_zone: good.test", roots=dead), "unknown: cannot query the root servers *")
     assert_like(see("dns_zone: good.test, servers: 127.0.53.1", roots=dead), "up: *delegation not checked*")
@@ -189,7 +185,6 @@ def test_another_trust_anchor(see: See) -> None:
 
 
 def test_weighted_answers_are_no_disagreement(see: See) -> None:
-    """Even if the two servers never give the same answer at the same time."""
 
     def weighted(*last: int) -> Callable[[dns.message.Message], dns.message.Message]:
         turns = itertools.cycle(last)
@@ -210,7 +205,6 @@ def test_weighted_answers_are_no_disagreement(see: See) -> None:
 
 @pytest.mark.parametrize(("codes", "why"), [([7], "a signature has expired"), ([], "*without validation")])
 def test_bogus_at_a_resolver(see: See, world: Hierarchy, codes: list[int], why: str) -> None:
-    """With an extended error, or without one."""
 
     def respond(query: dns.message.Message) -> dns.message.Message:
         if query.flags & dns.flags.CD:
@@ -234,14 +228,12 @@ def test_bogus_at_a_resolver(see: See, world: Hierarchy, codes: list[int], why: 
         ("dns_zone:good.test --dns-trust-anchor nonsense", 3),
     ],
 )
-def test_the_command(world: Hierarchy, words: str, code: int) -> None:
-    """No file is needed."""
+def test_the_probe_command_needs_no_file(world: Hierarchy, words: str, code: int) -> None:
     done = CliRunner().invoke(probe, [*words.split(), "--dns-root", world.root], catch_exceptions=False)
     assert done.exit_code == code, done.output
 
 
 def test_refused_keys(see: See) -> None:
-    """Each with its reason."""
     with pytest.raises(ConfigError, match="list them in `nameservers:`"):
         see("dns: a.test, servers: [authoritative, 127.0.53.1]")
     with pytest.raises(ConfigError, match="a root server is an IP address"):
@@ -267,7 +259,6 @@ def test_records_from_an_old_copy_of_another_zone_are_not_believed(see: See, wor
 
 
 def test_a_cname_into_a_silent_zone_is_down(see: See, world: Hierarchy) -> None:
-    """Also for a condition that an empty answer would meet."""
     with socket.socket(type=socket.SOCK_DGRAM) as silent:
         silent.bind((ADDRESSES[5], world.port))
         seen = see(f"dns: front.good.test, {ALL}, expect: not answers contains 192.0.2.1")

@@ -67,7 +67,6 @@ def within(target: Target) -> Callable[[float], Result]:
 
 
 def test_what_nginx_answers(tmp_path: Path) -> None:
-    """Each status is reported, redirects are followed within limits, and what is found is judged."""
     db = condition("json.db == up", "json.db", "==", "up")
     ready = condition("header.x-ready == yes", "header.x-ready", "==", "yes")
     down = condition("json.db == down", "json.db", "==", "down")
@@ -146,7 +145,6 @@ server {{ listen {{5}} ssl http2; return 200 ok; }}
 
 @pytest.mark.parametrize("kind", ["tls", "https"])
 def test_what_nginx_shows_over_tls(authority: Authority, tmp_path: Path, kind: str) -> None:
-    """Certificates, versions, unknown names and wanted certificates of ours, each with its message."""
     good, old = authority.pem("localhost"), authority.pem("localhost", begins_days=-9, ends_days=-3)
     config = SECURE.format(good=good, old=old, ca=authority.ca_file)
 
@@ -195,7 +193,6 @@ server {{ listen {{3}} ssl; ssl_certificate {whole}; ssl_certificate_key {whole}
 
 @pytest.mark.parametrize("kind", ["tls", "https"])
 def test_which_certificate_nginx_shows(authority: Authority, tmp_path: Path, kind: str) -> None:
-    """Not valid yet, self-signed, without its intermediate, and whole."""
     files = {"whole": tmp_path / "whole", "short": tmp_path / "short"}
     for name, folder in files.items():
         folder.mkdir()

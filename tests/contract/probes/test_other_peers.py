@@ -34,7 +34,7 @@ def at(port: int) -> Settings:
 
 
 def test_a_peer_reports_its_quorum_and_its_alerts() -> None:
-    """The sealed alerts are shown to who asks for them, and only a peer of the cluster reads them."""
+    """The sealed alerts are returned on request, and only a peer of the cluster can read them."""
     alert = UnconfirmedAlert(id="m1", by="b", channel="chat", subjects=("web",), at_wall=1.0, taken_by="chat")
     made = world(anonymous_read=False)
     seal = Seal(made.snap.settings.cluster)
@@ -93,7 +93,6 @@ async def _endless(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -
 def test_only_the_answer_of_that_peer_counts(
     monkeypatch: pytest.MonkeyPatch, answer: bytes | Handler, status: str | None
 ) -> None:
-    """A login page, another peer, a bomb or silence is no majority, and only silence is waited for."""
     if answer is not hang:
         monkeypatch.setattr(f"{OtherPeers.__module__}.TIMEOUT_S", 600.0)
 
@@ -106,7 +105,6 @@ def test_only_the_answer_of_that_peer_counts(
 
 
 def test_no_proxy_of_the_environment_is_asked(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What reaches the outside by a proxy reaches the other peers without it."""
 
     async def main() -> tuple[dict[str, QuorumDoc], list[str]]:
         async with (
@@ -120,8 +118,8 @@ def test_no_proxy_of_the_environment_is_asked(monkeypatch: pytest.MonkeyPatch) -
     assert (list(answers), proxied) == (["b"], [])
 
 
-def test_what_strangers_sealed_is_not_opened() -> None:
-    """Of a cluster with another secret or name; both secrets count while they are exchanged."""
+def test_alerts_sealed_by_another_cluster_are_not_opened() -> None:
+    """During a rotation, both secrets of the own cluster are accepted."""
     cluster = settings().cluster
     alert = UnconfirmedAlert(id="m1", by="b", channel="chat", subjects=("web",), at_wall=1.0)
     sealed = Seal(cluster).encrypt((alert,))

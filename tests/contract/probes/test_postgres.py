@@ -56,7 +56,6 @@ def see(server: Postgres, service: dict[str, Any] | None = None, **fields: Any) 
 
 
 def test_a_login_and_a_query(server: Postgres) -> None:
-    """`select 1` is good, its phases are distinguished, and what no condition judges is not repeated."""
     result = see(server)
     assert (result.opinion, result.kind) == (Opinion.UP, ResultKind.OK), result.text
     assert result.text.startswith("1 row in ")
@@ -68,12 +67,10 @@ def test_a_login_and_a_query(server: Postgres) -> None:
 
 @pytest.mark.parametrize(("user", "password"), [("probe", PASSWORD), ("by_md5", PASSWORD), ("trusted", None)])
 def test_authentication_methods(server: Postgres, user: str, password: str | None) -> None:
-    """SCRAM, MD5, and a server that asks for nothing."""
     assert see(server, user=user, password=password).opinion is Opinion.UP
 
 
 def test_over_tls(server: Postgres) -> None:
-    """With a trusted certificate: its facts can be judged, and a password in the clear is said there only."""
     soon = condition("cert.expires > 60d", "cert.expires", ">", 60 * 86_400.0)
     result = see(server, {"warn": (soon,)}, user="only_tls", tls=True)
     assert (result.opinion, result.text[:22]) == (Opinion.DEGRADED, "certificate expires in")
@@ -97,7 +94,6 @@ def test_a_certificate_that_is_not_accepted(server: Postgres) -> None:
 def test_certificates_of_the_service(
     server: Postgres, trusted: Authority, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """An authority that only this service trusts, a certificate of our own, and files that are not there."""
     pem = str(trusted.pem("certified"))
     refused = see(server, user="certified", password=None, tls=True)
     assert refused.text.startswith("login refused: connection requires a valid client certificate")
@@ -163,7 +159,7 @@ def test_nothing_waits_for_an_acknowledgement(server: Postgres) -> None:
         ),
     ],
 )
-def test_what_the_server_refuses(server: Postgres, fields: dict[str, Any], text: str) -> None:
+def test_refusals_are_reported(server: Postgres, fields: dict[str, Any], text: str) -> None:
     """Each is down with the server's own reason and what it means, without the password."""
     result = see(server, **fields)
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.STATUS)
@@ -171,8 +167,7 @@ def test_what_the_server_refuses(server: Postgres, fields: dict[str, Any], text:
     assert PASSWORD not in result.text
 
 
-def test_what_a_query_gives_is_judged(server: Postgres) -> None:
-    """Rows and the first value of the first row, with the actual value in the failure."""
+def test_conditions_apply_to_the_query_result(server: Postgres) -> None:
     two = condition("value == 2", "value", "==", 2.0)
     assert (
         see(server, {"expect": (two,)}, query="select id from orders where note = 'second'").opinion
@@ -200,8 +195,7 @@ def test_what_a_query_gives_is_judged(server: Postgres) -> None:
     assert hostile.text == 'value is "?[31m' + "x" * 54 + '…" (expected 2)'
 
 
-def test_a_result_that_is_too_large_is_left(server: Postgres) -> None:
-    """Neither many rows nor a large one are read to their end."""
+def test_an_oversized_result_is_abandoned(server: Postgres) -> None:
     for query, text in {
         "select repeat('x', 20000000)": TOO_MUCH,
         "select generate_series(1, 1000000)": TOO_MANY,
@@ -212,7 +206,6 @@ def test_a_result_that_is_too_large_is_left(server: Postgres) -> None:
 
 
 def test_the_role(server: Postgres) -> None:
-    """A primary and a standby say what they are, and a standby that it only reads."""
     primary = condition("role == primary", "role", "==", "primary")
     assert see(server, {"expect": (primary,)}).facts["role"] == "primary"
     with standby(server, is_hot=True) as follower:
@@ -223,7 +216,6 @@ def test_the_role(server: Postgres) -> None:
 
 
 def test_a_server_that_is_not_ready(server: Postgres) -> None:
-    """A standby that does not accept connections yet."""
     with standby(server, is_hot=False) as follower:
         result = see(follower)
     assert (result.kind, result.text[:10]) == (ResultKind.STATUS, "not ready:")
@@ -231,7 +223,6 @@ def test_a_server_that_is_not_ready(server: Postgres) -> None:
 
 
 def test_timeouts_name_their_phase(server: Postgres) -> None:
-    """A server that stands still, and a query that takes too long."""
     assert_timeout(
         "waiting for the result of the query",
         lambda timeout_s: see(server, {"timeout_s": timeout_s}, query="select pg_sleep(9)"),
@@ -320,7 +311,7 @@ def challenge(payload: str) -> Handler:
         ),
     ],
 )
-def test_what_else_may_answer(handler: Handler, outcome: ResultKind, text: str) -> None:
+def test_unexpected_responses_are_classified(handler: Handler, outcome: ResultKind, text: str) -> None:
     """Each failure has its own kind and message."""
     result = answer(handler)
     opinion = Opinion.UNKNOWN if outcome is ResultKind.INCONCLUSIVE else Opinion.DOWN
@@ -328,8 +319,7 @@ def test_what_else_may_answer(handler: Handler, outcome: ResultKind, text: str) 
     assert result.text.startswith(text)
 
 
-def test_a_server_without_tls_and_one_that_speaks_on() -> None:
-    """What was asked for is not granted; or more comes in the clear where TLS begins."""
+def test_a_server_without_tls_or_with_plaintext_before_the_handshake() -> None:
     assert answer(say(b"N"), tls=True).text == "does not offer TLS"
     assert answer(say(b"HTTP/1.1 400\r\n"), tls=True).text == 'not PostgreSQL: received "HTTP/1.1 400"'
     injected = answer(say(b"S" + READY), tls=True)
@@ -339,7 +329,6 @@ def test_a_server_without_tls_and_one_that_speaks_on() -> None:
 
 
 def test_hostile_servers_cost_neither_time_nor_memory() -> None:
-    """A message of 2 GB is never waited for, an endless answer is left, a drip ends at the deadline."""
     early = answer(say(login(0) + b"S" + (2**31 - 1).to_bytes(4)))
     assert (early.kind, early.text) == (
         ResultKind.PROTOCOL,
@@ -360,7 +349,6 @@ def test_hostile_servers_cost_neither_time_nor_memory() -> None:
 
 
 def test_an_answer_in_single_bytes_is_understood() -> None:
-    """How the bytes are cut into segments does not matter."""
 
     async def bytewise(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         for byte in READY:
@@ -378,12 +366,10 @@ def test_an_answer_in_single_bytes_is_understood() -> None:
 
 
 def test_a_password_that_comes_back_is_hidden() -> None:
-    """A server that says the password aloud does not get it into evidence."""
     payload = f"SFATAL\0C28P01\0Mno entry with {PASSWORD} today\0\0".encode()
     result = answer(say(message(b"E", payload)))
     assert result.text == "login refused: no entry with *** today (28P01)"
 
 
 def test_silence_ends_at_the_deadline() -> None:
-    """A server that accepts and says nothing."""
     assert_timeout("logging in", lambda timeout_s: answer(hang, timeout_s=timeout_s))

@@ -78,7 +78,6 @@ def test_a_hung_standby_is_still_streaming(primary: Postgres, second: Postgres, 
 
 
 def test_lag_is_wal_that_waits_and_not_idle_time(primary: Postgres, second: Postgres, tmp_path: Path) -> None:
-    """From both sides."""
     primary.admin(WRITE)
     wait_until(second, "select now() - pg_last_xact_replay_timestamp() > '1s'")
     with (
@@ -99,7 +98,7 @@ def test_lag_is_wal_that_waits_and_not_idle_time(primary: Postgres, second: Post
 
 
 def test_a_dead_standby_leaves_only_its_slot(primary: Postgres, second: Postgres, tmp_path: Path) -> None:
-    """Which fills the disk."""
+    """The slot retains WAL, which fills the disk."""
     os.kill(second.pid, signal.SIGQUIT)
     with watching(tmp_path, keys(primary)) as until:
         until(f"{NONE}; slot second is inactive and retains ")
@@ -114,8 +113,7 @@ def test_a_standby_without_a_primary(primary: Postgres, tmp_path: Path) -> None:
         until(f"{NONE}; this standby does not stream from a primary")
 
 
-def test_what_streams_and_cannot_be_promoted(primary: Postgres, tmp_path: Path) -> None:
-    """A WAL archiver and a logical subscriber."""
+def test_archivers_and_logical_subscribers_are_not_standbys(primary: Postgres, tmp_path: Path) -> None:
     with folder_of(USER) as folder, postgres_subscriber(primary):
         archiver = primary.client("pg_receivewal", "-D", str(folder), "--synchronous")
         with running(archiver, folder), watching(tmp_path, keys(primary)) as until:
@@ -162,7 +160,7 @@ def test_two_standbys_are_lost_one_by_one(primary: Postgres, second: Postgres, t
 
 
 def test_aurora(primary: Postgres) -> None:
-    """A stand-in: a database with Aurora's function, in which those for WAL are refused."""
+    """The stand-in is a database that has Aurora's function and rejects the WAL functions."""
     primary.admin(r"""create database aurora;
         \c aurora
         revoke execute on function pg_current_wal_flush_lsn, pg_last_wal_receive_lsn from public;

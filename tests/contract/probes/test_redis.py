@@ -60,7 +60,6 @@ def test_a_ping(server: Redis) -> None:
 
 
 def test_logins(server: Redis, locked: Redis) -> None:
-    """A password alone, and a user with one."""
     assert see(locked, password=PASSWORD).opinion is Opinion.UP
     assert see(server, user="probe", password=PASSWORD).opinion is Opinion.UP
 
@@ -76,7 +75,7 @@ def test_logins(server: Redis, locked: Redis) -> None:
         ({"password": PASSWORD, "query": "GET"}, "query failed: ERR wrong number of arguments"),
     ],
 )
-def test_what_the_server_refuses(locked: Redis, fields: dict[str, Any], text: str) -> None:
+def test_refusals_are_reported(locked: Redis, fields: dict[str, Any], text: str) -> None:
     """Each is down with the server's own reason and what it means."""
     result = see(locked, **fields)
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.STATUS)
@@ -84,16 +83,14 @@ def test_what_the_server_refuses(locked: Redis, fields: dict[str, Any], text: st
     assert PASSWORD not in result.text
 
 
-def test_what_a_user_may_not(server: Redis) -> None:
-    """An ACL that allows the login and little else."""
+def test_a_command_that_the_acl_forbids(server: Redis) -> None:
     login: dict[str, Any] = {"user": "probe", "password": PASSWORD}
     assert see(server, query="GET health", **login).opinion is Opinion.UP
     denied = see(server, query="LLEN jobs", **login)
     assert denied.text.startswith("not permitted: NOPERM")
 
 
-def test_what_a_command_gives_is_judged(server: Redis) -> None:
-    """The first value and how many; nothing there is no value."""
+def test_conditions_apply_to_the_reply(server: Redis) -> None:
     fine = condition("value == fine", "value", "==", "fine")
     assert see(server, {"expect": (fine,)}, query="GET health").facts["value"] == "fine"
     assert see(server, {"expect": (fine,)}, query="GET nothing").text == "no value (expected fine)"
@@ -106,7 +103,6 @@ def test_what_a_command_gives_is_judged(server: Redis) -> None:
 
 
 def test_over_tls(server: Redis) -> None:
-    """A trusted certificate can be judged, another is reported with its names."""
     soon = condition("cert.expires > 60d", "cert.expires", ">", 60 * 86_400.0)
     result = see(server, {"warn": (soon,)}, tls=True)
     assert (result.opinion, result.facts["tls.version"]) == (Opinion.DEGRADED, "TLSv1.3")
@@ -120,7 +116,6 @@ def test_over_tls(server: Redis) -> None:
 
 
 def test_a_replica_and_one_without_its_primary(server: Redis) -> None:
-    """Roles, a replica that rejects writes, and one that says nothing while it is cut off."""
     primary = condition("role == primary", "role", "==", "primary")
     assert see(server, {"expect": (primary,)}).facts["role"] == "primary"
     with redis(None, f"replicaof 127.0.0.1 {free_port()}") as replica:
@@ -142,8 +137,7 @@ def test_a_server_that_loads(server: Redis) -> None:
     )
 
 
-def test_a_server_that_is_full(server: Redis) -> None:
-    """Of connections, and of data."""
+def test_a_server_out_of_connections_or_memory(server: Redis) -> None:
     with server.connected() as admin:
         try:
             admin("CONFIG SET maxclients 1")
@@ -160,7 +154,6 @@ def test_a_server_that_is_full(server: Redis) -> None:
 
 
 def test_timeouts_name_their_phase(server: Redis, locked: Redis) -> None:
-    """A server that stands still, and a command that blocks."""
     assert_timeout(
         "waiting for the result of the query",
         lambda timeout_s: see(server, {"timeout_s": timeout_s}, query="BLPOP nothing 0"),
@@ -214,7 +207,7 @@ def answer(handler: Handler, *, timeout_s: float = PATIENCE_S, **fields: Any) ->
         ),
     ],
 )
-def test_what_else_may_answer(handler: Handler, outcome: ResultKind, text: str) -> None:
+def test_unexpected_responses_are_classified(handler: Handler, outcome: ResultKind, text: str) -> None:
     """Each failure has its own kind and message, and none costs time or memory."""
     result = answer(handler, password=PASSWORD)
     opinion = Opinion.UNKNOWN if outcome is ResultKind.INCONCLUSIVE else Opinion.DOWN
@@ -223,7 +216,6 @@ def test_what_else_may_answer(handler: Handler, outcome: ResultKind, text: str) 
 
 
 def test_a_reply_in_single_bytes_is_understood() -> None:
-    """How the bytes are cut into segments does not matter."""
 
     async def bytewise(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         for byte in b"*3\r\n*1\r\n:7\r\n$-1\r\n-ERR inside\r\n":
@@ -244,7 +236,6 @@ def test_a_reply_in_single_bytes_is_understood() -> None:
     ],
 )
 def test_redirects_that_lead_nowhere(address: str, opinion: Opinion, text: str) -> None:
-    """To hosts that the file does not name, to none, and in a circle."""
 
     async def redirect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         port = writer.get_extra_info("sockname")[1]
@@ -267,7 +258,7 @@ def test_a_proxy_that_knows_neither_users_nor_clusters() -> None:
 
 
 def test_several_proxies_that_know_no_clusters() -> None:
-    """The choice among the hosts must not ask what makes them close the connection."""
+    """Selecting a host must not send a command that makes a proxy close the connection."""
 
     async def proxy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while b"PING" in await reader.read(999):

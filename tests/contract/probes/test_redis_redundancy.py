@@ -70,7 +70,7 @@ def test_a_replica_knows_only_its_link(servers: tuple[Redis, Redis, Redis]) -> N
 
 
 def test_a_missing_grant_is_unknown() -> None:
-    """And it is needed only with a condition."""
+    """The grant is needed only if there is a condition on redundancy."""
     with redis(None, f"{USER} -info") as server:
         result = probe_url(url(server), expect="replicas >= 1")
         assert (result.opinion, result.text) == (

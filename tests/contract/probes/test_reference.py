@@ -78,7 +78,6 @@ def first(found: list[Reach]) -> bool:
 
 
 def test_one_target_that_answers_is_enough(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It holds as soon as any one target accepts, however long the others would take."""
     monkeypatch.setattr(health, "TIMEOUT_S", 600.0)
 
     async def run() -> list[Reach]:
@@ -90,8 +89,7 @@ def test_one_target_that_answers_is_enough(monkeypatch: pytest.MonkeyPatch) -> N
     assert asyncio.run(run()) == [Reach.REACHED]
 
 
-def test_no_target_that_answers() -> None:
-    """Refused and silent targets together do not hold, and that is not said before two seconds."""
+def test_the_check_fails_if_no_target_answers() -> None:
 
     async def run() -> tuple[list[Reach], float]:
         with full_backlog() as silent:
@@ -105,7 +103,7 @@ def test_no_target_that_answers() -> None:
 
 
 @pytest.mark.usefixtures("invalid_names")
-def test_names_that_do_not_resolve_do_not_hold() -> None:
+def test_unresolvable_names_do_not_pass_the_check() -> None:
     """An unknown or invalid name says nothing about the network."""
     wanted = with_reference("https://no-such-host.invalid", f"tcp://{'x' * 70}.invalid:53")
     assert asyncio.run(notes(wanted, first)) == [Reach.UNRESOLVED]
@@ -172,7 +170,7 @@ def test_without_targets_the_other_peers_serve() -> None:
 
 
 def test_a_failure_triggers_a_check_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Asked for, the next probe does not wait for its turn; asked for all the time, it keeps a distance."""
+    """A requested check runs at once, but repeated requests are rate-limited."""
     monkeypatch.setattr(health, "EVERY_S", 600.0)
 
     async def run() -> tuple[int, float]:
@@ -188,7 +186,6 @@ def test_a_failure_triggers_a_check_at_once(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_a_single_peer_without_targets_checks_nothing() -> None:
-    """Nothing to compare with: no probe, no note, no end."""
     alone = watching(peers=("a",))
     assert targets(alone) == ()
     with contextlib.suppress(TimeoutError):
@@ -203,7 +200,7 @@ def test_targets_are_read_from_addresses() -> None:
 
 
 def test_a_late_loop_does_not_lose_the_network(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The connection is there, but the time is over before the loop has looked."""
+    """The connection succeeds, but the timeout expires before the event loop notices."""
     monkeypatch.setattr(health, "TIMEOUT_S", 0.0)
     with socket.create_server(("127.0.0.1", 0)) as server:
         wanted = with_reference(f"tcp://127.0.0.1:{server.getsockname()[1]}")

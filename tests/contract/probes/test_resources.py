@@ -1,4 +1,4 @@
-"""What this process lacks, noticed by real probes: descriptors."""
+"""Real probes detect local problems: a shortage of descriptors, and files that hang."""
 
 from __future__ import annotations
 
@@ -65,7 +65,6 @@ def test_a_probe_without_a_descriptor_is_noted(kind: str) -> None:
 
 
 def test_a_reference_check_without_a_descriptor_does_not_blame_the_network() -> None:
-    """It says that it could not try."""
     made = settings()
     made = replace(made, cluster=replace(made.cluster, reference=(f"tcp://127.0.0.1:{free_port()}",)))
 

@@ -204,7 +204,6 @@ def test_an_unresolvable_name_is_still_probed() -> None:
 
 
 def test_a_slow_probe_is_reported_once_before_it_ends() -> None:
-    """After a second, as often as there are such probes; of one that has ended by then nothing is said."""
 
     async def run() -> None:
         gate = asyncio.Event()
@@ -409,7 +408,6 @@ def test_a_void_probe_that_lingers_is_not_mistaken_for_the_new_one() -> None:
 
 
 def test_its_end_ends_every_probe() -> None:
-    """Cancelled, it leaves nothing in flight and reports nothing more."""
 
     async def run() -> list[Result]:
         async with Rig(held(asyncio.Event()), *many(5)).running() as rig:
@@ -457,7 +455,7 @@ def test_an_overloaded_scheduler_prefers_critical_services_and_starves_none() ->
 
 @pytest.mark.parametrize(("basis", "expected"), [(Basis.TRANSPORT, UNKNOWN), (Basis.CONTENT, DOWN)])
 def test_a_time_that_a_late_loop_has_measured_proves_nothing(basis: Basis, expected: Opinion) -> None:
-    """What the answer contains still does."""
+    """A failed condition on the content still counts."""
 
     async def late(probed: Service) -> Result:
         stand_still(0.6)

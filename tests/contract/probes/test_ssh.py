@@ -83,7 +83,7 @@ def test_lines_before_the_version_are_allowed() -> None:
         (say(b"SSH-2.0-"), ResultKind.TIMEOUT, "timeout after N s while reading the answer"),
     ],
 )  # fmt: skip
-def test_what_else_may_answer(handler: Handler, outcome: ResultKind, text: str) -> None:
+def test_unexpected_responses_are_classified(handler: Handler, outcome: ResultKind, text: str) -> None:
     """Each failure has its own kind and message."""
     probe = partial(see, handler)
     result = at_deadline(probe) if text.endswith("then silence") else ending_with(text, probe)

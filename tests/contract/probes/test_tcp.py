@@ -52,7 +52,6 @@ def test_an_open_port_is_up() -> None:
 
 
 def test_a_closed_port_is_refused() -> None:
-    """Down at once, with the refusing address."""
     port = free_port()
     result = asyncio.run(probe_once(TcpTarget(host="127.0.0.1", port=port)))
     assert (result.kind, result.text) == (ResultKind.REFUSED, f"connection refused by 127.0.0.1:{port}")
@@ -107,14 +106,12 @@ def see_peer(answer: bytes, *, is_linked: bool) -> Result:
 
 
 def test_a_ready_and_linked_peer_is_up() -> None:
-    """Ready by HTTP and linked by Raft: up."""
     result = see_peer(http(200, b'{"status": "pass"}'), is_linked=True)
     assert (result.opinion, result.kind) == (Opinion.UP, ResultKind.OK)
     assert result.text.startswith("ready in ")
 
 
 def test_a_ready_peer_without_link_is_degraded() -> None:
-    """The app answers, but our cluster link to it is down: degraded, and it says so."""
     result = see_peer(http(200), is_linked=False)
     assert (result.opinion, result.text) == (Opinion.DEGRADED, "cluster link to b is down")
 
@@ -146,7 +143,6 @@ def test_a_peer_that_answers_garbage_is_down(answer: bytes) -> None:
 
 
 def test_a_dead_peer_is_down_and_says_how() -> None:
-    """A peer whose API is unreachable is down, with the reason."""
     url = f"http://127.0.0.1:{free_port()}"
     result = asyncio.run(probe_once(PeerTarget(peer="b", url=url), links=("b",)))
     assert (result.opinion, result.kind) == (Opinion.DOWN, ResultKind.REFUSED)
@@ -228,7 +224,6 @@ def test_a_banner_that_does_not_come(handler: Handler, outcome: ResultKind, text
 
 
 def test_a_banner_without_end(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Of a flood 4 KiB are read, of a drip what comes before the deadline: what is not there may follow."""
     ready = condition("banner contains ready", "banner", "contains", "ready")
     absent = replace(ready, clauses=(replace(ready.clauses[0], negated=True),))
 
@@ -269,8 +264,8 @@ def test_a_reply_that_cannot_become_right_is_not_waited_for() -> None:
     assert time.monotonic() - began_s < PATIENCE_S / 2
 
 
-def test_what_must_not_be_there_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A line without it is not yet the answer; and the silence behind it takes no time."""
+def test_a_negated_condition_waits_for_more_lines(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The final idle wait does not count as response time."""
     monkeypatch.setattr(connection, "IDLE_S", 2.0)  # a busy machine lengthens the pause between the lines
     bad = condition("not banner contains DOWN", "banner", "contains", "DOWN")
     absent = replace(bad, clauses=(replace(bad.clauses[0], negated=True),))

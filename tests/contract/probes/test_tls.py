@@ -102,7 +102,7 @@ def test_a_bad_certificate_is_named(
 def test_all_kinds_report_the_same_of_one_server(
     authority: Authority, names: tuple[str, ...], fault: dict[str, Any]
 ) -> None:
-    """Of several faults the first in OpenSSL's order is reported, whichever library shook hands."""
+    """The first fault in OpenSSL's order is reported, whichever library made the handshake."""
     context = authority.context(*names, **fault)
     tls, https = (see(context, kind=kind) for kind in ("tls", "https"))
     assert (tls.opinion, tls.kind) == (Opinion.DOWN, ResultKind.TLS)
@@ -139,7 +139,6 @@ def test_a_configured_ca_is_trusted(authority: Authority, tmp_path: Path, kind: 
 def test_an_unknown_issuer_is_named(
     authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
-    """A certificate of an authority that this peer does not trust reports which authority that is."""
     (tmp_path / "other").mkdir()
     monkeypatch.setenv("SSL_CERT_FILE", str(Authority(tmp_path / "other", "Other").ca_file))
     result = see(authority.context("localhost"), kind=kind)
@@ -174,7 +173,6 @@ def test_an_unknown_issuer_is_named(
 def test_the_intermediate_is_named(
     authority: Authority, tmp_path: Path, middle: dict[str, Any], text: str | None, chain: str | None
 ) -> None:
-    """A fault of the chain above the certificate names that authority, and shows what was sent."""
     for kind in ("tls", "https"):
         result = see(below_intermediate(authority, tmp_path, **middle), kind=kind)
         if text is None:
@@ -204,7 +202,6 @@ def test_a_weak_key_is_named(authority: Authority, tmp_path: Path, kind: str) ->
 
 
 def test_garbage_instead_of_tls(authority: Authority) -> None:
-    """A server in the clear, random bytes, and a close in the middle are no verdict on a certificate."""
 
     async def run() -> list[Result]:
         results = []

@@ -1,4 +1,4 @@
-"""`ca` and `cert` at every kind of probe that speaks TLS: whom it believes, as whom it comes."""
+"""The keys `ca` and `cert`, for every kind of probe that uses TLS."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def is_let_in(kind: str, result: Result) -> bool:
 def test_an_authority_and_a_certificate_of_the_service(
     kind: str, authority: Authority, inner: Authority
 ) -> None:
-    """With both it is let in; without the one it does not believe, without the other it is not believed."""
+    """The probe succeeds only if both `ca` and `cert` are set."""
     assert authority.ca_file != inner.ca_file
     ca, pem = str(inner.ca_file), str(inner.pem("watchtower"))
     inside = see(kind, inner, ca=ca, cert=pem)

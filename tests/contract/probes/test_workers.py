@@ -165,10 +165,7 @@ def often(name: str, target: HttpTarget | TcpTarget, **fields: Any) -> Service:
 
 @on_a_loop
 async def test_a_probe_that_waits_long_is_reported_while_it_waits() -> None:
-    """Who does not answer is named a second after the probe began, not when it has failed.
-
-    A worker that was itself late in that second names nobody. A changed service then begins a new probe.
-    """
+    """A worker that lags in the first second reports nothing. A changed service then gets a new probe."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         target = HttpTarget(url=f"http://127.0.0.1:{silent.getsockname()[1]}/")
         versions = [often("hanging", target, interval_s=600.0, timeout_s=300.0 + n) for n in range(20)]
@@ -184,7 +181,6 @@ async def test_a_probe_that_waits_long_is_reported_while_it_waits() -> None:
 
 @on_a_loop
 async def test_services_are_shared_out_and_each_is_probed_once_an_interval(web: Web) -> None:
-    """Three workers, each with some of the services and none with another's; the counters add up."""
     services = [often(f"s{number}", web("x")) for number in range(12)]
     async with Rig(*services, count=3).running() as rig:
         await rig.until_seen(*(one.name for one in services))
@@ -267,7 +263,6 @@ async def test_a_worker_imports_its_kinds_before_it_probes(web: Web, monkeypatch
 
 @on_a_loop
 async def test_a_worker_without_descriptors_says_so_and_is_well_again_with_them(web: Web) -> None:
-    """Starved by prlimit: probes prove nothing, the reason is reported; given back, they are good again."""
     async with Rig(often("web", web("x"))).running() as rig:
         await rig.until_seen("web")
         resource.prlimit(rig.pids[0], resource.RLIMIT_NOFILE, (3, 4096))
@@ -301,10 +296,9 @@ async def test_an_endless_expression_costs_its_own_service_and_nobody_else(web: 
 
 
 @on_a_loop
-async def test_a_worker_that_stands_still_shows_where(
+async def test_a_stuck_worker_prints_its_stack(
     web: Web, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """A worker that is stuck in a loop prints its stack before it is killed."""
     monkeypatch.setattr(supervisor, "COMMAND", (sys.executable, "-c", STANDS_STILL_ON_SIGUSR1))
     monkeypatch.setattr(supervisor, "STACK_DUMP_S", 600.0)
     printed: list[str] = []
@@ -323,7 +317,6 @@ async def test_a_worker_that_stands_still_shows_where(
 
 @on_a_loop
 async def test_programs_of_a_worker_that_is_killed_end_with_it() -> None:
-    """What a stopped worker had started is not left behind."""
     program = ExecTarget(program="/bin/sleep", arguments=(Secret("600"),))
     async with Rig(service("job", program, interval_s=60.0, timeout_s=60.0)).running() as rig:
         await rig.until(lambda: rig.workers.stats.started_total and grandchildren(rig.pids[0]), "a program")
@@ -335,7 +328,6 @@ async def test_programs_of_a_worker_that_is_killed_end_with_it() -> None:
 
 @on_a_loop
 async def test_a_worker_that_grows_is_replaced(web: Web, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Over its bound of memory it ends, said and counted."""
     async with Rig(often("web", web("x")), concurrency=1).running() as rig:
         await rig.until_seen("web")
         assert 20 << 20 < rig.workers.stats.workers[0].rss_bytes < 150 << 20
@@ -361,8 +353,7 @@ async def test_a_reload_reaches_the_worker(web: Web) -> None:
 
 
 @on_a_loop
-async def test_what_fails_is_probed_first(web: Web) -> None:
-    """A new process probes the named services before the hundreds of others."""
+async def test_failing_services_are_probed_first(web: Web) -> None:
     services = [service(f"s{number}", web("x"), interval_s=60.0) for number in range(300)]
     rig = Rig(*services, concurrency=1)
     rig.first = ("s7", "s150", "s299")
@@ -382,14 +373,13 @@ async def test_a_probe_out_of_turn_reaches_the_worker(web: Web) -> None:
 
 @on_a_loop
 async def test_a_worker_ends_with_its_peer(web: Web) -> None:
-    """The end of the line is enough, even for one that was stopped meanwhile; nothing is left to reap."""
+    """Closing the pipe is enough, even for a stopped worker, and nothing is left to reap."""
     async with Rig(often("web", web("x")), count=2).running() as rig:
         await rig.until(lambda: len(rig.pids) == 2, "two processes")
 
 
 @on_a_loop
 async def test_starting_and_stopping_at_any_moment_leaves_nothing(web: Web) -> None:
-    """Cancelled while a process starts, speaks, dies or starts again: no process, no descriptor is left."""
     before = open_files()
     for delay_s in (0.0, 0.001, 0.05, 0.3, 0.9, 1.2):
         rig = Rig(often("web", web("x")))

@@ -111,7 +111,6 @@ def test_an_idle_socket_answers_a_ping() -> None:
 
 
 def test_the_first_message_is_judged() -> None:
-    """As text and as JSON; another one than wanted is shown."""
     assert see(hello, expect=(HELLO,)).opinion is Opinion.UP
     result = at_deadline(lambda timeout_s: see(hello, expect=(PONG,), timeout_s=timeout_s))
     assert (result.kind, result.text) == (
@@ -229,7 +228,6 @@ def test_over_tls(authority: Authority) -> None:
     ],
 )
 def test_close_codes(code: int, reason: str, text: str) -> None:
-    """A server that closes at once says so, awaited or not."""
 
     async def close(socket: ServerConnection) -> None:
         await socket.close(code, reason)
@@ -293,8 +291,7 @@ SWITCH = b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n"
         ),
     ],
 )
-def test_every_phase_in_which_it_may_end(handler: Handler, kind: ResultKind, text: str) -> None:
-    """Silence, a reset, an end and garbage are distinguished, each with the phase."""
+def test_a_failure_names_its_phase(handler: Handler, kind: ResultKind, text: str) -> None:
     result = ending_with(text, lambda timeout_s: see_raw(handler, timeout_s=timeout_s, expect=(PONG,)))
     assert (result.opinion, result.kind) == (Opinion.DOWN, kind), result.text
     assert re.fullmatch(text, result.text), result.text
@@ -343,7 +340,6 @@ def test_floods_end_soon_and_stay_small() -> None:
 
 
 def test_single_bytes_and_a_drip() -> None:
-    """How bytes are cut does not matter; a drip ends at the deadline."""
 
     async def bytewise(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         for byte in b"\x81\x04pong":

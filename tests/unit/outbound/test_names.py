@@ -58,7 +58,7 @@ def test_a_fresh_answer_wins(server):
 
 
 def test_the_last_address_serves_after_a_failure_or_a_timeout(server):
-    """In a thread and on a loop alike. However many ask, one lookup hangs."""
+    """This holds in a thread and on an event loop. Only one lookup hangs, however many callers wait."""
     names = knowing(server)
     server.is_failing = True
     assert names.resolve("hook.test", is_verified=False) == Answer(OLD, FAILS)
@@ -153,7 +153,7 @@ def test_an_address_from_the_future_serves_only_with_tls(server):
 
 
 def test_what_is_saved_and_when(server):
-    """No name, which may be a secret. An equal answer is saved again only when its date is old."""
+    """Names may be secrets, so they are not saved. An unchanged answer is saved only to renew its date."""
     clock = Clock()
     names = knowing(server, clock)
     assert not names.is_saved
@@ -179,7 +179,6 @@ def test_what_is_saved_and_when(server):
     ids=range(8),
 )
 def test_a_damaged_file_is_refused(server, content):
-    """With one kind of error, and nothing of it is kept."""
     names = Names(Clock(), server)
     with pytest.raises(ValueError, match=r"."):
         names.restore(content)

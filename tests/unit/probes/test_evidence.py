@@ -108,7 +108,7 @@ def test_a_reference_without_an_address_blames_the_resolver() -> None:
 
 @pytest.mark.parametrize(("reach", "is_only"), [(Reach.UNRESOLVED, True), (Reach.UNREACHED, False)])
 def test_a_reference_without_an_address_is_no_second_fault(reach: Reach, is_only: bool) -> None:
-    """So the pings go on when a peer starts while its resolver is down."""
+    """Watchdog pings must continue when a peer starts while its resolver is down."""
     watch = all_up()
     slow_resolver(watch)
     watch.vantage.note_reference(reach, watch.boot, "b.example:80")
@@ -141,7 +141,7 @@ def test_a_lack_of_descriptors_is_reported_at_once() -> None:
 
 
 def test_a_long_reason_is_reported_once() -> None:
-    """The ledger shortens it, which is no difference to report."""
+    """The ledger truncates the reason, which must not count as a difference to report."""
     watch = all_up()
     watch.vantage.note_reference(Reach.UNREACHED, watch.boot, "x" * 300)
     watch.settle()
@@ -151,7 +151,6 @@ def test_a_long_reason_is_reported_once() -> None:
 
 @pytest.mark.parametrize(("failure", "meanwhile"), [(UNRESOLVED, UNKNOWN), (TOO_SLOW, UP)])
 def test_slow_lookups_of_all_names_make_no_service_down(failure: Result, meanwhile: Opinion) -> None:
-    """Neither before the check, nor while they last, nor when they end."""
     watch = all_up()
     assert take(watch, failure, failure) is not None
     assert watch.vote("web").opinion is UP

@@ -1,4 +1,4 @@
-"""A peer that cannot trust itself says unknown instead of down; what it saw good stays good."""
+"""An unhealthy peer votes unknown instead of down, but its successful probes still count."""
 
 from __future__ import annotations
 
@@ -33,7 +33,6 @@ def see_down(watch: Watch, *names: str) -> None:
 
 
 def test_a_healthy_peer_votes_down() -> None:
-    """The reference probe held: the vote stands."""
     assert failing("web").votes()["web"] == (DOWN, False)
 
 
@@ -176,7 +175,7 @@ def test_one_lag_spike_is_not_reported() -> None:
 def test_a_short_lag_of_a_worker_is_not_reported(
     ended_boot: float | None, dissent: str, reported: str
 ) -> None:
-    """Unless it recurs. Nor does it hide a trouble that lasts."""
+    """Recurring lag is reported, and a short lag does not hide a lasting problem."""
     health = Health(instant(100.0))
     health.trouble, health.dissent = Trouble(reason="late", is_late=True, ended_boot=100.0), dissent
     assert not health.lasting_reason(instant(100.0))
@@ -207,14 +206,14 @@ def test_lone_dissent_makes_a_peer_unhealthy() -> None:
 
 
 def test_two_of_four_is_no_dissent() -> None:
-    """Fewer than three is no pattern: a small outage that only we see is reported."""
+    """Fewer than three services are not a pattern, so a small outage that only we see is reported."""
     watch = failing("web", "db")
     assert watch.vantage.unhealthy_reason(watch.now) == ""
     assert watch.votes()["web"] == (DOWN, False)
 
 
-def test_those_about_to_find_out_do_not_contradict() -> None:
-    """Others that already suspect what we see down are no others: a real outage is not held up."""
+def test_peers_that_suspect_a_failure_do_not_contradict() -> None:
+    """Otherwise a real outage would be delayed."""
     watch = Watch("web", "db", "mail", "shop")
     watch.all_up()
     watch.others_see(dict.fromkeys(("web", "db", "mail"), SUSPECT), "b", "c")
@@ -233,7 +232,7 @@ def test_others_that_cannot_vote_do_not_contradict() -> None:
     assert watch.votes()["web"] == (DOWN, False)
 
 
-def test_who_does_not_probe_does_not_contradict() -> None:
+def test_a_peer_that_does_not_probe_does_not_contradict() -> None:
     """Two sites and a witness, one site lost: the peer that is left is the only one that sees anything."""
     watch = Watch("web", "db", "mail", "shop", voters=("a", "b"))
     watch.all_up()
@@ -284,7 +283,7 @@ def test_a_worker_problem_makes_a_peer_unhealthy_but_successes_count() -> None:
     assert watch.votes()["web"] == (DOWN, False)
 
 
-def test_who_sees_nothing_at_all_votes_on_nothing() -> None:
+def test_a_peer_without_results_votes_unknown() -> None:
     """Without any results the good ones are old as well: one small report makes every vote unknown."""
     watch = failing("web")
     watch.vantage.note_trouble(Trouble(reason="worker gone", is_stalled=True))
@@ -302,7 +301,7 @@ def test_who_sees_nothing_at_all_votes_on_nothing() -> None:
 
 @pytest.mark.parametrize("lag_s", [2.0, 20.0])
 def test_a_late_loop_voids_nothing_that_a_worker_has_measured(lag_s: float) -> None:
-    """Nor does it make the peer unhealthy, however long it goes on."""
+    """The lag does not make the peer unhealthy either, however long it lasts."""
     watch = failing("web")
     for _ in range(4):
         watch.pass_s(lag_s)

@@ -45,8 +45,7 @@ def test_declarations_import_no_large_library() -> None:
     ("url", "library"),
     [("ws://127.0.0.1:1/", "aiohttp"), ("grpc://127.0.0.1:1", "h2"), ("amqp://127.0.0.1:1", "pamqp")],
 )
-def test_what_few_need_is_imported_late_and_not_timed(url: str, library: str) -> None:
-    """The import does not count towards the time or the deadline of the first probe."""
+def test_rare_libraries_are_imported_late_and_not_timed(url: str, library: str) -> None:
     program = f"""
 import asyncio, sys
 from watchtower.config.loader import service_from_url

@@ -5,8 +5,7 @@ from __future__ import annotations
 from watchtower.probes.probe import SHORTAGE_REMEMBERED_S, Resources
 
 
-def test_a_lack_is_remembered_for_a_while() -> None:
-    """The last reason given, until some seconds after the last probe that failed for it."""
+def test_a_shortage_is_remembered_for_a_while() -> None:
     resources = Resources()
     assert resources.reason(0.0) == ""
     resources.note_shortage("no port", 1.0)

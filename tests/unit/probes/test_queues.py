@@ -15,7 +15,6 @@ from watchtower.probes.queues import PacedQueue, Priorities, ServiceQueue
 
 @given(st.lists(st.tuples(st.sampled_from(Severity), st.sampled_from("xyz"), st.integers(1, 40)), max_size=8))
 def test_one_at_a_time_is_the_order_of_all_at_once(groups: list[tuple[Severity, str, int]]) -> None:
-    """The queue remembers the turn of the channels and the share of the lower severities."""
     services = [
         service(f"s{group}-{number}", severity=severity, alert=(channel,))
         for group, (severity, channel, count) in enumerate(groups)
@@ -30,7 +29,6 @@ def test_one_at_a_time_is_the_order_of_all_at_once(groups: list[tuple[Severity, 
 
 
 def test_a_cause_is_as_urgent_as_what_it_explains_and_goes_first() -> None:
-    """Also through a service that is not waiting."""
     priorities = Priorities(
         settings(
             service("shop", needs=(Need(names=("db",)),)),
@@ -47,7 +45,6 @@ def test_a_cause_is_as_urgent_as_what_it_explains_and_goes_first() -> None:
 
 
 def test_routes_tell_the_teams_apart() -> None:
-    """A service's own receivers win."""
     route = Route(match=(Matcher(label="group", patterns=("db",)),), notify=("dba",))
     services = service("x", group="db"), service("y", group="db", alert=("ops",)), service("z")
     priorities = Priorities(settings(*services, routes=(route,)))

@@ -25,8 +25,9 @@ from watchtower.probes.redundancy import Failover, Redundancy, kept_facts
         ("time < 1s", 0, "none", None),
     ],
 )
-def test_the_finding(condition: str, replicas: int, failover: Failover, finding: str | None) -> None:
-    """Only a failed condition on redundancy has one."""
+def test_only_a_failed_redundancy_condition_has_a_finding(
+    condition: str, replicas: int, failover: Failover, finding: str | None
+) -> None:
     facts = Redundancy(replicas=replicas, lag_s=5, failover=failover).facts()
     assert kept_facts([parse_condition(condition, "redis")], facts).get("finding") == finding
 

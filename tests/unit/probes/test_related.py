@@ -49,16 +49,14 @@ def probed(name: str, opinion: Opinion, **bad: Opinion) -> list[tuple[tuple[str,
     return planned.asked
 
 
-def test_the_first_failed_probe_asks_for_all_needs() -> None:
-    """Direct and indirect ones, at once; the next failures ask for nothing."""
+def test_the_first_failure_probes_all_dependencies() -> None:
     assert probed("shop", Opinion.DOWN) == [(("db", "disk"), 0.0)]
     assert probed("shop", Opinion.DOWN, shop=Opinion.DOWN) == []
     assert probed("shop", Opinion.UNKNOWN, shop=Opinion.DOWN) == []
     assert probed("blog", Opinion.DOWN) == []
 
 
-def test_the_first_good_probe_asks_for_what_fails_beside_it() -> None:
-    """What depends on it, and what it needs, as far as that fails here."""
+def test_the_first_success_probes_failing_dependents_and_dependencies() -> None:
     assert probed("db", Opinion.UP, db=Opinion.DOWN, shop=Opinion.DOWN, blog=Opinion.DOWN) == [
         (("shop",), 0.0)
     ]
@@ -66,8 +64,7 @@ def test_the_first_good_probe_asks_for_what_fails_beside_it() -> None:
     assert probed("db", Opinion.UP) == []
 
 
-def test_what_others_see_counts_as_well() -> None:
-    """They contradict this peer: a service that is well here has begun to fail there."""
+def test_votes_of_other_peers_trigger_related_probes() -> None:
     planned = Planned()
     here = WELL | {"db": result("db", Opinion.DOWN), "search": result("search", Opinion.DOWN)}
     DependencyProbes(planned.probe_now).suspected(FILE, ("db",), here, instant(10.0))
@@ -76,7 +73,6 @@ def test_what_others_see_counts_as_well() -> None:
 
 
 def test_one_cause_is_probed_once_a_second() -> None:
-    """However many services need it."""
     planned = Planned()
     beside = DependencyProbes(planned.probe_now)
     beside.changed(FILE, {"shop": True}, WELL, instant(10.0))
@@ -86,7 +82,6 @@ def test_one_cause_is_probed_once_a_second() -> None:
 
 
 def test_probes_of_many_dependents_are_rate_limited() -> None:
-    """So many at a time, and no more than a limit for one turn."""
     names = [f"s{number}" for number in range(PROBES_MAX + 10)]
     big = settings(service("db"), *(service(name, needs=needs("db")) for name in names))
     bad = {name: result(name, Opinion.DOWN) for name in big.services}

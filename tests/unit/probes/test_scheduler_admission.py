@@ -61,14 +61,13 @@ def test_a_host_at_its_limit_does_not_block_other_hosts() -> None:
 
 
 def test_probes_without_a_host_know_only_the_common_bound() -> None:
-    """What is at no one place is not counted by place."""
     queue = Queue(bound=7, per_host=1)
     for number in range(9):
         queue.put(f"s{number}")
     assert len(queue.take()) == 7
 
 
-def test_what_hangs_gives_its_place_back() -> None:
+def test_a_hanging_probe_frees_its_host_slot() -> None:
     """A dead host is found dead within seconds, however many names lead to it."""
     queue = Queue(per_host=2)
     for number in range(6):
@@ -100,8 +99,7 @@ def test_extra_probes_jump_the_queue_within_their_budget() -> None:
     assert farm.take() == []
 
 
-def test_one_probe_stands_for_all_that_wait_for_the_same_service() -> None:
-    """What was due before it began keeps its place and is one probe."""
+def test_queued_probes_of_one_service_are_merged() -> None:
     queue = Queue(bound=1)
     queue.put("first")
     queue.take()
@@ -136,7 +134,6 @@ def test_a_reload_takes_out_what_waits_in_its_order() -> None:
 def test_no_probe_is_lost_and_no_bound_is_broken(
     moves: list[tuple[int, int, bool, bool]], bound: int, per_host: int
 ) -> None:
-    """Whatever comes and ends in whatever order: all that waits starts at last, never too much at a time."""
     queue = Queue(bound, per_host)
     waiting: set[str] = set()
     started: set[str] = set()

@@ -65,7 +65,6 @@ def test_the_rhythm_does_not_drift(interval_s: float) -> None:
     [(0, 1.0, 0.1), (100, 30.0, 0.1), (1000, 10.0, 0.1), (2000, 10.0, 0.05), (9000, 1.0, 0.01)],
 )
 def test_slots_hold_ten_probes(count: int, interval_s: float, slot_s: float) -> None:
-    """As long as ten probes take to come due, from ten to a hundred milliseconds."""
     begun = schedule(settings(*many(count, interval_s=interval_s)))
     assert begun.slot_s == pytest.approx(slot_s)
 
@@ -133,7 +132,6 @@ def test_an_extra_probe_comes_once_and_leaves_the_rhythm() -> None:
 
 
 def test_an_extra_probe_of_an_unknown_service_is_ignored() -> None:
-    """What this peer does not probe cannot be asked for."""
     begun = schedule(settings(service("theirs", voters=("b",))))
     begun.add_extra(["theirs", "nobody"], 1000.0)
     assert begun.next_boot() == float("inf")

@@ -44,7 +44,6 @@ def test_files_are_read_again_after_a_while(tools: Tools, clock: SetClock, tmp_p
 
 
 def test_services_without_files_share_what_is_read_at_the_start(tools: Tools) -> None:
-    """One context for each setting."""
     assert tools.trust(verify=True) is tools.trust(verify=True, pems=Pems())
     assert tools.trust(verify=True) is not tools.trust(verify=False)
 
@@ -55,7 +54,6 @@ def test_services_without_files_share_what_is_read_at_the_start(tools: Tools) ->
 def test_a_file_that_cannot_be_used_is_this_peers_trouble(
     tools: Tools, tmp_path: Path, payload: str | None
 ) -> None:
-    """Not there, empty, garbage: nothing is known of the service then."""
     file = tmp_path / "ca.pem"
     if payload is not None:
         file.write_text(payload)

@@ -91,7 +91,6 @@ def test_an_idle_peer_sends_one_empty_report_every_five_seconds() -> None:
 
 
 def test_channels_that_cannot_be_reached_are_reported_at_once_and_once() -> None:
-    """With the reason, until they can; each report names all of them."""
     watch = Watch("web", alone=True)
     watch.all_up()
     watch.settle()
@@ -156,8 +155,7 @@ def test_latency_and_wording_alone_are_not_reported() -> None:
 @pytest.mark.parametrize(
     "trouble", [down(), SUSPECT, Vote(opinion=DEGRADED)], ids=["down", "suspect", "degraded"]
 )
-def test_when_others_see_trouble_up_is_said_aloud(trouble: Vote) -> None:
-    """An explicit up vote with evidence stands beside another peer's trouble, and goes with it."""
+def test_an_up_vote_is_explicit_while_others_see_trouble(trouble: Vote) -> None:
     watch = Watch("web", "db")
     watch.all_up()
     watch.others_see({"web": trouble}, "b")
@@ -169,7 +167,7 @@ def test_when_others_see_trouble_up_is_said_aloud(trouble: Vote) -> None:
     assert watch.book.state.row("a").votes == {}
 
 
-def test_an_open_incident_asks_for_up_aloud() -> None:
+def test_an_up_vote_is_explicit_during_an_incident() -> None:
     """As long as an incident is open, everyone's evidence belongs to it."""
     watch = Watch("web")
     watch.all_up()
@@ -182,8 +180,7 @@ def test_an_open_incident_asks_for_up_aloud() -> None:
     assert watch.book.state.row("a").votes == {}
 
 
-def test_others_not_knowing_is_no_trouble() -> None:
-    """The unknown votes of a starting peer do not make others add evidence."""
+def test_unknown_votes_of_others_trigger_no_explicit_vote() -> None:
     watch = Watch("web")
     watch.all_up()
     watch.others_see({"web": Vote(opinion=UNKNOWN)}, "b")
@@ -208,8 +205,7 @@ def test_a_reload_voids_only_what_changed() -> None:
     assert watch.votes() == {"web": (UP, False), "db": (DOWN, False), "mail": (UNKNOWN, False)}
 
 
-def test_results_of_strangers_are_ignored() -> None:
-    """A result of a service that is gone, or that others watch, leads to nothing."""
+def test_results_of_unassigned_services_are_ignored() -> None:
     watch = Watch("web")
     assert watch.see("gone", DOWN) is None
     watch.all_up()
@@ -302,8 +298,7 @@ def test_a_success_elsewhere_triggers_a_probe_where_it_still_fails() -> None:
     assert watch.vantage.others_suspect(watch.book.state, watch.now) == ()
 
 
-def test_what_is_not_answered_in_time_is_reported_before_it_has_failed() -> None:
-    """Published as a suspicion, and taken back when the answer comes after all."""
+def test_an_overdue_probe_is_reported_as_suspect() -> None:
     watch = Watch("web")
     watch.all_up()
     watch.vantage.note_unanswered("web", 1.0)
@@ -364,8 +359,7 @@ def test_a_storm_of_suspicions_is_budgeted() -> None:
     assert watch.vantage.others_suspect(watch.book.state, watch.now) == tuple(names[110:])
 
 
-def test_what_cannot_be_probed_fades() -> None:
-    """A service without a conclusive result for long is reported as unknown."""
+def test_a_service_without_conclusive_results_becomes_unknown() -> None:
     watch = Watch("web", "db", interval_s=10.0, timeout_s=5.0)
     watch.all_up()
     for _ in range(8):
@@ -402,8 +396,7 @@ def test_idle_passes_do_not_visit_every_service() -> None:
     assert set(asked) == {"s8"}
 
 
-def test_what_is_up_as_before_is_no_news() -> None:
-    """A success of a service that is up does not wake the reporter; a failure or a recovery does."""
+def test_a_repeated_success_does_not_wake_the_reporter() -> None:
     watch = Watch("web", "db")
     assert watch.vantage.may_report("web"), "nothing is known yet"
     watch.all_up()
@@ -422,7 +415,6 @@ def test_what_is_up_as_before_is_no_news() -> None:
 
 
 def test_why_nothing_is_known_yet_is_reported() -> None:
-    """Also while that is so of most services, as after the boot of the machine."""
     watch = Watch("db", alone=True)
     watch.vantage.reload(
         replace(watch.settings, probe=ProbeSettings(after_boot_s=watch.boot + 30)), watch.now
@@ -433,8 +425,7 @@ def test_why_nothing_is_known_yet_is_reported() -> None:
     assert said.startswith(f"not up yet, {watch.boot:.0f} s after this machine booted: ")
 
 
-def test_what_comes_up_with_the_machine_is_not_down_yet() -> None:
-    """For a while after the boot only what was seen up can be down; then everything can."""
+def test_a_service_still_starting_after_boot_is_not_down() -> None:
     watch = Watch("web", "db", alone=True)
     watch.vantage.reload(
         replace(watch.settings, probe=ProbeSettings(after_boot_s=watch.boot + 30)), watch.now

@@ -1,4 +1,4 @@
-"""Which failures a peer alerts on without a quorum: not those of its own network."""
+"""Without a majority, a peer alerts only on failures that its own network cannot explain."""
 
 from __future__ import annotations
 
@@ -54,8 +54,7 @@ def test_a_failure_counts_once_something_else_has_answered_while_it_lasted() -> 
     assert watch.own("web", "db") == OwnVotes(up=frozenset(("web", "db")))
 
 
-def test_an_answer_that_is_bad_is_an_answer() -> None:
-    """Who gets HTTP 503 has a network."""
+def test_an_error_response_proves_the_network() -> None:
     watch = all_up("web", "db")
     watch.take("web", DOWN, ResultKind.STATUS)
     watch.take("web", DOWN, ResultKind.STATUS)
@@ -76,7 +75,7 @@ def test_a_reference_proves_the_network_and_the_other_peers_do_not(
     assert list(watch.own().down) == reported
 
 
-def test_when_nothing_answers_that_is_said() -> None:
+def test_a_peer_that_reaches_nothing_reports_being_cut_off() -> None:
     """All of it may be down, or this peer's own network."""
     watch = all_up("web", "db")
     watch.fails("web", "db")

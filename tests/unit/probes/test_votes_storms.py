@@ -89,7 +89,6 @@ def move(watch: Watch, dice: random.Random) -> None:
 
 @given(st.integers(0, 2**32))
 def test_the_row_is_that_of_a_pass_over_all_services(seed: int) -> None:
-    """Whatever happens in whatever order."""
 
     def essence(votes: dict[str, Vote]) -> dict[str, object]:
         return {name: (vote.opinion, vote.kind, vote.suspect) for name, vote in votes.items()}
@@ -128,7 +127,7 @@ def test_a_storm_costs_a_few_steps_for_each_service() -> None:
 
 
 def test_a_peer_that_is_behind_with_its_reports_does_not_contradict() -> None:
-    """Or three busy peers would each find that it alone sees the storm. One that has caught up does."""
+    """Otherwise three busy peers would each conclude that it alone sees the storm."""
     names = [f"s{number}" for number in range(200)]
     watch = Watch(*names)
     watch.all_up()
@@ -152,7 +151,6 @@ def test_a_peer_that_is_behind_with_its_reports_does_not_contradict() -> None:
     ids=["critical", "another channel", "the share of the lowest", "the cause"],
 )
 def test_the_last_to_fail_need_not_wait_for_a_storm(many: dict[str, Any], one: dict[str, Any]) -> None:
-    """Neither for its extra probe, nor for a place in a report."""
     names = [*(f"a{number}" for number in range(2 * VOTES_MAX)), "last"]
     watch = Watch(*names, **many)
     change(watch, "last", **one)

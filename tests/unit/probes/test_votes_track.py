@@ -118,7 +118,6 @@ def test_an_opinion_without_probes_fades() -> None:
 
 @given(st.text(alphabet="ugd?", max_size=30), st.integers(1, 4), st.integers(1, 4))
 def test_no_opinion_without_a_run_behind_it(history: str, failures: int, successes: int) -> None:
-    """Whatever comes: a settled opinion that changes with a probe has a full run of probes behind it."""
     confirm, recover = Confirm(failures=failures), Recover(successes=successes)
     seen = history.replace("?", "")
     before, after = (
@@ -145,7 +144,6 @@ def test_no_opinion_without_a_run_behind_it(history: str, failures: int, success
 def test_a_probe_without_an_answer_is_suspect_before_it_has_failed(
     history: str, usual_ms: float, suspect: bool
 ) -> None:
-    """Only what was up and answered sooner; the opinion stays, and the end of the probe ends it."""
     made, _ = track("")
     for letter in history:
         made.take(replace(result("web", LETTERS[letter]), duration_ms=usual_ms), 0.5)

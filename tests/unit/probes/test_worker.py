@@ -1,4 +1,4 @@
-"""What crosses to a worker: every kind of target with every secret, whole, and nothing it does not need."""
+"""The messages to and from a worker carry every target intact, and no secret that it does not need."""
 
 from __future__ import annotations
 
@@ -72,8 +72,7 @@ def crossed(sent: Settings) -> Settings:
     [PeerTarget, *(kind.target for kind in kinds.every())],
     ids=lambda kind: kind.__struct_config__.tag,
 )
-def test_every_kind_of_target_crosses_whole(kind: type[Any]) -> None:
-    """Every field survives, and secrets are decoded as Secret."""
+def test_every_kind_of_target_survives_encoding(kind: type[Any]) -> None:
     probed = service("web", filled(kind), expect=(condition("status == 200", "status", "==", 200.0),))
     sent = settings(probed)
     got = crossed(sent)
@@ -82,8 +81,7 @@ def test_every_kind_of_target_crosses_whole(kind: type[Any]) -> None:
 
 
 @pytest.mark.parametrize("value", ["text", 1.5, True, ("a", 2.0)])
-def test_every_value_of_a_condition_crosses(value: Any) -> None:
-    """Text, numbers, flags and lists stay what they are."""
+def test_every_condition_value_survives_encoding(value: Any) -> None:
     sent = settings(service("web", warn=(condition("it", "body", "==", value),)))
     (clause,) = crossed(sent).services["web"].warn[0].clauses
     assert clause.value == value
@@ -110,8 +108,7 @@ def test_a_worker_gets_only_the_secrets_of_its_probes() -> None:
     assert crossed(share) == share
 
 
-def test_a_batch_crosses_whole() -> None:
-    """Results, counters, log lines."""
+def test_a_batch_survives_encoding() -> None:
     sent = Batch(
         sent_boot=12.5,
         results=(replace(result("web", UP), facts={"status": 200.0, "ip": "192.0.2.1"}),),
@@ -124,8 +121,7 @@ def test_a_batch_crosses_whole() -> None:
 
 
 @given(st.lists(st.lists(st.text(max_size=5), max_size=5), max_size=8), st.lists(st.integers(1, 40)))
-def test_messages_are_cut_right_wherever_reads_end(orders: list[list[str]], cuts: list[int]) -> None:
-    """However the stream is chopped, the same messages come out."""
+def test_framing_is_independent_of_read_boundaries(orders: list[list[str]], cuts: list[int]) -> None:
     sent = [ProbeNow(tuple(names), 1.0) for names in orders]
     stream, got, frames = b"".join(frame(one) for one in sent), [], Frames()
     for cut in (*cuts, len(stream) + 1):

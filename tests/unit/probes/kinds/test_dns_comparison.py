@@ -31,12 +31,10 @@ def test_a_rotating_answer_stops_being_reported() -> None:
 
 
 def test_long_answers_stay_different() -> None:
-    """Even where the text is cut."""
     assert content_text(frozenset({"x" * 200 + "a"})) != content_text(frozenset({"x" * 200 + "b"}))
 
 
 def test_serials_wrap_around() -> None:
-    """As RFC 1982 has it."""
     assert [is_behind(*pair) for pair in ((6, 7), (7, 7), (2**32 - 1, 1), (1, 2**32 - 1))] == [
         True,
         False,

@@ -34,8 +34,7 @@ from watchtower.probes.kinds.exec import LABEL_MAX, METRICS_MAX, Metric, parse_m
         ("a=1;;;;", ("a", 1.0, "", "", "", None, None)),
     ],
 )
-def test_what_the_guidelines_allow(text: str, metric: tuple[Any, ...]) -> None:
-    """Label, value, unit, thresholds and bounds, each where it belongs."""
+def test_valid_performance_data_is_parsed(text: str, metric: tuple[Any, ...]) -> None:
     names = ("label", "value", "unit", "warn", "crit", "low", "high")
     assert parse_metrics(text) == ((Metric(**dict(zip(names, metric, strict=True))),), [])
 
@@ -65,7 +64,7 @@ def test_what_the_guidelines_allow(text: str, metric: tuple[Any, ...]) -> None:
         "perf.a=1'x'",
     ],
 )
-def test_what_they_do_not_allow_is_refused(text: str) -> None:
+def test_invalid_performance_data_is_refused(text: str) -> None:
     """Nothing is guessed, and the metric beside the wrong one is read all the same."""
     metrics, refused = parse_metrics(text)
     assert (metrics, len(refused)) == ((), 1)
@@ -75,7 +74,6 @@ def test_what_they_do_not_allow_is_refused(text: str) -> None:
 
 
 def test_several_lines_have_two_places_for_metrics() -> None:
-    """Behind the bar of the first line, and behind the bar of the long text, to the end."""
     said = parse_output(
         "DISK OK - free | /=1MB;2;3\n/ 15272 MB (77%)\n/boot 68 MB | /boot=68MB\n/home=69357MB\n"
     )
@@ -88,7 +86,6 @@ def test_several_lines_have_two_places_for_metrics() -> None:
 
 
 def test_a_label_counts_once_and_there_are_not_too_many() -> None:
-    """The first of a label stays; beyond the bound they are counted only."""
     metrics, refused = parse_metrics("a=1 a=2 " + " ".join(f"m{n}=1" for n in range(METRICS_MAX)))
     assert len(metrics) == METRICS_MAX
     assert (metrics[0].value, len(refused)) == (1.0, 2)
@@ -96,7 +93,6 @@ def test_a_label_counts_once_and_there_are_not_too_many() -> None:
 
 @given(st.text(max_size=400))
 def test_no_text_breaks_the_reader(text: str) -> None:
-    """Whatever a program writes, the answer is bounded and made of what was there."""
     said = parse_output(text)
     assert len(said.metrics) <= METRICS_MAX
     for metric in said.metrics:
@@ -130,7 +126,7 @@ def test_hostile_text_costs_little(piece: str) -> None:
 
 
 @pytest.mark.parametrize("value", ["1 234,5", "1\u202f234;5", "1\u00a0234s"])
-def test_half_a_number_is_none(value: str) -> None:
-    """Some locales part thousands by a blank: what cannot be read is not known, and never 1."""
+def test_a_number_with_a_space_is_unreadable(value: str) -> None:
+    """Some locales separate thousands with a space, and `1 000` must not be read as 1."""
     said = parse_output(f"OK | load={value} after=2")
     assert (said.unread, [metric.label for metric in said.metrics]) == (("load",), ["after"])

@@ -44,14 +44,12 @@ def test_a_url_becomes_a_target(url: str, target: Target) -> None:
         "ws://a b",
     ],
 )
-def test_what_is_no_address_is_refused(url: str) -> None:
-    """No port, a query, an odd name, no host."""
+def test_an_invalid_url_is_refused(url: str) -> None:
     with pytest.raises(ConfigError):
         service_from_url(url)
 
 
 def test_keys_of_a_file_arrive_in_the_targets(tmp_path: Path) -> None:
-    """Every key reaches the target; user info becomes a header."""
     config = tmp_path / "w.yaml"
     config.write_text(r"""
 services:
@@ -82,7 +80,6 @@ services:
 
 @pytest.mark.parametrize("text", ["", "ä" * (MESSAGE_MAX // 2 + 1)])
 def test_what_cannot_be_sent_is_refused(text: str) -> None:
-    """Nothing, and more bytes than a message may have."""
     with pytest.raises(InvalidValue):
         read_message(text)
 
@@ -90,7 +87,6 @@ def test_what_cannot_be_sent_is_refused(text: str) -> None:
 def test_without_the_extra_the_file_says_what_to_install(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A file, and a single URL; other kinds are read all the same."""
     monkeypatch.setattr("watchtower.config.services.find_spec", lambda _name: None)
     config = tmp_path / "w.yaml"
     config.write_text("services:\n  cart: grpc://cart:50051\n  shop: https://shop.example.com\n")

@@ -38,7 +38,6 @@ services:
 
 
 def test_keys_arrive_in_the_targets(tmp_path: Path) -> None:
-    """Every request and connection option reaches the target."""
     config = tmp_path / "w.yaml"
     config.write_text(WHOLE)
     settings = load(config, peer=None, environ={})
@@ -91,8 +90,7 @@ def test_addresses(text: str, address: tuple[str, int]) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "http://10.0.0.1", "10.0.0.1/", "ann@10.0.0.1", "10.0.0.1:0", "a b"])
-def test_what_is_no_address(text: str) -> None:
-    """Anything but a host and a port is refused."""
+def test_an_invalid_address_is_refused(text: str) -> None:
     with pytest.raises(InvalidValue):
         read_address(text)
 
@@ -101,8 +99,7 @@ def test_what_is_no_address(text: str) -> None:
     "text",
     ["proxy:3128", "http://proxy", "http://:3128", "ftp://proxy:21", "http://proxy:1/path", "http://p:1?q"],
 )
-def test_what_is_no_proxy(text: str) -> None:
-    """A proxy is a scheme, a host and a port."""
+def test_an_invalid_proxy_is_refused(text: str) -> None:
     with pytest.raises(InvalidValue):
         read_proxy(text)
 

@@ -91,7 +91,6 @@ services:
 
 
 def test_keys_of_a_file_arrive_in_the_targets(tmp_path: Path) -> None:
-    """Every key reaches the target."""
     services = of_file(tmp_path, FILE).services
     orders, ledger = services["orders"].target, services["ledger"].target
     login = PostgresTarget(
@@ -126,7 +125,6 @@ def test_keys_of_a_file_arrive_in_the_targets(tmp_path: Path) -> None:
 
 
 def test_nobody_sees_a_password(tmp_path: Path) -> None:
-    """Neither the settings in a log, nor a page, a metric's label or an answer of the API."""
     settings = of_file(tmp_path, FILE)
     assert PASSWORD not in repr(settings)
     for service in settings.services.values():
@@ -173,7 +171,6 @@ def test_no_mistake_shows_a_password(tmp_path: Path, service: str) -> None:
 
 
 def test_an_invalid_url_says_why() -> None:
-    """At the command line, where no file has a line to show."""
     with pytest.raises(ConfigError, match="did you mean `sslmode=`") as caught:
         service_from_url("postgres://u:hunter2@db/x?sslmod=require")
     assert "hunter2" not in str(caught.value)
@@ -216,7 +213,6 @@ def test_files_that_cannot_be_read_are_reported_beforehand(tmp_path: Path) -> No
 def test_what_a_url_says_about_tls(
     url: str, keys: dict[str, str], tls: bool, verify: bool, names: str
 ) -> None:
-    """In the words of drivers that test_drivers.py does not run, and together with keys."""
     target = service_from_url(url, options=keys).target
     assert isinstance(target, LoginTarget)
     assert (target.tls, target.verify, target.pems().names) == (tls, verify, names)
@@ -240,7 +236,7 @@ def test_what_a_url_says_about_tls(
         ("{url: redis://db, nodes: ['a:1']}", "without a port"),
     ],
 )
-def test_what_a_url_cannot_ask_for(tmp_path: Path, service: str, error: str) -> None:
+def test_unsupported_url_options_are_refused(tmp_path: Path, service: str, error: str) -> None:
     """Nothing that would change the server or the trust in it is dropped silently."""
     with pytest.raises(ConfigError, match=error):
         of_file(tmp_path, f"services:\n  db: {service}\n")

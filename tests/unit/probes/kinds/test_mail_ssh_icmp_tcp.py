@@ -40,7 +40,6 @@ def test_a_url_becomes_a_target(url: str, target: Target) -> None:
 
 
 def test_keys_of_a_file_arrive_in_the_targets(tmp_path: Path) -> None:
-    """Every key reaches the target."""
     config = tmp_path / "w.yaml"
     config.write_text(r"""
 services:
@@ -80,7 +79,6 @@ def test_what_is_sent_is_bytes(written: str, sent: bytes) -> None:
 
 @pytest.mark.parametrize("written", ["", "\\", r"\x1", r"\xzz", r"\q", "x" * (SEND_BYTES_MAX + 1)])
 def test_what_cannot_be_sent_is_refused(written: str) -> None:
-    """Nothing, half an escape, an unknown one, and too much."""
     with pytest.raises(InvalidValue) as caught:
         read_send(written)
     assert "hunter2" not in f"{caught.value.what}{caught.value.fix}"

@@ -19,7 +19,6 @@ def exchange() -> Exchange:
 
 
 def test_the_example_of_the_rfc() -> None:
-    """RFC 7677, section 3."""
     login = exchange()
     assert Exchange("pencil", NONCE).first() == b"n,,n=,r=rOprNGfwEbeRWgbNEkqO"
     proof = login.proof(CHALLENGE)
@@ -56,15 +55,13 @@ def test_a_server_without_the_password_is_found_out(last: bytes) -> None:
         f"r={NONCE}x,s={'A' * 4096},i=1".encode(),
     ],
 )
-def test_nonsense_is_refused(challenge: bytes) -> None:
-    """A challenge that is none, not for us, or larger than any."""
+def test_an_invalid_challenge_is_refused(challenge: bytes) -> None:
     with pytest.raises(ProtocolError):
         exchange().proof(challenge)
 
 
 @pytest.mark.parametrize("rounds", ["0", "-1", str(ROUNDS_MAX + 1), "9" * 400])
 def test_rounds_have_a_limit(rounds: str) -> None:
-    """The number of rounds that a server can demand is limited."""
     with pytest.raises(LocalError if int(rounds) > 0 else ProtocolError, match="SCRAM iteration"):
         exchange().proof(f"r={NONCE}x,s=AAAA,i={rounds}".encode())
 

@@ -102,7 +102,6 @@ def test_a_replica_that_is_cut_off_says_it_is_not_behind() -> None:
     ],
 )
 def test_group_replication(states: str, replicas: int, failover: str) -> None:
-    """As the first member sees it."""
     members = [{"member_state": one, "is_self": str(int(not at))} for at, one in enumerate(states.split())]
     found = mysql.group_redundancy(members)
     assert (found.replicas, found.failover) == (replicas, failover)
@@ -133,7 +132,6 @@ def test_aurora_mysql() -> None:
 
 
 def test_an_arbitrator_votes_and_is_no_replica() -> None:
-    """Two Galera nodes and garbd."""
     status = {
         "cluster_size": "3",
         "cluster_status": "Primary",
@@ -145,7 +143,7 @@ def test_an_arbitrator_votes_and_is_no_replica() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "NaN", "inf", "1e999", "9" * 99, "²"])
-def test_what_is_no_number(text: str) -> None:
+def test_invalid_numbers_are_refused(text: str) -> None:
     """Python would read some of them."""
     with pytest.raises(ProtocolError):
         number({"lag": text}, "lag")
@@ -156,7 +154,6 @@ def test_what_is_no_number(text: str) -> None:
     [(RefusalError("no hunter2"), "no ***"), (EOFError(), "connection closed"), (None, "timeout while")],
 )
 def test_a_failed_reading_is_unknown(error: Exception | None, why: str) -> None:
-    """Without the password."""
 
     async def reading() -> dict[str, Any]:
         if error:

@@ -71,13 +71,12 @@ def test_key_and_signature_are_reported(
     shown: str,
     signature: str,
 ) -> None:
-    """What makes a certificate strong or weak has a name."""
     certificate = read(made(key))
     assert (certificate.key, certificate.signature) == (shown, signature)
     assert (certificate.subject, certificate.names) == ("CN=shop", ("shop",))
 
 
-def test_a_key_of_the_past_is_named_without_being_read() -> None:
+def test_a_deprecated_key_is_named_without_being_read() -> None:
     """A DSA key, which cryptography deprecates, must not break the probe."""
     assert (certificate := read(DSA)).key == "DSA"
     assert (certificate.subject, certificate.signature) == ("CN=old", "sha256")
