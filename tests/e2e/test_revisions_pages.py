@@ -82,7 +82,7 @@ def test_a_service_is_added_paused_and_taken_back(cluster: Cluster, target: Targ
             before = await tab.evaluate(TEXT)
             assert "# ask Jane" in before
             await tab.open(f"{url}/config/service")
-            await _press(tab, "Save", "of that name already", name="shop", url=target.url)
+            await _press(tab, "Save", "with that name already", name="shop", url=target.url)
             await _press(
                 tab, "Try it now", "allow", name="checkout", url=f"exec:/bin/touch {cluster.folder}/ran"
             )

@@ -1,6 +1,6 @@
 """Sends notifications. The only package that imports apprise.
 
 `dispatcher` claims a notification (`claims`), turns it into a Message (`render`) and passes it to
-`transport`, which sends it to one kind of channel: `slack`, `email`, `webhook`, `pagers`, or any other
+`transport`, which sends it to one kind of channel: `slack`, `mail`, `webhook`, `pagers`, or any other
 apprise plugin. `recorder` determines the outcome.
 """

@@ -1,6 +1,6 @@
 """The body of Alertmanager's webhook, version 4. docs/reference/messages.md documents it.
 
-A message is the state of a group: all that fires in it, and what has ended since the previous one.
+A message carries the state of a group: all its firing alerts, and those resolved since the previous message.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def alert_group(item: Notification, state: State, settings: Settings) -> AlertGr
 
 
 def group_of(key: str, alerts: list[GroupedAlert], settings: Settings) -> AlertGroup:
-    """Without a `key`, the alerts are a group by the labels that they share."""
+    """Build a group. Without a `key`, the group is defined by the labels that the alerts share."""
     alerts = sorted(alerts, key=lambda one: (bool(one.ends_wall), sorted(one.labels.items())))
     route, links = groups.route_of(key, settings), wording.overview(settings, page="")
     return AlertGroup(
@@ -52,7 +52,7 @@ def group_of(key: str, alerts: list[GroupedAlert], settings: Settings) -> AlertG
 
 
 def alert_of(incident: Incident, state: State, settings: Settings) -> GroupedAlert:
-    """A posted alert as it was sent; any other incident with labels and annotations of our own."""
+    """The incident as an alert. A posted alert is unchanged; others get labels and annotations from us."""
     alert = state.alert_of(incident)
     if alert is None:
         return _of_probe(incident, settings)
@@ -88,13 +88,13 @@ def _of_probe(incident: Incident, settings: Settings) -> GroupedAlert:
         starts_wall=incident.since_wall,
         ends_wall=incident.closed_wall,
         url=next((link.url for link in links if link.name == "Status"), ""),
-        # Not of its labels: it stays the same alert when it worsens.
+        # The labels are not part of the fingerprint, so the alert keeps its identity when it worsens.
         fingerprint=fingerprint({"cluster": settings.cluster.name, "service": subject}),
     )
 
 
 def _of_notice(message: Message) -> AlertGroup:
-    """A message about no incident as one alert. What nothing would end later is sent as ended."""
+    """A message without an incident as one alert. It is sent as resolved if nothing would resolve it."""
     labels = {"alertname": "WatchtowerNotice", "kind": message.kind, "severity": message.severity or "info"}
     has_ended = (
         message.tone is Tone.SUCCESS or message.thread in message.ended or message.kind == NoticeKind.MISSED

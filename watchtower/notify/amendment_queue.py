@@ -1,7 +1,7 @@
 """Who sends which amendment, and when (docs/internals/alerting.md).
 
-Every peer keeps the queue in memory, and one sends for each channel. Nobody records what was sent, so a peer
-that takes over reads the thread first. Pure: it reads no clock and does no I/O.
+Every peer keeps the queue in memory, and one peer sends for each channel. Sent amendments are not recorded,
+so a peer that takes over reads the thread first. This module reads no clock and does no I/O.
 """
 
 from __future__ import annotations
@@ -26,20 +26,23 @@ from watchtower.notify.recorder import Ending
 from watchtower.notify.slack.channel import is_receipt
 
 EVERY_S: Final = 1.5
-"""Over all channels, which may share a token. Slack allows 50 edits a minute, and a post a second."""
+"""The interval applies across channels, which may share a token.
+
+Slack allows 50 edits a minute and one post a second.
+"""
 BACKOFF_S: Final = (2.0, 5.0, 10.0, 30.0)
 KEPT_S: Final = 86_400.0
 INHERITED_S: Final = 900.0
-"""What has been due for longer at a start or a takeover counts as sent."""
+"""At a start or takeover, an amendment that has been due for longer than this counts as sent."""
 QUEUED_MAX: Final = 500
 IN_TOUCH_S: Final = 10.0
 """A peer that has seen no renewal of the lease for this long may have an outdated ledger."""
 
 
 class Job(Struct):
-    """A queued amendment. `may_exist`: another peer or an earlier attempt may have sent it.
+    """A queued amendment. `may_exist` means that another peer or an earlier attempt may have sent it.
 
-    `is_local`: it is about a message without a quorum, which only this process can find.
+    `is_local` means that it amends a message sent without a majority, which only this process can find.
     """
 
     amendment: Amendment
@@ -51,7 +54,7 @@ class Job(Struct):
 
 
 class _Unconfirmed(Struct):
-    """An alert that this process posted without a quorum. `back_boot`: the first renewal after that."""
+    """An alert that this process posted without a majority. `back_boot` is the next lease renewal."""
 
     outgoing: Outgoing
     channel: str
@@ -77,7 +80,10 @@ class AmendmentQueue:
     def observe(
         self, state: State, session: int, settings: Settings, now: Instant, notified: Notified | None
     ) -> None:
-        """Queue what `state` shows for the first time. `notified`: the open alerts without a quorum."""
+        """Queue the amendments that are new in `state`.
+
+        `notified` holds the open alerts that were sent without a majority.
+        """
         before = self._state
         slack = [name for name, channel in settings.channels.items() if channel.schema == "slack"]
         if not (session and slack):  # without a session, the log may still be replaying
@@ -101,16 +107,16 @@ class AmendmentQueue:
             if now.boot - job.since_boot > (KEPT_S if is_own or job.failures else INHERITED_S):
                 del self._jobs[key]
             elif not is_own:
-                _may_be_under_way(job, now)
+                _mark_possibly_sent(job, now)
 
     def _derive(self, state: State, now: Instant, *, is_start: bool) -> None:
         self._firsts = amendments.firsts(state, self._firsts, now.wall)
-        shared = {one.id: one for one in amendments.due(state, self._firsts)}
-        due = {one.id: one for one in self._local_replies(state)} | shared
-        for key, one in due.items():
+        shared = {amendment.id: amendment for amendment in amendments.due(state, self._firsts)}
+        due = {amendment.id: amendment for amendment in self._local_replies(state)} | shared
+        for key, amendment in due.items():
             if key not in self._seen:
-                age_s = max(0.0, now.wall - one.at_wall) if is_start else 0.0
-                self._add(Job(one, now.boot - age_s, is_local=key not in shared))
+                age_s = max(0.0, now.wall - amendment.at_wall) if is_start else 0.0
+                self._add(Job(amendment, now.boot - age_s, is_local=key not in shared))
         self._seen = set(due)
         # An acknowledgement that was withdrawn meanwhile would mislead.
         self._jobs = {key: job for key, job in self._jobs.items() if key in due or not job.amendment.is_reply}
@@ -121,7 +127,7 @@ class AmendmentQueue:
             del self._jobs[next(iter(self._jobs))]
 
     def take(self, settings: Settings, now: Instant, blocked: Collection[str]) -> Job | None:
-        """The job to send now, replies and the newest first. No other is given out until it has `ended`."""
+        """The job to send now. Replies and newer jobs go first, and the next job waits for `ended`."""
         if now.boot < self._free_boot:
             return None
         ready = [
@@ -130,9 +136,9 @@ class AmendmentQueue:
         if not ready:
             return None
         free = settings.alert_channels.keys() - blocked
-        # Without a quorum nothing leaves the outbox, so nothing in it needs to be waited for.
+        # Without a majority nothing leaves the outbox, so there is no need to wait for it.
         if self._state is not None and self._is_in_touch(now):
-            free -= set(_busy(self._state, settings, now.wall))
+            free -= set(_busy_channels(self._state, settings, now.wall))
         job = min(
             (job for job in ready if job.amendment.channel in free),
             key=lambda job: (job.failures, not job.amendment.is_reply, -job.since_boot),
@@ -158,16 +164,16 @@ class AmendmentQueue:
         backoff_s = BACKOFF_S[min(job.failures, len(BACKOFF_S) - 1)]
         job.failures, job.not_before_boot = job.failures + 1, max(job.not_before_boot, now.boot + backoff_s)
         if ending.outcome is Outcome.AMBIGUOUS:
-            _may_be_under_way(job, now)
+            _mark_possibly_sent(job, now)
 
-    # Messages without a quorum
+    # Messages without a majority
 
     def notified(self, channel: str, outgoing: Outgoing, receipt: str, now: Instant) -> None:
         """Note that `channel` has accepted a message outside the ledger."""
         if outgoing.content is Content.RESOLVED:
-            for one in tuple(self._unconfirmed):
+            for alert in tuple(self._unconfirmed):
                 self._end(
-                    one, {*outgoing.subjects} - {*outgoing.goes_on}, now, is_confirmed=outgoing.is_confirmed
+                    alert, {*outgoing.subjects} - {*outgoing.goes_on}, now, is_confirmed=outgoing.is_confirmed
                 )
         elif outgoing.recorded and is_receipt(receipt):
             opened = Opened(delivery_id=outgoing.id, receipt=receipt)
@@ -175,47 +181,47 @@ class AmendmentQueue:
             del self._unconfirmed[:-QUEUED_MAX]
 
     def _end_confirmed(self, state: State, now: Instant, notified: Notified | None) -> None:
-        """End what the ledger shows as up, once it has had the time to learn this peer's votes."""
-        for one in tuple(self._unconfirmed):
-            one.back_boot = min(one.back_boot, now.boot)
-            if notified is None or now.boot - one.back_boot < IN_TOUCH_S:
+        """Resolve the alerts that the ledger shows as up, once it has had time to learn this peer's votes."""
+        for alert in tuple(self._unconfirmed):
+            alert.back_boot = min(alert.back_boot, now.boot)
+            if notified is None or now.boot - alert.back_boot < IN_TOUCH_S:
                 continue
             up = {
                 name
-                for name in one.failing
-                if (name, one.channel) not in notified and not state.service(name).open
+                for name in alert.failing
+                if (name, alert.channel) not in notified and not state.service(name).open
                 if state.row(self._me).vote(name).opinion is Opinion.UP
             }
-            self._end(one, up | {CLUSTER_SUBJECT}, now, is_confirmed=True)
+            self._end(alert, up | {CLUSTER_SUBJECT}, now, is_confirmed=True)
 
-    def _end(self, one: _Unconfirmed, subjects: set[str], now: Instant, *, is_confirmed: bool) -> None:
-        one.failing -= subjects
-        if one.failing:
+    def _end(self, alert: _Unconfirmed, subjects: set[str], now: Instant, *, is_confirmed: bool) -> None:
+        alert.failing -= subjects
+        if alert.failing:
             return
-        self._unconfirmed.remove(one)
-        end = replace(one.outgoing, content=Content.RESOLVED, is_confirmed=is_confirmed)
+        self._unconfirmed.remove(alert)
+        end = replace(alert.outgoing, content=Content.RESOLVED, is_confirmed=is_confirmed)
         edit = Amendment(
-            id=one.opened.receipt, channel=one.channel, opened=one.opened, at_wall=now.wall, content=end
+            id=alert.opened.receipt, channel=alert.channel, opened=alert.opened, at_wall=now.wall, content=end
         )
         self._add(Job(edit, now.boot, is_local=True))
 
     def _local_replies(self, state: State) -> Iterator[Amendment]:
-        """The ledger does not repeat an unconfirmed alert, so that is the thread of its incident."""
-        for one in reversed(self._unconfirmed):
-            for name in sorted(one.failing):
+        """Replies to unconfirmed alerts. The ledger does not repeat these, so they start the thread."""
+        for alert in reversed(self._unconfirmed):
+            for name in sorted(alert.failing):
                 if (incident := state.open_incident(name)) and incident.ack:
-                    yield amendments.reply(incident, incident.ack, one.channel, one.opened)
+                    yield amendments.reply(incident, incident.ack, alert.channel, alert.opened)
 
 
-def _may_be_under_way(job: Job, now: Instant) -> None:
-    """A reply that is still on its way would not be found in the thread."""
+def _mark_possibly_sent(job: Job, now: Instant) -> None:
+    """Mark the job, and delay it if it is a reply: one still in flight would not be found in the thread."""
     job.may_exist = True
     if job.amendment.is_reply:
         job.not_before_boot = max(job.not_before_boot, now.boot + BUDGET_S)
 
 
 def sender(state: State, channel: str) -> tuple[str, int]:
-    """Peer and session of the alerter, or of the peer that had to deliver the latest message in its place."""
+    """The peer and session of the alerter, or of the peer that delivered the latest message instead."""
     lease = state.lease
     delivered = (
         item
@@ -233,7 +239,7 @@ def sender(state: State, channel: str) -> tuple[str, int]:
     return ("", 0) if lease.released else (lease.holder, lease.session)
 
 
-def _busy(state: State, settings: Settings, now_wall: float) -> Iterator[str]:
+def _busy_channels(state: State, settings: Settings, now_wall: float) -> Iterator[str]:
     """The channels that have asked to wait, have just been sent a notification, or are about to get one."""
     for name, row in state.channels.items():
         if is_paused(row, now_wall) or any(0 <= now_wall - wall < EVERY_S for wall in row.recent):

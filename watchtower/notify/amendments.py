@@ -1,4 +1,4 @@
-"""What a Slack bot adds to a first message: a reply for an acknowledgement, and green at the end.
+"""Amendments to a Slack bot's first message: a reply on acknowledgement, and an edit on recovery.
 
 Amendments are derived from the applied state, and are not in the ledger. Everything here is pure;
 amendment_queue.py decides who sends them, and when.
@@ -27,7 +27,7 @@ _ID_CHARS: Final = 16
 
 
 class First(Struct, frozen=True):
-    """A bot's message that begins a thread. `parts`: what it reports; for what has ended, the recovery."""
+    """A bot's message that starts a thread. `parts` are its alerts, or their recoveries once resolved."""
 
     message: Notification
     parts: tuple[Notification, ...]
@@ -40,7 +40,7 @@ class First(Struct, frozen=True):
 
     @property
     def opened(self) -> Opened:
-        """Where it is."""
+        """The reference to the message in its channel."""
         return Opened(delivery_id=self.message.id, receipt=self.message.receipt)
 
 
@@ -62,7 +62,7 @@ class Amendment(Struct, frozen=True, kw_only=True):
 
     @property
     def is_reply(self) -> bool:
-        """True if sending it twice would show."""
+        """True for a reply. Unlike an edit, a reply would be visible twice if it were sent twice."""
         return isinstance(self.content, Acknowledged)
 
 

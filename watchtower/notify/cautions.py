@@ -1,4 +1,4 @@
-"""What `check` and `apply` warn of about channels. Nothing here uses the network, but plugins are loaded."""
+"""The warnings about channels for `check` and `apply`. Plugins are loaded, but the network is not used."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ from watchtower.notify.slack.channel import Slack
 
 
 def warnings(settings: Settings) -> list[str]:
-    """Each begins with the path of its key, and has no full stop."""
+    """All warnings. Each begins with the path of its key and has no full stop."""
     recorder.install()
     found = []
     with recording(Rehearsal()):  # without apprise's own warnings, which quote the URL
         for name, channel in settings.channels.items():
             try:
                 channels.validate(channel)
-                found += [*_of_channel(channel, settings)]
+                found += [*_channel_warnings(channel, settings)]
             except DeliveryError as error:
                 why = str(error).removeprefix(f"channel {name}: ")
                 found.append(f"notify.{name}: this channel cannot be used: {why}")
-    return [*found, *_unused_mentions(settings), *_of_watchdog(settings)]
+    return [*found, *_unused_mentions(settings), *_watchdog_warnings(settings)]
 
 
 def is_slack(channel: Channel) -> bool:
@@ -38,7 +38,7 @@ def is_slack(channel: Channel) -> bool:
         return False
 
 
-def _of_channel(channel: Channel, settings: Settings) -> Iterator[str]:
+def _channel_warnings(channel: Channel, settings: Settings) -> Iterator[str]:
     where, plugin, cautions = f"notify.{channel.name}", channels.build(channel), [*channels.cautions(channel)]
     yield from (f"{where}: {caution}" for caution in cautions)
     if isinstance(plugin, Mail):
@@ -46,7 +46,7 @@ def _of_channel(channel: Channel, settings: Settings) -> Iterator[str]:
     elif channels.proof_of(plugin) is Proof.NONE:
         is_plaintext = False
         if channel.ca_file:
-            fix = "remove it, and add the authority to the system's trust store"
+            fix = "remove it, and add the CA to the system's trust store"
             yield f"{where}.ca: it has no effect on {plugin.service_name}; {fix}"
     else:
         message = direct(settings=settings, kind="test", title="Test", lines=(), delivery_id="0", at_wall=0.0)
@@ -72,7 +72,7 @@ def _unused_mentions(settings: Settings) -> Iterator[str]:
             yield f"{where}.mention: it reaches no Slack channel, so nobody is mentioned; {fix}"
 
 
-def _of_watchdog(settings: Settings) -> Iterator[str]:
+def _watchdog_warnings(settings: Settings) -> Iterator[str]:
     watchdog = settings.watchdog
     urls = (url.reveal().lower() for url in (watchdog.ping, *watchdog.peer_pings.values()) if url)
     if watchdog.ca_file and not any(url.startswith("https:") for url in urls):

@@ -83,8 +83,8 @@ _REFUSED: Final = {
     "retry": _IN_THE_OUTBOX,
     "wait": _IN_THE_OUTBOX,
     "optional": "it would count an undelivered alert as delivered",
-    "cto": "watchtower sets the timeouts: write `timeout:` beside the channel's `url:`",
-    "rto": "watchtower sets the timeouts: write `timeout:` beside the channel's `url:`",
+    "cto": "watchtower sets the timeouts: set `timeout:` next to the channel's `url:`",
+    "rto": "watchtower sets the timeouts: set `timeout:` next to the channel's `url:`",
     "cc": "make one channel per recipient and list the channels in `alert:`",
     "bcc": "make one channel per recipient and list the channels in `alert:`",
     "pgp": "watchtower cannot sign or encrypt mail",
@@ -94,24 +94,25 @@ _REFUSED: Final = {
     "template": "watchtower writes the message itself",
 }
 _REFUSED_VALUES: Final = {
-    ("overflow", "split"): "several messages from one alert could arrive in part",
-    ("verify", "no"): "anybody on the way could read the alerts; name the server's CA in `ca`",
-    ("verify", "false"): "anybody on the way could read the alerts; name the server's CA in `ca`",
+    ("overflow", "split"): "an alert that is split into several messages could arrive incomplete",
+    ("verify", "no"): "the alerts could be intercepted; specify the server's CA in `ca`",
+    ("verify", "false"): "the alerts could be intercepted; specify the server's CA in `ca`",
     ("redirect", "yes"): "credentials would follow the redirect",
     ("redirect", "true"): "credentials would follow the redirect",
-    ("emojis", "yes"): "it would rewrite what a service said",
+    ("emojis", "yes"): "it would alter the text that a service returned",
 }
 _OURS: Final[dict[type[NotifyBase], type[NotifyBase]]] = {
     ours.__bases__[-1]: ours for ours in (Slack, Mail, Graph, Webhook, Opsgenie, ServiceManagement)
 }
-_TAKES_ALL: Final = frozenset(("json", "jsons", "form", "forms", "xml", "xmls"))
+_CUSTOM_RECEIVERS: Final = frozenset(("json", "jsons", "form", "forms", "xml", "xmls"))
 """Custom receivers, whose response bodies cannot be interpreted."""
-_BESIDE_HTTP: Final = frozenset(("apprise.plugins.cups", "apprise.plugins.nostr.base"))
+_NOT_HTTP: Final = frozenset(("apprise.plugins.cups", "apprise.plugins.nostr.base"))
 """Plugins that import requests but send over another protocol."""
 _importing: Final = threading.Lock()
 """apprise's modules import one another, so a second thread could be given one that is half loaded.
 
-Only the first use of a plugin takes it: an alert must not wait while others are read from a slow disk.
+Only the first use of a plugin takes this lock, because an alert must not wait while other plugins are read
+from a slow disk.
 """
 
 MASK: Final = "***"
@@ -185,10 +186,10 @@ def cautions(channel: Channel) -> Iterator[str]:
         yield from recipients.cautions(plugin, arguments, channel.url.reveal())
     yield from pagers.cautions(plugin)
     if pagers.is_joined(plugin) and "action" in arguments["qsd"]:
-        yield "the option action= has no effect: an incident opens an alert, and its end closes it"
+        yield "the option action= has no effect: an incident opens an alert, and its recovery closes it"
     if proof_of(plugin) is Proof.NONE and not isinstance(plugin, Mail | Placeholder):
         name = plugin.service_name
-        yield f"{name} gives no answer that proves a delivery; what has left counts as accepted"
+        yield f"{name} does not confirm deliveries; a message counts as accepted once it is sent"
 
 
 def addressing(channel: Channel) -> str:
@@ -199,12 +200,12 @@ def addressing(channel: Channel) -> str:
 
 def proof_of(plugin: Any) -> Proof:
     """What the recorder must observe before a success of this plugin counts."""
-    if plugin.schemas() & _TAKES_ALL:
+    if plugin.schemas() & _CUSTOM_RECEIVERS:
         return Proof.STATUS
     modules = {kind.__module__ for kind in type(plugin).__mro__} - {NotifyBase.__module__}
     asks = (name for name in modules if name.startswith("apprise.plugins."))
     speaks_http = any(hasattr(sys.modules[name], "requests") for name in asks)
-    return Proof.ANSWER if speaks_http and not modules & _BESIDE_HTTP else Proof.NONE
+    return Proof.ANSWER if speaks_http and not modules & _NOT_HTTP else Proof.NONE
 
 
 def build(channel: Channel) -> NotifyBase:
@@ -257,7 +258,7 @@ def _built(channel: Channel) -> tuple[NotifyBase, dict[str, Any]]:
         hint = f"for a webhook of your own, write {webhook}:// instead; otherwise " if webhook else ""
         raise DeliveryError(
             f"channel {channel.name}: no notification service understands this {channel.schema}:// URL; "
-            f"{hint}see https://appriseit.com/services/ for the form of each service"
+            f"{hint}see https://appriseit.com/services/ for the URL format of each service"
         )
     plugin, arguments = found
     if not plugin.enabled:
@@ -372,7 +373,7 @@ def _check_options(name: str, plugin: NotifyBase, arguments: dict[str, Any]) -> 
         hint = f"; did you mean {near[0]}=?" if near else ""
         if "@" in option or " " in option:
             hint = "; & and ; end an option: within an address or a name, write them as %26 and %3B"
-        # An option's name, unless it may be a secret that was written in the wrong place.
+        # The option's name is shown unless it may be a secret that was written in the wrong place.
         shown = option if len(option) <= 20 and option.isidentifier() else "<unreadable>"
         raise DeliveryError(f"channel {name}: {plugin.service_name} has no option {shown}={hint}")
 
@@ -417,7 +418,7 @@ class Redactor(logging.Filter):
         return True
 
     def _redact_trace(self, trace: str) -> str:
-        # Thousands of services may have as many secrets: too many for every line, few enough for a failure.
+        # There may be thousands of secrets. That is too many to mask in every line, but tracebacks are rare.
         if self._values is None:
             self._values = _secret_values(self._settings) if self._settings else []
         for value in self._values:

@@ -5,7 +5,7 @@ is valid for that claim id only. Only applied state counts: a missing or late an
 granted. To take over a claimed or uncertain notification, a peer waits from when it first saw the claim id
 until the claim has expired on any clock.
 
-Pure: `Claims.step` reads no clock, does no I/O and may be called at any time.
+`Claims.step` is pure: it reads no clock, does no I/O and may be called at any time.
 """
 
 from __future__ import annotations
@@ -57,9 +57,9 @@ CONNECT_TIMEOUT_S: Final = 4.0
 BEGIN_S: Final = 5.0
 """Time to commit a claim and connect. The first byte of the message is sent within it."""
 BUDGET_S: Final = 10.0
-"""From the first byte of an attempt to the answer, unless the channel has a `timeout`."""
+"""The time allowed from the first byte of an attempt to the response, unless `timeout` is set."""
 MAIL_BUDGET_S: Final = 15.0
-"""The same for mail: servers scan for spam before they reply (RFC 5321 section 4.5.3.2 allows minutes)."""
+"""The budget for mail. Servers scan for spam before replying (RFC 5321, 4.5.3.2 allows minutes)."""
 GREETING_S: Final = 10.0
 """Many mail servers delay their greeting to deter spammers.
 
@@ -124,11 +124,11 @@ class Held(Struct):
     settle: Settle | None = None
     not_before_boot: float = 0.0
     first_wall: float = math.inf
-    """When a part of it was sent without a quorum. A cut-off peer may have sent a recovery since."""
+    """When a part of it was sent without a majority. An isolated peer may have sent a recovery since."""
 
     @property
     def send_until_boot(self) -> float:
-        """The fence: no first byte later than this."""
+        """The fence: the latest time at which the first byte may be sent."""
         return self.t0_boot + self.hold_s - self.answer_s
 
 
@@ -144,8 +144,9 @@ class Search(Struct, frozen=True, kw_only=True):
 class Sending(Struct, frozen=True, kw_only=True):
     """An order to send under a claim. The attempt is abandoned at `ends_boot`.
 
-    `may_repeat`: an earlier copy may have arrived, and the message says so. `is_last`: another permanent
-    rejection is final, unless it is about the content and the alerter `can_split` the message.
+    `may_repeat` means that an earlier copy may have arrived, which the message will say. `is_last` means that
+    another permanent rejection is final, unless it is about the content and the alerter `can_split` the
+    message.
     """
 
     item: Notification
@@ -209,8 +210,9 @@ class Claims:
     ) -> Orders:
         """Compare the held claims with the applied `state` and return what to do.
 
-        `full`: channels that cannot take another send now. `notified`: what was sent without a quorum, and
-        so is not in the ledger. While that is None, it is not known, and nothing is claimed or begun.
+        `full` names the channels that cannot take another send now. `notified` is what was sent without a
+        majority, and is therefore not in the ledger. It is None while unknown, and nothing is claimed or
+        started during that time.
         """
         self._timers.observe(state, now)
         if session == 0:
@@ -218,7 +220,7 @@ class Claims:
         begun = tuple(self._begun(state, session, settings, now, notified))
         settles = tuple(self._settles(state, session, now))
         full = full if notified is not None else settings.channels.keys()
-        # One claim per channel, so that a crash leaves at most one of its deliveries uncertain.
+        # Each channel has one claim at a time, so a crash leaves at most one of its deliveries uncertain.
         busy = {held.channel for held in self._held.values()}
         wanted = [
             item for item in self._timers.queued if item.sender == self._me and item.channel not in busy
@@ -272,7 +274,7 @@ class Claims:
         return outcome
 
     def may_send(self, state: State, session: int, order: Sending, boot: float) -> bool:
-        """The fence of an order: in time, and still ours in the latest applied state."""
+        """True if the order is within its deadline and the latest applied state shows the claim as ours."""
         item = state.notifications.get(order.item.id)
         return boot <= order.send_until_boot and self._is_mine(item, order.claim_id, session)
 
@@ -298,7 +300,7 @@ class Claims:
         now: Instant,
         notified: Notified | None,
     ) -> Iterator[Search | Sending]:
-        """Claims that the applied state shows to be ours: search, send, or settle without sending."""
+        """Search, send or settle without sending, for each claim that the applied state shows as ours."""
         for held in [one for one in self._held.values() if one.phase in _NOT_YET_SENDING]:
             item = state.notifications.get(held.id)
             if item is None or not self._is_mine(item, held.claim_id, session):
@@ -330,12 +332,12 @@ class Claims:
         notified: Notified,
         now: Instant,
     ) -> Iterator[Sending]:
-        """Send it, without what was sent while there was no quorum."""
-        known = _known_parts(item, state, notified, held.found)
+        """Send the item, omitting the parts that were sent while there was no majority."""
+        known = _parts_already_sent(item, state, notified, held.found)
         held.first_wall = min(known.values(), default=math.inf)
         left = tuple(name for name in item.members if name in state.notifications and name not in known)
         if known and not left:
-            ending = Ending(outcome=Outcome.ACCEPTED, detail="already sent while there was no quorum")
+            ending = Ending(outcome=Outcome.ACCEPTED, detail="already sent while there was no majority")
             self._settling(held, ending, now)
             return
         held.phase = Phase.SENDING
@@ -569,7 +571,7 @@ class Timers:
     def due_boot(
         self, item: Notification, channel: ChannelState, now: Instant, *, is_moot: bool = False
     ) -> float:
-        """When this process may claim the item. `is_moot`: only to close it, which skips the backoff."""
+        """When this process may claim the item. If it `is_moot`, it is only closed, without a backoff."""
         seen = self._seen[item.id]
         if item.failures:
             item = replace(item, settled_wall=seen.failure_boot + now.wall - now.boot)
@@ -595,10 +597,10 @@ def outcome_of(item: Notification, ending: Ending, *, is_last: bool) -> Outcome:
     return Outcome.DEAD if is_last or item.kind is NoticeKind.CEILING else Outcome.REJECTED
 
 
-def _known_parts(
+def _parts_already_sent(
     item: Notification, state: State, notified: Notified, found: Found | None
 ) -> dict[str, float]:
-    """By id, when the item or its members were sent without a quorum.
+    """The times, by id, at which the item or its members were sent without a majority.
 
     An item that may have been delivered is repeated whole, unless a search showed that it was not.
     """
@@ -606,10 +608,12 @@ def _known_parts(
     if not notified or (item.arrival is not Arrival.NO and not is_absent):
         return {}
     parts = [state.notifications[name] for name in item.members if name in state.notifications] or [item]
-    return {part.id: notified[part.service, part.channel] for part in parts if _is_known(part, notified)}
+    return {
+        part.id: notified[part.service, part.channel] for part in parts if _is_already_sent(part, notified)
+    }
 
 
-def _is_known(item: Notification, notified: Notified) -> bool:
+def _is_already_sent(item: Notification, notified: Notified) -> bool:
     is_same = item.kind is NoticeKind.FIRING and is_outage(item.service, item.notice.level)
     return is_same and (item.service, item.channel) in notified
 

@@ -1,4 +1,4 @@
-"""Finds out where channels and the watchdog will connect, to have names and CA files ready, or to try it."""
+"""Finds the hosts that channels and the watchdog connect to, so they can be prepared for or tested."""
 
 from __future__ import annotations
 
@@ -47,7 +47,10 @@ class _Connecting(Rehearsal):
 
 
 def try_connection(settings: Settings, channel: Channel, timeout_s: float) -> str | None:
-    """Why no connection to the channel can be made, or ""; None if only a message would show. It blocks."""
+    """Try to connect to the channel, blocking the thread.
+
+    Returns the error, "" on success, or None if only sending a message could test the channel.
+    """
     recorder.install()
     trial, until_s = _Connecting(), time.monotonic() + timeout_s
     trial.ca_file, trial.dialler = channel.ca_file, Dialler(lambda: time.monotonic() < until_s)
@@ -55,7 +58,7 @@ def try_connection(settings: Settings, channel: Channel, timeout_s: float) -> st
         with recording(Rehearsal()):
             plugin = channels.build(channel)
         if isinstance(plugin, Mail) and plugin.smtp_host:
-            # No login: a few that fail can lock the account.
+            # Do not log in, because a few failed logins can lock the account.
             trial.dialler.connect(
                 plugin.smtp_host, int(plugin.port or 0), timeout_s, is_verified=not plugin.is_plaintext
             ).close()
@@ -85,7 +88,7 @@ def _prepare(channel: Channel, message: Message) -> set[str]:
     urls = transport.rehearse(channel, message)
     fixed = _fixed_urls(plugin)
     is_hosted = any(url.startswith(f"{one}/") for url in urls for one in fixed)
-    # FCM has the URL of its login from a key file.
+    # FCM reads its login URL from a key file.
     if "fcm" in plugin.schemas() or (is_hosted and not isinstance(plugin, Slack)):
         urls += fixed  # the first request may be a login at another host
     if any(url.startswith("https:") for url in urls):
@@ -114,5 +117,5 @@ def _hosts_without_http(plugin: Any) -> set[str]:
         from apprise.plugins.aprs import APRS_LOCALES  # noqa: PLC0415 - plugins are loaded when they are used
 
         return {APRS_LOCALES[plugin.locale]}
-    # In other URLs a token may stand where the host would be.
+    # In other URLs, a token may take the place of the host.
     return {plugin.host} if any("{host}" in template for template in plugin.templates) else set()

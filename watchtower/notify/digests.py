@@ -1,6 +1,7 @@
 """Messages about many incidents: digests, and summaries of missed outages.
 
-A digest is an envelope. Each line says what the member's own message would have said, and what sets it apart.
+Each line of a digest says what the member's own message would have said, and shows the labels that
+distinguish it from the other members.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting.groups import labels_of, route_of, shared_by, still_firing
 from watchtower.core.alerting.missed import DID_NOT_WORK
-from watchtower.core.dependencies import causes as dependencies
+from watchtower.core.dependencies import causes
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Incident, Level, NoticeKind, Notification, State
@@ -42,7 +43,7 @@ from watchtower.notify.wording import NAME_MAX, NAMED_MAX, and_more, name_of, su
 DESCRIPTIONS_MAX: Final = 32_000
 GROUPS_MAX: Final = 10
 LABELS_MAX: Final = 4
-"""Labels in one line."""
+"""The maximum number of labels in one line."""
 ENDED_MAX: Final = 50
 _LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL, Level.UNKNOWN, Level.UP)
 _IN_TITLE: Final = ("alertname", "instance")
@@ -66,15 +67,15 @@ _ENDS: Final = {
     "CLOSED": _End("No longer monitored", "closed incident", "closed incidents"),
 }
 EXPIRY: Final = (
-    "Prometheus has neither sent them again nor ended them: it may be down, and they may still fire"
+    "Prometheus has neither resent nor resolved them: it may be down, and they may still be firing"
 )
 
 
 class _Row(Struct, frozen=True, kw_only=True):
     """The latest notification of one incident. `root` is its root cause, or its own subject.
 
-    `end`: RECOVERED, EXPIRED and so on if the incident has ended, even if `item` is an alert.
-    `was`: the cause of one that has ended. `apart`: the labels that tell an alert from the others.
+    If the incident is closed, `end` is RECOVERED, EXPIRED and so on, even if `item` is an alert, and `was` is
+    its cause. `apart` holds the labels that distinguish an alert from the others.
     """
 
     item: Notification
@@ -96,12 +97,12 @@ class _Row(Struct, frozen=True, kw_only=True):
 
     @property
     def brief(self) -> str:
-        """Its name, with the label that says most."""
+        """The name with the most distinctive label."""
         return " ".join((self.name, *self.apart[:1]))
 
     @property
     def full(self) -> str:
-        """Its name, with all that sets it apart."""
+        """The name with all distinguishing labels."""
         return " ".join((self.name, *self.apart))
 
 
@@ -115,7 +116,7 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
     lead = by_cause[0][0] if by_cause else next(iter(rows), None)
     groups = [_group(group, state, settings) for group in by_cause[:GROUPS_MAX]]
     if rest := [row for group in by_cause[GROUPS_MAX:] for row in group]:
-        groups.append(_listing(f"and {len(rest)} more, of other causes", [_line(row) for row in rest], rest))
+        groups.append(_listing(f"and {len(rest)} more with other causes", [_line(row) for row in rest], rest))
     again = {row.item.service for row in firing}
     began = [row.item.notice.since_wall for row in firing or rows]
     since = utc_and_local(min(began), settings.alerting.timezone) if began else ""
@@ -125,7 +126,7 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
         ("Expired", EXPIRY * any(row.end == "EXPIRED" for row in rows)),
     )
     outline = (
-        _led_by(by_cause[0], len(firing) - 1, state, settings)
+        _lead_outline(by_cause[0], len(firing) - 1, state, settings)
         if firing
         else Outline(headline=_counted([], ends), facts=(("Began", since),))
     )
@@ -157,10 +158,10 @@ def digest(item: Notification, state: State, settings: Settings) -> Message:
 
 
 def with_rest_of_group(message: Message, item: Notification, state: State, settings: Settings) -> Message:
-    """Adds the name of the message's group, and what else fires in it."""
+    """Add the name of the message's group and the other alerts that are firing in it."""
     key, outline = item.notice.group or "", message.outline
     own = {item.incident, *(member.incident for member in message.members)}
-    others = [one for one in still_firing(state, key, item.channel) if one.incident not in own]
+    others = [other for other in still_firing(state, key, item.channel) if other.incident not in own]
     rows = sorted(_rows(others, state, settings), key=lambda row: row.rank)
     rest = (
         (_listing(f"Still firing in this group ({len(rows)})", [_line(row) for row in rows], rows),)
@@ -182,7 +183,10 @@ def with_rest_of_group(message: Message, item: Notification, state: State, setti
 
 
 def descriptions(named: Iterable[tuple[str, Alert | None]]) -> str:
-    """Each once, with the summaries that a line cuts: the members of a group have no message of their own."""
+    """The distinct descriptions of the alerts, and any summaries that are too long for a line.
+
+    The members of a group have no message of their own in which these could be read.
+    """
     texts, room = dict[str, str](), DESCRIPTIONS_MAX
     for name, alert in named:
         given = alert.annotations if alert else {}
@@ -194,8 +198,8 @@ def descriptions(named: Iterable[tuple[str, Alert | None]]) -> str:
     return cut("\n".join(texts.values()), DESCRIPTIONS_MAX)
 
 
-def _led_by(group: list[_Row], others: int, state: State, settings: Settings) -> Outline:
-    """A digest opens like the message of its first alert, and goes on with the rest of that one's group."""
+def _lead_outline(group: list[_Row], others: int, state: State, settings: Settings) -> Outline:
+    """An outline that opens like the first alert's own message and then lists the rest of its group."""
     lead, *rest = group
     subject, notice, kind = lead.item.service, lead.item.notice, lead.item.kind
     phrase = (
@@ -216,7 +220,7 @@ def _led_by(group: list[_Row], others: int, state: State, settings: Settings) ->
             ("Since", utc_and_local(notice.since_wall, settings.alerting.timezone)),
             (
                 "Affects",
-                "" if are_listed else wording.affects(dependencies.impact(state, settings, subject))[0],
+                "" if are_listed else wording.affects(causes.impact(state, settings, subject))[0],
             ),
         ),
         groups=(_group(rest, state, settings),) if rest else (),
@@ -240,22 +244,22 @@ def _links_of(row: _Row, state: State, settings: Settings) -> Iterator[Link]:
 
 
 def ended_keys(members: Iterable[Notification], state: State) -> tuple[str, ...]:
-    """The pages that the recoveries in a digest close, as many as one attempt has time for.
+    """The keys of the pages that a digest's recoveries close, limited to what fits into one attempt.
 
     A pager gets recoveries in a digest only from the alerter of an earlier release, during an upgrade.
     """
-    ends = [one for one in members if one.kind is NoticeKind.RESOLVED]
-    state = outbox.narrowed(state, {one.service for one in ends})
-    alone = {one.incident for one in state.notifications.values() if one.kind.is_alert and not one.digest}
-    ends.sort(key=lambda one: one.incident not in alone)
-    return tuple(outbox.incident_key(state, one.incident) for one in ends[:ENDED_MAX])
+    ends = [item for item in members if item.kind is NoticeKind.RESOLVED]
+    state = outbox.narrowed(state, {item.service for item in ends})
+    alone = {item.incident for item in state.notifications.values() if item.kind.is_alert and not item.digest}
+    ends.sort(key=lambda item: item.incident not in alone)
+    return tuple(outbox.incident_key(state, item.incident) for item in ends[:ENDED_MAX])
 
 
 def _rows(members: Iterable[Notification], state: State, settings: Settings) -> list[_Row]:
     latest = {member.incident: member for member in sorted(members, key=lambda member: member.order)}
-    causes, rows = wording.causes(state, settings), []
+    root_causes, rows = wording.current_causes(state, settings), []
     for member in latest.values():
-        found = causes.roots(member.service, member.notice.level)
+        found = root_causes.roots(member.service, member.notice.level)
         incident = state.incidents.get(member.incident)
         ended_wall, reason = _ending(member, incident)
         evidence = incident.evidence if incident and ended_wall else ()
@@ -282,7 +286,7 @@ def _rows(members: Iterable[Notification], state: State, settings: Settings) -> 
 
 
 def _ending(item: Notification, incident: Incident | None) -> tuple[float, str]:
-    """When and why its incident has ended; 0.0 if it has not."""
+    """When and why the item's incident was closed. The time is 0.0 if it is still open."""
     if item.kind is NoticeKind.RESOLVED:
         return item.notice.at_wall, item.notice.reason
     if incident is None or incident.is_open:
@@ -310,7 +314,10 @@ def _set_apart(rows: list[_Row]) -> list[_Row]:
 
 
 def labels_apart(alerts: Mapping[str, tuple[str, Mapping[str, str]]]) -> dict[str, tuple[str, ...]]:
-    """For each name with labels, those that not all share, first those that vary most among its namesakes."""
+    """For each alert, the labels that it does not share with all the others.
+
+    The labels that vary most among alerts of the same name come first.
+    """
     common = _shared([labels for _, labels in alerts.values()])
     values: dict[tuple[str, str], set[str]] = defaultdict(set)
     for name, labels in alerts.values():
@@ -318,14 +325,14 @@ def labels_apart(alerts: Mapping[str, tuple[str, Mapping[str, str]]]) -> dict[st
             values[name, label].add(value)
 
     def apart(name: str, labels: Mapping[str, str]) -> tuple[str, ...]:
-        # A title is cut, so two that are equal may stand for different instances.
+        # Titles are truncated, so two equal titles may belong to different instances.
         own = [
-            one
-            for one in labels
-            if one not in common and (one not in _IN_TITLE or len(values[name, one]) > 1)
+            label
+            for label in labels
+            if label not in common and (label not in _IN_TITLE or len(values[name, label]) > 1)
         ]
-        own.sort(key=lambda one: (-len(values[name, one]), _preference(one), one))
-        return tuple(_label(one, labels[one]) for one in own[:LABELS_MAX])
+        own.sort(key=lambda label: (-len(values[name, label]), _preference(label), label))
+        return tuple(_label(label, labels[label]) for label in own[:LABELS_MAX])
 
     return {subject: apart(*alert) for subject, alert in alerts.items()}
 
@@ -335,9 +342,9 @@ def _preference(label: str) -> int:
 
 
 def _label(name: str, value: str) -> str:
-    """A long value keeps its end, where the names of pods and hosts differ."""
+    """Format a label. A long value keeps its suffix, where the names of pods and hosts differ."""
     half, value = NAME_MAX // 2, clean(value, SHORT_MAX)  # half a secret would not be recognized
-    start = value[: half - 1].partition("@")[0]  # and `api:1@sh…` would be taken for one
+    start = value[: half - 1].partition("@")[0]  # and `api:1@sh…` would be mistaken for a secret
     short = value if len(value) <= NAME_MAX else f"{start}…{value[-half:]}"
     return f"{clean(name, half)}={clean(short, NAME_MAX)}"
 
@@ -378,14 +385,14 @@ def _by_cause(rows: list[_Row]) -> list[list[_Row]]:
     by_root: dict[str, list[_Row]] = {}
     for row in rows:
         by_root.setdefault(row.root, []).append(row)
-    alone, causes = list[_Row](), list[list[_Row]]()
+    alone, caused = list[_Row](), list[list[_Row]]()
     for group in by_root.values():
         if len(group) == 1 and group[0].root == group[0].item.service:
             alone += group
         else:
-            causes.append(sorted(group, key=lambda row: (row.root != row.item.service, row.rank)))
-    causes.sort(key=lambda group: (min(row.rank[0] for row in group), -len(group), group[0].name))
-    return [*causes, alone] if alone else causes
+            caused.append(sorted(group, key=lambda row: (row.root != row.item.service, row.rank)))
+    caused.sort(key=lambda group: (min(row.rank[0] for row in group), -len(group), group[0].name))
+    return [*caused, alone] if alone else caused
 
 
 def _listing(title: str, lines: list[str], rows: Sequence[_Row]) -> Group:
@@ -415,12 +422,12 @@ def _group(group: list[_Row], state: State, settings: Settings) -> Group:
 
 
 def _ended_group(end: _End, rows: list[_Row], again: set[str], *, with_cause: bool) -> Group:
-    """`again`: the subjects that have failed anew in the same digest."""
+    """List closed incidents. `again` holds the subjects that have failed again in the same digest."""
     rows = sorted(rows, key=lambda row: (row.name, row.apart))
     lines = [
         f"{row.full} after {rounded_duration(row.ended_wall - row.item.notice.since_wall)}"
         + f" (was: {row.was})" * bool(with_cause and row.was)
-        + ", and fails again" * (row.item.service in again)
+        + ", and is failing again" * (row.item.service in again)
         for row in rows
     ]
     return _listing(f"{end.heading} ({len(rows)})", lines, rows)
@@ -443,7 +450,7 @@ def _line(row: _Row) -> str:
 def _headline(
     by_cause: list[list[_Row]], firing: list[_Row], ends: dict[_End, list[_Row]], settings: Settings
 ) -> str:
-    """`500 alerts: Orders DB DOWN and 499 more, 3 recovered`."""
+    """The subject of a digest, such as `500 alerts: Orders DB DOWN and 499 more, 3 recovered`."""
     ended = ", ".join(f"{len(rows)} {end.heading.lower()}" for end, rows in ends.items())
     if not by_cause:
         names = [row.brief for rows in ends.values() for row in rows]
@@ -479,8 +486,8 @@ def missed(item: Notification, state: State, settings: Settings) -> Message:
     much = plural(count, "outage")
     headline, why = f"{much} ended before {'their alerts were' if count > 1 else 'its alert was'} sent", ""
     if item.notice.reason == DID_NOT_WORK:
-        headline = f"{much} while channel {channel} did not work"
-        why = f" Channel {channel} did not work at that time and works again."
+        headline = f"{much} while channel {channel} was not working"
+        why = f" Channel {channel} was not working at that time and has since recovered."
     lines = [_missed_line(row, state, settings) for row in rows]
     return Message(
         state="MISSED",
@@ -499,4 +506,4 @@ def _missed_line(row: _Row, state: State, settings: Settings) -> str:
     what = f"{row.full} {wording.level_word(row.item.service, incident.level)}"
     line = f"{what} {wording.period(incident.since_wall, incident.closed_wall, settings)}"
     line += f", {row.end.lower()}" * (_ENDS.get(row.end, _RECOVERED) is not _RECOVERED)
-    return line + ", and fails again now" * (state.open_incident(row.item.service) is not None)
+    return line + ", and is failing again now" * (state.open_incident(row.item.service) is not None)

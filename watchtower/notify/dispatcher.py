@@ -51,9 +51,9 @@ log = logging.getLogger(__name__)
 _BREAKER_EVENTS: Final = {
     Event.OPEN: "open: too many failures, paused",
     Event.HALF_OPEN: "half-open: trying one request",
-    Event.CLOSE: "closed: works again",
+    Event.CLOSE: "closed: working again",
 }
-_UNRENDERED: Final = "internal error while writing notification %s; it is sent in its plain form"
+_UNRENDERED: Final = "internal error while rendering notification %s; sending it in its plain form"
 
 STEP_AT_LEAST_S: Final = 1.0
 
@@ -63,7 +63,7 @@ _Result = TypeVar("_Result", Ending, Found)
 class Dispatcher:
     """This peer's sender of notifications. `stats` and `redactor` may be read at any time.
 
-    Feed it applied states with `on_state`, keep `run` running; all calls on the app loop.
+    Pass applied states to `on_state` and keep `run` running. All calls must be made on the app loop.
     """
 
     def __init__(
@@ -109,13 +109,13 @@ class Dispatcher:
         return self.paths.report(self._clock.now())
 
     def on_state(self, state: State, session: int) -> None:
-        """A newly applied state, and this process's session in it (0 before it joined)."""
+        """Store a newly applied state and this process's session in it, which is 0 before it joins."""
         if not (self._may_sleep and session == self._session and is_as_before(self._state, state)):
             self._changed.set()
         self._state, self._session = state, session
 
     def on_notified(self, notified: Notified | None) -> None:
-        """Set what was notified without a quorum. None pauses claims until known."""
+        """Set what was sent without a majority. None means unknown, and pauses claims."""
         if notified != self._notified:
             self._notified = notified
             self._changed.set()
@@ -139,7 +139,7 @@ class Dispatcher:
             await wait_event(self._changed, pause_s if self._may_sleep else min(STEP_AT_LEAST_S, pause_s))
 
     def _has_nothing_to_send(self) -> bool:
-        """True if neither time nor a renewal of the lease can bring work. Edits in Slack follow both."""
+        """True if neither time nor a lease renewal can create work. Either can trigger edits in Slack."""
         return (
             self._claims.is_idle
             and all(channel.schema != "slack" for channel in self._settings.channels.values())
@@ -155,7 +155,7 @@ class Dispatcher:
                     self._idle.clear()
                     await self._idle.wait()
         except TimeoutError:
-            log.warning("stopping with notifications still being sent; another peer takes them over")
+            log.warning("stopping with notifications still being sent; another peer will take them over")
 
     async def send_notice(self, channel: str, title: str, lines: tuple[str, ...]) -> str:
         """Send a notice outside the ledger to test a channel. Returns "" if accepted, else the reason."""
@@ -173,7 +173,7 @@ class Dispatcher:
     async def notify(
         self, name: str, outgoing: Outgoing, fence: Callable[[], bool] = lambda: True
     ) -> Outcome:
-        """Send a quorum-loss notification outside the ledger, if `fence` holds before its first byte.
+        """Send a notification without a majority, if `fence` holds before its first byte.
 
         Nothing is claimed for the channel meanwhile: its outcome decides what the ledger must still send.
         """
@@ -187,7 +187,9 @@ class Dispatcher:
     async def _notify(self, name: str, outgoing: Outgoing, fence: Callable[[], bool]) -> Outcome:
         channel, may_repeat = self._settings.channels.get(name), outgoing.may_repeat
         if may_repeat and channel is not None:
-            found = await self._found(channel, outgoing.id, outgoing.alerts[0].at_wall, within_s=SEARCH_S)
+            found = await self._search_channel(
+                channel, outgoing.id, outgoing.alerts[0].at_wall, within_s=SEARCH_S
+            )
             if found.trace is Trace.PRESENT:
                 self._amendments.notified(name, outgoing, found.receipt, self._clock.now())
                 return Outcome.ACCEPTED
@@ -195,7 +197,7 @@ class Dispatcher:
         now_wall = self._clock.now().wall
         try:
             message = quorum_loss.describe(outgoing, self._settings, now_wall, may_repeat=may_repeat)
-            # Where a majority goes on elsewhere, it mentions people in its alert about this peer.
+            # If a majority continues elsewhere, it mentions people in its own alert about this peer.
             is_blind = outgoing.content is Content.NO_MAJORITY and not outgoing.elsewhere
             if is_blind or outgoing.content is Content.DOWN:
                 named = mentions.of_unconfirmed(
@@ -218,13 +220,13 @@ class Dispatcher:
     async def _direct(self, name: str, message: Message, fence: Callable[[], bool] = lambda: True) -> Ending:
         channel = self._settings.alert_channels.get(name)
         if channel is None or name in self._transport.full:
-            why = "is not configured" if channel is None else "is still busy with sends that hang"
+            why = "is not configured" if channel is None else "is still busy with stalled deliveries"
             ending = Ending(outcome=Outcome.NOT_SENT, detail=f"channel {name} {why}")
         else:
             recorder = Recorder(fence, redact=self.redactor.redact)
             ending = await self._attempt(hold_s(channel), channel, lambda: message, recorder)
         self._count(name, ending.outcome, ending)
-        log.debug("message to %s %s (%s)", name, _shown(ending.outcome), ending.detail)
+        log.debug("message to %s %s (%s)", name, _outcome_text(ending.outcome), ending.detail)
         return ending
 
     def _step(self) -> float:
@@ -234,7 +236,7 @@ class Dispatcher:
         orders = self._claims.step(self._state, self._session, self._settings, now, full, notified=notified)
         # If one of these tasks fails, its claim expires and is taken over.
         for claim in orders.claims:
-            # For as long as it could be used: on slow disks, the next claim would be no faster.
+            # Wait for as long as the claim could be used. On a slow disk, the next one would be no faster.
             self._tasks.once("a claim", self._propose(claim, BEGIN_S))
         for settle in orders.settles:
             self._tasks.once("a settlement", self._propose(settle, WRITE_S))
@@ -278,7 +280,7 @@ class Dispatcher:
             "reply to" if amendment.is_reply else "edit of",
             amendment.opened.delivery_id,
             channel.name,
-            _shown(ending.outcome),
+            _outcome_text(ending.outcome),
             ending.detail,
         )
 
@@ -298,7 +300,9 @@ class Dispatcher:
             first = opened(order.item, self._state)
             thread = first.receipt if first else ""
             since_wall = order.item.created_wall
-            found = await self._found(order.channel, order.item.id, since_wall, thread, within_s=left_s)
+            found = await self._search_channel(
+                order.channel, order.item.id, since_wall, thread, within_s=left_s
+            )
         finally:
             found = self._redacted(found)
             self._claims.searched(order, found)
@@ -312,7 +316,7 @@ class Dispatcher:
             found.detail,
         )
 
-    async def _found(
+    async def _search_channel(
         self, channel: Channel, delivery_id: str, since_wall: float, thread: str = "", *, within_s: float
     ) -> Found:
         future = self._transport.search(channel, delivery_id, since_wall, thread)
@@ -345,12 +349,12 @@ class Dispatcher:
         except Exception:  # an alert without its details is better than none
             log.exception(_UNRENDERED, item.id)
             return plain_form.of_notification(item, state, settings, may_repeat=order.may_repeat)
-        # After a request, the transport could not try the plain form itself: that might have been a copy.
+        # After a request, the transport could not try the plain form itself without risking a duplicate.
         has_broken = any(is_own_fault(one.outcome, one.detail) for one in item.attempts[-1:])
         return plain_form.of_message(message) if has_broken else message
 
     def _may_send(self, order: Sending) -> bool:
-        """Called from a channel's thread: reads only references that are replaced whole."""
+        """Check the fence. This runs in a channel's thread, so it reads only atomically replaced values."""
         now = self._clock.now()
         may = self._claims.may_send(self._state, self._session, order, now.boot)
         return may and not self._has_lost_lease(now)
@@ -404,9 +408,9 @@ class Dispatcher:
             order.item.id,
             order.channel.name,
             f", attempt {order.item.attempt}," if order.item.attempt > 1 else "",
-            _shown(outcome),
+            _outcome_text(outcome),
             f" ({ending.detail})" if ending.detail else "",
-            _about(order.item),
+            _description(order.item),
         )
 
 
@@ -464,7 +468,7 @@ class Paths:
             trip.breaker.succeed(trip.call, now.boot)
 
     def fell_back(self, channel: str, now: Instant) -> None:
-        """A delivery left this channel for its fallback."""
+        """Record that a delivery was moved from this channel to its fallback."""
         self.breakers.get(Purpose.CHANNEL, channel, now.boot).fell_back(now.boot)
 
     def report(self, now: Instant) -> dict[str, str]:
@@ -498,13 +502,13 @@ def _log_breaker_event(purpose: Purpose, name: str, event: Event) -> None:
         log.log(level, "circuit breaker of %s %s %s", purpose.value, name, _BREAKER_EVENTS[event])
 
 
-def _shown(outcome: Outcome) -> str:
-    texts = {Outcome.AMBIGUOUS: "may have been delivered", Outcome.DEAD: "failed, not tried again"}
+def _outcome_text(outcome: Outcome) -> str:
+    texts = {Outcome.AMBIGUOUS: "may have been delivered", Outcome.DEAD: "failed and will not be retried"}
     return texts.get(outcome, outcome.value.replace("_", " "))
 
 
-def _about(item: Notification) -> str:
-    """`incident 17 shop resolved`, `test message`."""
+def _description(item: Notification) -> str:
+    """Describe the item for the log, such as `incident 17 shop resolved` or `test message`."""
     if item.kind.is_of_incident:
         return f"incident {item.incident} {item.service.replace('/', ' ')} {item.kind}"
     if item.kind is NoticeKind.DIGEST:

@@ -1,7 +1,8 @@
 """Keeps a TLS connection that was ready only after the fence, for this peer's next attempt.
 
-The fence does not move, so behind a proxy that takes six seconds no attempt could ever send. No byte of a
-request has been written to such a connection, and the next attempt passes its own fence.
+The fence is fixed, so without this no attempt could ever send through a proxy that takes six seconds to
+connect. No byte of a request has been written to such a connection, and the next attempt checks its own
+fence.
 """
 
 from __future__ import annotations
@@ -15,10 +16,10 @@ from typing import Final
 from cachetools import TTLCache
 
 KEPT_S: Final = 45.0
-"""Long enough for the other peers to take their turns. nginx waits 60 s for a first request."""
+"""This is long enough for the other peers to take their turns. nginx waits 60 s for a first request."""
 KEPT_MAX: Final = 16
 PATIENT_S: Final = 9.0
-"""The timeout of tunnel and handshake where they have lately timed out. It fits into a claim."""
+"""The timeout for the tunnel and handshake on a route that recently timed out. It fits into a claim."""
 _SLOW_FOR_S: Final = 300.0
 
 _lock: Final = threading.Lock()
@@ -27,13 +28,13 @@ _slow: Final = TTLCache[Hashable, bool](256, _SLOW_FOR_S)
 
 
 def note_slow(route: Hashable) -> None:
-    """A connection on `route` has timed out, or was late."""
+    """Record that a connection on `route` timed out or was ready too late."""
     with _lock:
         _slow[route] = True
 
 
 def is_slow(route: Hashable) -> bool:
-    """Whether that has happened lately. A first attempt gives up early, so that another peer can try."""
+    """True if `route` was recently slow. Otherwise an attempt gives up early, so another peer can try."""
     with _lock:
         return route in _slow
 
@@ -66,7 +67,7 @@ def take(route: Hashable) -> ssl.SSLSocket | None:
 
 
 def close_expired() -> None:
-    """Close the connections that no attempt has come for."""
+    """Close the connections that no attempt has used in time."""
     with _lock:
         for route in [route for route, (_, until_s) in _kept.items() if until_s <= time.monotonic()]:
             _kept.pop(route)[0].close()

@@ -1,4 +1,4 @@
-"""The order in which people read a Message, the same in mail, Slack, Markdown and plain text."""
+"""The layout of a Message, which is the same in mail, Slack, Markdown and plain text."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ PEERS: Final = "Peers"
 class Layout(Struct, frozen=True, kw_only=True):
     """The parts of a message in the order in which every format shows them. Any but the first may be empty.
 
-    `text` may have several lines and the URLs of the message's links. `peers` is one line if they agree.
-    `spare_links` lead to the same pages at `spare_peer`.
+    `text` may have several lines and may contain the URLs of the message's links. `peers` is a single line if
+    the peers agree. `spare_links` lead to the same pages on `spare_peer`.
     """
 
     headline: str
@@ -40,7 +40,7 @@ class Layout(Struct, frozen=True, kw_only=True):
 
 
 def layout_of(message: Message) -> Layout:
-    """Arrange `message` for people."""
+    """Arrange `message` for a human reader."""
     if message.body:
         return Layout(headline=message.subject, text=message.body, notes=message.notes, footer=message.footer)
     outline = message.outline or Outline(

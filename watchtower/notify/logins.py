@@ -1,7 +1,8 @@
 """Recognizes the requests with which apprise's plugins log in, look something up or log out.
 
-Neither method nor path says so: some plugins send by GET, and a webhook may end in /login. The function of
-the plugin that makes the request does. Every request that is not listed here may carry the message.
+Neither the method nor the path identifies them: some plugins send by GET, and a webhook may end in /login.
+They are identified by the plugin function that makes the request. Any request that is not listed here may
+carry the message.
 """
 
 from __future__ import annotations
@@ -37,9 +38,9 @@ FUNCTIONS: Final = {
     "vikunja": ("_list", "_label_ids"),
     "wechat": ("_get_access_token",),
 }  # fmt: skip
-"""By module, functions that are not given the message."""
+"""The functions of each module that do not receive the message."""
 _BODIES: Final = {"sns": "Action=CreateTopic&", "github": '{"query": "query('}
-"""How the body of a lookup begins, where the function that sends makes the lookup too."""
+"""The prefix of a lookup's body, for plugins in which one function both looks up and sends."""
 
 
 def is_preparation(body: object) -> bool:

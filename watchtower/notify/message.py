@@ -76,7 +76,7 @@ class Link(Struct, frozen=True, kw_only=True):
 
     @property
     def name(self) -> str:
-        """`Status` of the label `Status (peer b)`."""
+        """The label without the peer: `Status` for `Status (peer b)`."""
         return _AT_PEER.sub("", self.label)
 
     @property
@@ -85,15 +85,15 @@ class Link(Struct, frozen=True, kw_only=True):
         return found[1] if (found := _AT_PEER.search(self.label)) else ""
 
     def to_silence(self) -> Link:
-        """The form for a silence is on the page that acknowledges."""
+        """The link to the silence form, which is on the acknowledgement page."""
         return Link(label="Silence", url=f"{self.url}#silence")
 
 
 class Group(Struct, frozen=True, kw_only=True):
-    """A heading with lines below it: the parts of a digest, what a failure affects.
+    """A heading with lines below it, such as a part of a digest or a list of affected services.
 
-    `unlisted` names those that its last line only counts. Plain text has them if there is room.
-    `addresses` are those of its first lines, in their order.
+    `unlisted` names the entries that the last line only counts; plain text includes them if there is room.
+    `addresses` belong to the first lines, in the same order.
     """
 
     title: str
@@ -117,7 +117,7 @@ class Group(Struct, frozen=True, kw_only=True):
 class Member(Struct, frozen=True, kw_only=True):
     """One incident of a digest, machine-readable. `cause` is the service that explains it, if any.
 
-    `state`: DOWN, FIRING, RECOVERED, EXPIRED and so on. `labels`: of the alert or the service.
+    `state` is DOWN, FIRING, RECOVERED, EXPIRED and so on. `labels` are those of the alert or service.
     """
 
     incident: int
@@ -159,7 +159,7 @@ class Opened(Struct, frozen=True, kw_only=True):
 
 
 class Outline(Struct, frozen=True, kw_only=True):
-    """What people read of a message, each thing once. Facts without a text are left out.
+    """The human-readable content of a message, without repetition. Facts without a text are omitted.
 
     `facts` belong on the first screen of a phone, and `details` further down. `address` comes from the
     configuration. `links` replace those of the message, unless they are None.
@@ -230,7 +230,7 @@ class Message(Struct, frozen=True, kw_only=True):
         return self.root or (f"incident-{self.incident}" if self.incident else self.kind or "notice")
 
     def headed(self, headline: str) -> Message:
-        """With an outline that shows summary, facts and groups as they are."""
+        """A copy with an outline that shows the summary, facts and groups unchanged."""
         outline = Outline(
             headline=clean(headline, LINE_MAX), text=self.summary, facts=self.facts, groups=self.groups
         )
@@ -277,12 +277,12 @@ def clean(text: str, limit: int) -> str:
 
 
 def clean_lines(text: str) -> str:
-    """As `clean`, for the text of an alert: it keeps its lines, and only the channel cuts it."""
+    """Like `clean`, for the text of an alert. Line breaks are kept, and only the channel truncates it."""
     return _MENTION.sub(_LOOKALIKE, shown_text(text))
 
 
 def clean_post(text: str, limit: int) -> str:
-    """As `clean`, for a line of a post: an at sign in an address stays."""
+    """Like `clean`, for a line of a post. An at sign in an address is kept."""
     parts = split_links(clean_line(text, limit))
     for place in range(0, len(parts), 2):
         pieces = _MAILBOX.split(parts[place])
@@ -292,5 +292,5 @@ def clean_post(text: str, limit: int) -> str:
 
 
 def with_at_signs(text: str) -> str:
-    """`text` with the at signs that `clean` has replaced, for where they mention nobody."""
+    """Restore the at signs that `clean` has replaced, for formats in which they cannot mention anyone."""
     return text.replace(_LOOKALIKE, "@")

@@ -39,7 +39,7 @@ KEYS: Final[Mapping[str, str]] = {
     "opsgenie": "alias",
     "jira": "alias",
 }
-"""Scheme to the attribute of apprise's plugin that holds the key."""
+"""For each scheme, the attribute of apprise's plugin that holds the key."""
 _KEYLESS: Final = frozenset(("betterstack", "spike", "xmatters", "lfg"))
 """On-call services whose plugins can only open alerts."""
 _KEY_MAX: Final = 250
@@ -79,20 +79,20 @@ def cautions(plugin: Any) -> Iterator[str]:
     name = plugin.service_name
     if plugin.schemas() & _KEYLESS and getattr(plugin, "mode", "") != "logs":
         yield (
-            f"{name} cannot close its alerts: each message calls people again, also that of a recovery, and "
-            "each alert is closed by hand"
+            f"{name} cannot close its alerts: every message pages people again, even a recovery, and "
+            "each alert must be closed by hand"
         )
     if not is_joined(plugin):
         return
     if _has_own_key(plugin):
         yield (
-            f"the URL has one key for all incidents: {name} makes one alert of them, and whichever ends "
-            "first closes it; remove the key, each incident has its own"
+            f"the URL has one key for all incidents: {name} merges them into one alert, and the first to "
+            "recover closes it; remove the key, so that each incident gets its own"
         )
     if isinstance(plugin, Opsgenie):
         yield (
-            "Opsgenie is switched off on 5 April 2027; Jira Service Management takes over its alerts: "
-            "jira://<API key of an integration there>"
+            "Opsgenie shuts down on 5 April 2027; Jira Service Management takes over its alerts: "
+            "jira://<API key of a Jira integration>"
         )
 
 
@@ -106,7 +106,7 @@ class _Alerts:
     message: Message | None = None
     alias: str | None
     addresses: Mapping[str, str]
-    """By region."""
+    """The API URL of each region."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -121,7 +121,7 @@ class _Alerts:
             plugin.priority = _PRIORITY[self.message.severity]
         if notify_type is not NotifyType.SUCCESS:
             plugin.action = "new"
-            return bool(super().send(body, title=title, notify_type=notify_type, **kwargs))  # type: ignore[misc] # of the plugin beside it
+            return bool(super().send(body, title=title, notify_type=notify_type, **kwargs))  # type: ignore[misc] # the other base class defines it
         url = f"{self.addresses[str(plugin.region_name)]}/{quote(str(self.alias), safe='')}/close"
         payload = {"source": plugin.app_desc, "note": body}
         closed, _request = plugin._fetch(requests.post, url, payload, {"identifierType": "alias"})  # noqa: SLF001 - the plugin's request helper

@@ -1,4 +1,4 @@
-"""todo://, which keeps the place of a channel that `watchtower import` could not convert.
+"""todo://, the placeholder for a channel that `watchtower import` could not convert.
 
 It rejects every message, so its fallback is used and its failure is an incident, as with any broken channel.
 """
@@ -25,7 +25,7 @@ class Placeholder(Plugin):  # type: ignore[no-untyped-call] # apprise is untyped
         return False
 
     def cautions(self) -> Iterator[str]:
-        """Names it until it is replaced."""
+        """Warn about the placeholder until it is replaced."""
         yield "it is a placeholder and delivers nothing; replace its todo:// URL with that of a channel"
 
     def addressing(self) -> str:

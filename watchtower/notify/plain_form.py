@@ -1,7 +1,8 @@
 """The plain form of a message, which is sent when the full one cannot be made or is refused for its content.
 
 It says what happened to which subject, in ASCII, without any text from a probe, a post or a person. It keeps
-what joins it to other messages: delivery id, kind, tone, thread and on-call key. Nothing here may raise.
+the fields that link it to other messages: the delivery id, kind, tone, thread and on-call key. Nothing in
+this module may raise.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ SUMMARY: Final = "The full text of this message could not be sent."
 REPEAT_NOTE: Final = "This may be a repeat."
 _NAMED_MAX: Final = 5
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9 ,/_-]+")
-"""Without dots and colons no name is a link."""
+"""Dots and colons are removed, so that no name can become a link."""
 _OWN_LINKS: Final = ("Acknowledge", "Status", "All incidents")
 _TONES: Final = {Level.DOWN: Tone.FAILURE, Level.UP: Tone.SUCCESS}
 _POST_TONES: Final = {PostStatus.RESOLVED: Tone.SUCCESS, PostStatus.NOTICE: Tone.INFO}
@@ -41,7 +42,7 @@ def of_message(message: Message) -> Message:
     """`message` without its texts."""
     is_up = message.tone is Tone.SUCCESS
     is_one_peer = message.kind == NOTICE
-    # A digest that also has recoveries is named after what fails.
+    # A digest that also contains recoveries is named after the failing services.
     named = [one.service for one in message.members if is_up or one.kind != NoticeKind.RESOLVED]
     names = [_name(one) for one in ([message.service] if message.service else named)]
     about = "status update" if message.kind == NoticeKind.POST else message.kind
@@ -74,7 +75,7 @@ def of_message(message: Message) -> Message:
 
 
 def of_notification(item: Notification, state: State, settings: Settings, *, may_repeat: bool) -> Message:
-    """In place of `render`."""
+    """The plain form of a notification, for use when `render` fails."""
     notice = item.notice
     has_findings = item.kind is NoticeKind.AUDIT and bool(state.audit and state.audit.lines)
     message = Message(
@@ -116,7 +117,7 @@ def of_notification(item: Notification, state: State, settings: Settings, *, may
 
 
 def of_outgoing(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_repeat: bool) -> Message:
-    """In place of `quorum_loss.describe`."""
+    """The plain form of a message without a majority, for use when `quorum_loss.describe` fails."""
     message = Message(
         state=NOTICE.upper(),
         tone=Tone.WARNING,
@@ -217,7 +218,7 @@ def _as_member(item: Notification, state: State) -> Member:
 
 
 def _as_post(message: Message, item: Notification, state: State, settings: Settings) -> Message:
-    """Customers read it, so it names the page and neither the cluster nor a peer."""
+    """The plain form of a post. Customers read it, so it names the page but no cluster or peer."""
     post = post_of(state, item)
     titles = (one.title for one in settings.status_pages.values() if item.channel in one.notify)
     message = replace(message, sender_name=next(titles, "Status"))
@@ -229,15 +230,15 @@ def _as_post(message: Message, item: Notification, state: State, settings: Setti
     return replace(message, state=post.status.upper(), tone=tone, cluster=post.page, root=root)
 
 
-def _member(one: Member) -> Member:
-    """Only the fields that watchtower itself writes."""
+def _member(member: Member) -> Member:
+    """A copy with only the fields that watchtower itself writes."""
     return Member(
-        incident=one.incident,
-        service=_ascii(one.service),
-        kind=one.kind,
-        level=one.level,
-        severity=one.severity,
-        state=one.state,
+        incident=member.incident,
+        service=_ascii(member.service),
+        kind=member.kind,
+        level=member.level,
+        severity=member.severity,
+        state=member.state,
     )
 
 
@@ -254,5 +255,5 @@ def _ascii(text: str) -> str:
 
 
 def _time(wall: float) -> float:
-    """0, which means "not set", in place of a time that no calendar has."""
+    """`wall`, or 0 (meaning "not set") if it is outside the range of the calendar."""
     return wall if to_datetime(wall) else 0.0

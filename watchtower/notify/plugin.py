@@ -1,4 +1,4 @@
-"""The base class of the apprise plugins that address, write and judge their messages themselves."""
+"""The base class of plugins that do their own addressing, formatting and classification of results."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from watchtower.notify.recorder import Ending, Proof, Recorder
 
 
 class Plugin(NotifyBase, ABC):  # type: ignore[no-untyped-call] # apprise is untyped
-    """Sends one Message. A subclass names apprise's plugin as its last base, and takes that one's place.
+    """Sends one Message. A subclass lists apprise's plugin as its last base class, and replaces it.
 
     The constructor gets what the subclass's `parse_url` returns, with the URL's options in `qsd`, and may
     raise DeliveryError. No text of these methods names the channel or holds a secret.

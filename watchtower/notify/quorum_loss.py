@@ -1,4 +1,4 @@
-"""The messages that a peer sends without a quorum: quorum lost, services down, recovered, missed.
+"""The messages that a peer sends without a majority: majority lost, down, recovered and missed.
 
 They are rare, so each one explains that it is unconfirmed and why.
 """
@@ -30,7 +30,7 @@ from watchtower.notify.message import (
     Tone,
     clean,
 )
-from watchtower.notify.quorum_loss_prometheus import MEMBERS_MAX, about_alerts, names_of
+from watchtower.notify.quorum_loss_prometheus import MEMBERS_MAX, names_of, posted_alerts_message
 from watchtower.notify.render import UNDELIVERED_NOTE
 from watchtower.notify.wording import (
     NAME_MAX,
@@ -43,7 +43,7 @@ from watchtower.notify.wording import (
     name_of,
     overview,
     period,
-    shortly,
+    short_reason,
     subject_line,
 )
 
@@ -53,7 +53,7 @@ LISTED_WHEN_CUT_OFF_MAX: Final = 3
 HINDERING_SYNC_S: Final = 0.4
 """With faster syncs a write is still confirmed in time."""
 REPEAT_NOTE: Final = "This may be a repeat: the first attempt was not confirmed."
-AGAIN_NOTE: Final = "This may be a repeat: this peer cannot know what the last message about it said."
+AGAIN_NOTE: Final = "This may be a repeat: this peer does not know what was last sent about it."
 
 
 def describe(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_repeat: bool) -> Message:
@@ -62,7 +62,9 @@ def describe(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_repe
     is_of_alerts = outgoing.content is not Content.MISSED and any(
         is_posted(one.service) for one in outgoing.incidents
     )
-    message = (about_alerts if is_of_alerts else builders.get(outgoing.content, _down))(outgoing, settings)
+    message = (posted_alerts_message if is_of_alerts else builders.get(outgoing.content, _down))(
+        outgoing, settings
+    )
     channels = filter(None, map(settings.channels.get, outgoing.channels))
     if outgoing.incidents and any(channel.is_alertmanager for channel in channels):
         alerts = [alertmanager.alert_of(one, State(), settings) for one in outgoing.incidents + outgoing.rest]
@@ -87,7 +89,7 @@ def describe(outgoing: Outgoing, settings: Settings, at_wall: float, *, may_repe
 
 
 def in_place_of_alert(end: Outgoing, settings: Settings, at_wall: float) -> Message:
-    """The recovery that replaces an alert, whose evidence `end` still has. It keeps why, and since when."""
+    """The recovery that replaces an alert. It keeps the cause and start time from the evidence in `end`."""
     message = describe(end, settings, at_wall, may_repeat=False)
     outline, names = message.outline or Outline(headline=message.subject), end.subjects
     was = end.seen[names[0]].text if len(names) == 1 and end.seen else ""
@@ -107,7 +109,7 @@ def in_place_of_alert(end: Outgoing, settings: Settings, at_wall: float) -> Mess
 
 
 class _Cause(Struct, frozen=True):
-    """Why there is no quorum: for the subject, as a sentence, and what to do about it."""
+    """Why there is no majority: a phrase for the subject line, a full sentence, and advice."""
 
     brief: str
     sentence: str
@@ -117,11 +119,11 @@ class _Cause(Struct, frozen=True):
 def _no_majority(outgoing: Outgoing, settings: Settings) -> Message:
     me, others, missing = settings.me, _listed(outgoing.elsewhere), outgoing.obstacles.missing
     cause, *further = _causes(outgoing, settings)
-    meanwhile = f"Alerts continue, based on the probes of peer {me} alone: unconfirmed."
+    meanwhile = f"Alerts continue, but are unconfirmed: they rely on the probes of peer {me} alone."
     if others:
         meanwhile = f"The other peers continue: alerts come from {others}, not from {me}."
     elif settings.cluster.without_quorum.policy != "alert":
-        meanwhile = "No service alert is sent until then (`cluster.without_quorum.policy: hold`)."
+        meanwhile = "No service alert is sent without a majority (`cluster.without_quorum.policy: hold`)."
     where = f" on peer {me}" if others else ""
     unhealthy = [f"Peer {me} is unhealthy: {why}."] if (why := outgoing.obstacles.unhealthy_reason) else []
     notes = (*(one.sentence for one in further), *unhealthy, meanwhile, f"What to do: {cause.advice}")
@@ -141,15 +143,15 @@ def _causes(outgoing: Outgoing, settings: Settings) -> list[_Cause]:
 
 
 def _named_causes(outgoing: Outgoing, settings: Settings) -> Iterator[_Cause]:
-    """What was measured to be wrong, and can explain the loss."""
+    """The measured problems that can explain the loss of the majority."""
     me, obstacles = settings.me, outgoing.obstacles
-    # Where others have a quorum, their disks are good enough. No slow disk explains why the links fail.
+    # If other peers have a majority, their disks are good enough. A slow disk does not explain failed links.
     for peer, error in obstacles.disk_errors.items():
         if peer == me or not outgoing.elsewhere:
             yield _Cause(
                 f"peer {peer} cannot write to its disk ({error})",
                 f"Peer {peer} cannot write its data: {error}.",
-                f"make the data folder of peer {peer} writable again, with room in it.",
+                f"make sure that the data folder of peer {peer} is writable and has free space.",
             )
     slow = {peer: s for peer, s in obstacles.slow_disks.items() if peer == me or not outgoing.elsewhere}
     longest_s = max(slow.values(), default=0.0)
@@ -157,10 +159,10 @@ def _named_causes(outgoing: Outgoing, settings: Settings) -> Iterator[_Cause]:
     if is_linked and longest_s >= HINDERING_SYNC_S:
         names = _listed(sorted(slow))
         whose = f"disks of peers {names} are" if len(slow) > 1 else f"disk of peer {names} is"
-        times = ", ".join(f"{slow[peer]:.1f} s at {peer}" for peer in sorted(slow))
+        times = ", ".join(f"{slow[peer]:.1f} s on {peer}" for peer in sorted(slow))
         yield _Cause(
             f"the {whose} slow ({longest_s:.1f} s for a sync)",
-            f"The {whose} too slow to confirm what is down: a sync takes {times}.",
+            f"The {whose} too slow to confirm outages: a sync takes {times}.",
             "check the storage under the data folder. A sync should take a few milliseconds.",
         )
     if foreign := {} if outgoing.elsewhere else obstacles.foreign_data:
@@ -180,7 +182,7 @@ def _named_causes(outgoing: Outgoing, settings: Settings) -> Iterator[_Cause]:
         yield _Cause(
             f"slow link from peer {me} to {late} ({took})",
             f"Peer {me} waits {took} from {late}: a link is slow, or a host is overloaded.",
-            "check the delay between these hosts, and their load.",
+            "check the latency between these hosts, and their load.",
         )
 
 
@@ -188,35 +190,35 @@ def _lack_of_majority(outgoing: Outgoing, settings: Settings) -> _Cause:
     me, stall, missing = settings.me, outgoing.obstacles.stall, _listed(outgoing.obstacles.missing)
     if stall:
         return _Cause(
-            f"no progress at peer {me}, {stall}",
-            f"Peer {me} is linked to a majority, but {stall}.",
-            "read the logs of the peers, and check their load and the delay on the links between them.",
+            f"no progress on peer {me}, {stall}",
+            f"Peer {me} is connected to a majority, but {stall}.",
+            "read the logs of the peers, and check their load and the latency between them.",
         )
     if missing and outgoing.elsewhere:
         return _Cause(
             f"it is cut off from {missing}",
             f"Peer {me} has no link to {missing}, and is cut off from the majority.",
-            f"check whether peer {me} and {missing} reach each other's raft ports.",
+            f"check whether peer {me} and {missing} can reach each other's raft ports.",
         )
     total = len(settings.cluster.peers)
     return _Cause(
-        f"no majority, peer {me} cannot reach {missing}" if missing else f"no majority at peer {me}",
-        f"{settings.majority} of the {total} peers must reach each other to confirm what is down.",
-        f"check whether the hosts of {missing or 'all peers'} are up and reach peer {me}.",
+        f"no majority, peer {me} cannot reach {missing}" if missing else f"no majority on peer {me}",
+        f"{settings.majority} of the {total} peers must reach each other to confirm outages.",
+        f"check whether the hosts of {missing or 'all peers'} are up and can reach peer {me}.",
     )
 
 
 def _down(outgoing: Outgoing, settings: Settings) -> Message:
     me, names = settings.me, outgoing.subjects
     first, count = outgoing.seen.get(names[0]), len(names)
-    cause = shortly(first.text) if first else ""
+    cause = short_reason(first.text) if first else ""
     parts = [f"[DOWN] {name_of(names[0], settings)}", f"({cause})" if cause else "", _and_more(count)]
     groups = _listing(
-        f"Down from peer {me}", names, [_line(one, outgoing, settings) for one in names], settings
+        f"Down as seen by peer {me}", names, [_line(one, outgoing, settings) for one in names], settings
     )
     summary = f"Seen by peer {me} alone: there is no majority that could confirm it."
     if outgoing.is_cut_off:
-        summary = f"No probe of peer {me} gets an answer: all services are down, or the network of {me} is."
+        summary = f"No probe from peer {me} gets a response: either its network or every service is down."
     since_wall = min((vote.since_wall for vote in outgoing.seen.values()), default=0.0)
     since = (("Since", utc_and_local(since_wall, settings.alerting.timezone)),) if since_wall else ()
     outline = Outline(
@@ -251,7 +253,7 @@ def _down(outgoing: Outgoing, settings: Settings) -> Message:
 
 
 def _resolved(outgoing: Outgoing, settings: Settings) -> Message:
-    """The recovery of services, of the quorum, or of both. What was removed or paused has not recovered."""
+    """The recovery of services, of the majority, or of both. A removed or paused service is only closed."""
     others = {CLUSTER_SUBJECT, *outgoing.goes_on}
     ended = [one for one in outgoing.subjects if one not in others]
     names = tuple(one for one in ended if one in settings.services)
@@ -307,9 +309,9 @@ def _missed(outgoing: Outgoing, settings: Settings) -> Message:
     names, much = outgoing.subjects, plural(len(outgoing.subjects), "outage")
     shown, posted = names_of(outgoing, settings), outgoing.posted
     lines = [
-        f"{shown[one]} {level_word(one, Level.DOWN)} {period(*outgoing.periods[one], settings)}"
-        + ", and fails again now" * (one in outgoing.seen)
-        for one in names
+        f"{shown[name]} {level_word(name, Level.DOWN)} {period(*outgoing.periods[name], settings)}"
+        + ", and is failing again now" * (name in outgoing.seen)
+        for name in names
     ]
     headline = f"{much} ended before {'their alerts were' if len(names) > 1 else 'its alert was'} sent"
     return Message(
@@ -319,8 +321,8 @@ def _missed(outgoing: Outgoing, settings: Settings) -> Message:
         summary=f"All of these have ended. Seen by peer {settings.me} alone: there was no majority.",
         groups=_listing("Outages", names, lines, settings),
         members=tuple(
-            _with_posted(one, posted.get(one.service))
-            for one in _members(names, NoticeKind.MISSED, Level.UP, settings)
+            _with_posted(name, posted.get(name.service))
+            for name in _members(names, NoticeKind.MISSED, Level.UP, settings)
         ),
         links=overview(settings),
         level=Level.UP.value,
@@ -335,7 +337,7 @@ def _with_posted(member: Member, alert: Alert | None) -> Member:
 
 
 def _unconfirmed(settings: Settings) -> str:
-    """Where a confirmed alert says `3/3 peers`."""
+    """The text that replaces the `3/3 peers` of a confirmed alert."""
     return f"1/{len(settings.cluster.voter_names)} peers, unconfirmed"
 
 
@@ -387,13 +389,13 @@ def _members(names: Sequence[str], kind: NoticeKind, level: Level, settings: Set
 
 
 def _hosts(peers: Sequence[str], settings: Settings) -> str:
-    """`b (10.0.2.10), c (10.9.0.10)`."""
+    """The peers with their hosts, such as `b (10.0.2.10), c (10.9.0.10)`."""
     hosts = {peer.name: peer.raft_host for peer in settings.cluster.peers}
     return clean(", ".join(f"{one} ({hosts[one]})" if hosts.get(one) else one for one in peers), LINE_MAX)
 
 
 def _listed(names: Sequence[str]) -> str:
-    """`b`, `b and c`, `b, c and 3 more`."""
+    """The names as text: `b`, `b and c`, or `b, c and 3 more`."""
     if len(names) > 3:
         return listed(names, 2)
     return " and ".join(part for part in (", ".join(names[:-1]), *names[-1:]) if part)

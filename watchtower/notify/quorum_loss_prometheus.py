@@ -1,4 +1,4 @@
-"""What a peer without a quorum says about posted alerts: that they fire, are resolved, or have expired."""
+"""The messages that a peer without a majority sends about firing, resolved or expired posted alerts."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ _HEADINGS: Final = {
 }
 
 
-def about_alerts(outgoing: Outgoing, settings: Settings) -> Message:
-    """The message for its `incidents`, led by the most severe."""
+def posted_alerts_message(outgoing: Outgoing, settings: Settings) -> Message:
+    """The message for `outgoing.incidents`, with the most severe first."""
     incidents = sorted(outgoing.incidents, key=lambda one: one.severity.rank)
     lead, others, is_end = incidents[0], len(incidents) - 1, outgoing.content is Content.RESOLVED
-    words = {one.service: _words(one, settings, is_end=is_end) for one in incidents}
+    words = {one.service: _state_and_phrase(one, settings, is_end=is_end) for one in incidents}
     (state, phrase), names = words[lead.service], names_of(outgoing, settings)
     name = names[lead.service] if others else name_of(lead.service, settings)
     why = "" if is_end else clean(lead.reason, LINE_MAX)
@@ -49,7 +49,11 @@ def about_alerts(outgoing: Outgoing, settings: Settings) -> Message:
     )
     alone = "" if outgoing.is_confirmed else f"Sent by peer {settings.me} alone: there is no majority."
     headline = clean(f"{name} {phrase}" + f", and {plural(others, 'more alert')}" * bool(others), LINE_MAX)
-    parts = [f"[{state}] {name}", why and f"({wording.shortly(why)})", f"and {others} more" * bool(others)]
+    parts = [
+        f"[{state}] {name}",
+        why and f"({wording.short_reason(why)})",
+        f"and {others} more" * bool(others),
+    ]
     message = Message(
         state=state,
         tone=Tone.SUCCESS if is_end else Tone.FAILURE if lead.level is Level.DOWN else Tone.WARNING,
@@ -80,7 +84,7 @@ def about_alerts(outgoing: Outgoing, settings: Settings) -> Message:
 
 
 def names_of(outgoing: Outgoing, settings: Settings) -> dict[str, str]:
-    """By subject, its name with the labels that tell it from the other alerts."""
+    """The name of each subject, with the labels that distinguish it from the other alerts."""
     names = {
         one: name_of(one, settings) for one in (*outgoing.subjects, *(one.service for one in outgoing.rest))
     }
@@ -91,10 +95,10 @@ def names_of(outgoing: Outgoing, settings: Settings) -> dict[str, str]:
     return {subject: " ".join((name, *apart.get(subject, ()))) for subject, name in names.items()}
 
 
-def _words(incident: Incident, settings: Settings, *, is_end: bool) -> tuple[str, str]:
+def _state_and_phrase(incident: Incident, settings: Settings, *, is_end: bool) -> tuple[str, str]:
     if not is_end:
         return "FIRING", "is firing"
-    if incident.is_open:  # an alert is edited in its place, and how it has ended is in another message
+    if incident.is_open:  # the alert is edited in place, and another message says how it ended
         return "CLOSED", "has ended"
     return wording.ending(incident.service, incident.timeline[-1].reason, settings)
 

@@ -1,7 +1,8 @@
 """The recipients and the sender of a channel that apprise addresses: what the URL says, and what is used.
 
-apprise drops what it cannot read, and takes the start of some mail addresses for a name. Its plugins have no
-common way to say whom they kept, but they keep them in attributes with a few usual names.
+apprise drops what it cannot parse, and mistakes the start of some mail addresses for a name. Its plugins have
+no common interface for the recipients that they kept, but they store them under a few conventional attribute
+names.
 """
 
 from __future__ import annotations
@@ -26,9 +27,9 @@ _NAMES_ARE_PUBLIC: Final = frozenset(
     ("tgram", "matrix", "rocket", "mmost", "zulip", "opsgenie", "jira", "xmpp", "irc", "reddit", "twitter",
      "mastodon", "ncloud", "twist", "pover", "sns", "mqtt", "flock", "dapnet", "aprs")
 )  # fmt: skip
-"""Elsewhere the name of a topic or device may be all that is needed to read or write there."""
+"""In other services, the name of a topic or device may be enough to read from it or write to it."""
 _TOKEN: Final = re.compile(r"(?=[a-z]*[0-9])(?=[0-9]*[a-z])[a-z0-9]{12}|[a-z0-9]{24}", re.IGNORECASE)
-"""What may be a secret that was written in the wrong place."""
+"""Text that may be a secret that was written in the wrong place."""
 _ADDRESS: Final = re.compile(r"""[^\s<>,;:"'@][^\s<>,;:"@]{0,63}@[^\s<>,;"']{1,255}""")
 _MAILBOX: Final = re.compile(r"[\w.!#$%&'*+/=?^`{|}~-]+@[\w.-]+")
 _PHONE: Final = re.compile(r"[+(]*[0-9][0-9 ()./-]{2,22}")
@@ -41,7 +42,7 @@ _ONE_EACH: Final = "make one channel per recipient and list the channels in `ale
 
 
 def restore(plugin: Any, arguments: dict[str, Any]) -> None:
-    """Put back the mail addresses that apprise has cut, as `pat.o'neill@` to `neill@`."""
+    """Restore the mail addresses that apprise has truncated, such as `pat.o'neill@` to `neill@`."""
     for names, written in (
         (("targets",), _written(arguments)),
         (_SENDERS, _written_senders(arguments)),
@@ -85,7 +86,7 @@ def cautions(plugin: Any, arguments: dict[str, Any], url: str) -> Iterator[str]:
     if used and not all(_is_among(plugin, one, used) for one in senders):
         yield (
             "the sender cannot be used as written, so messages come from "
-            f"{_sender(plugin) or 'another one'}; write it as {plugin.setup_url} shows"
+            f"{_sender(plugin) or 'another one'}; for the format, see {plugin.setup_url}"
         )
 
 
@@ -119,23 +120,32 @@ def _repeated_options(plugin: Any, url: str) -> Iterator[str]:
 # What the plugin uses
 
 
-def _held(plugin: Any) -> list[object]:
+def _recipient_attributes(plugin: Any) -> list[object]:
     """The attributes that hold recipients; none if the plugin has a single destination."""
     return [value for name, value in vars(plugin).items() if name in _RECIPIENTS]
 
 
 def _kept(plugin: Any) -> list[str]:
     """One text for each recipient. A pair ends with the address; at Telegram it is chat and topic."""
-    entries = (one for held in _held(plugin) for one in (held if isinstance(held, list | set) else [held]))
+    entries = (
+        one
+        for held in _recipient_attributes(plugin)
+        for one in (held if isinstance(held, list | set) else [held])
+    )
     return [":".join(parts) if _is_telegram(plugin) else parts[-1] for parts in map(_texts, entries) if parts]
 
 
 def _is_kept(plugin: Any, written: str) -> bool:
-    return not _held(plugin) or _is_among(plugin, written, _texts(_held(plugin)))
+    return not _recipient_attributes(plugin) or _is_among(
+        plugin, written, _texts(_recipient_attributes(plugin))
+    )
 
 
 def _is_among(plugin: Any, written: str, used: list[str]) -> bool:
-    """Plugins add and remove marks such as `+`, `#` and `user:`, and the North American prefix 1."""
+    """True if `written` is in `used`, ignoring `+`, `#`, `user:` and the North American prefix 1.
+
+    Plugins add and remove these marks.
+    """
     written, used = written.lower(), [one.lower() for one in used]
     if _takes(plugin, "mail"):
         if addresses := _ADDRESS.findall(written):
@@ -148,7 +158,12 @@ def _is_among(plugin: Any, written: str, used: list[str]) -> bool:
 
 def _has_nobody(plugin: Any, arguments: dict[str, Any]) -> bool:
     # DingTalk posts to its group in any case: the numbers are mentioned there.
-    if _kept(plugin) or not _held(plugin) or _guesses_chat(plugin) or "dingtalk" in plugin.schemas():
+    if (
+        _kept(plugin)
+        or not _recipient_attributes(plugin)
+        or _guesses_chat(plugin)
+        or "dingtalk" in plugin.schemas()
+    ):
         return False
     is_sms = _takes(plugin, "phone") and _senders(plugin)
     return bool(is_sms or _written(arguments)) or all("{targets}" in one for one in plugin.templates)
@@ -178,14 +193,14 @@ def _shown(plugin: Any, name: str) -> str:
 
 
 def _server(plugin: Any) -> str:
-    """The host, unless a token may stand in its place or be part of it."""
+    """The host, unless it may be a token or contain one."""
     host = str(plugin.host or "")
     is_host = "." in host and all("{host}" in one for one in plugin.templates or [""])
     return clean(host, _NAME_MAX) if is_host and not _TOKEN.search(host.replace("-", "")) else ""
 
 
 def _senders(plugin: Any) -> list[str]:
-    """Without the name that comes before an address."""
+    """The sender addresses, without display names."""
     return [texts[-1] for name in _SENDERS if (texts := _texts(vars(plugin).get(name)))]
 
 
@@ -200,7 +215,7 @@ def _remedy(plugin: Any) -> str:
         return "write one number with its country code, as in +15551230001"
     if _takes(plugin, "mail"):
         return "write one address in ASCII and without a name, as in to=ops@example.com"
-    return f"write one recipient as {plugin.setup_url} shows"
+    return f"write one recipient as described at {plugin.setup_url}"
 
 
 def _texts(value: object) -> list[str]:

@@ -70,14 +70,14 @@ _LATE_S: Final = 1.0
 _DEFAULT_CA: Final = requests.utils.DEFAULT_CA_BUNDLE_PATH
 _TUNNEL_STATUS: Final = re.compile(r"Tunnel connection failed: ([0-9]{3})")
 """http.client reports the proxy's answer to CONNECT only in this text."""
-SLOW: Final = "the mail server was too slow to be sent the message; raise the channel's `timeout`"
+SLOW: Final = "the mail server was too slow to accept the message; raise the channel's `timeout`"
 _UNPREPARED: Final = "the login or lookup failed"
 OWN_FAULT: Final = "watchtower itself failed"
 
 _installed = threading.Lock()
 _is_installed = False
 
-NOBODY: Final = "nobody is logged in there who could read it"
+NOBODY: Final = "nobody is logged in to read it"
 
 _EARLY: Final = frozenset(("connect", "starttls", "login", "register", "join"))
 """Functions of non-HTTP libraries that run before the message is sent."""
@@ -96,8 +96,8 @@ class ProxyFailedError(requests.ConnectionError):
 class Ending(Struct, frozen=True, kw_only=True):
     """The result of one attempt. `detail` and `receipt` must be redacted before they are shown.
 
-    `is_permanent`: a retry would be rejected too (a wrong token, an unknown mailbox).
-    `is_about_content`: the rejection concerns only this message, whose plain form may be accepted.
+    `is_permanent` means that a retry would be rejected too, as with a wrong token or an unknown mailbox.
+    `is_about_content` means that the rejection concerns only this message, whose plain form may be accepted.
     """
 
     outcome: Outcome
@@ -142,10 +142,10 @@ class Proof(StrEnum):
 class Exchange(Struct):
     """One recorded request. `status` is 0 if there was no response.
 
-    `is_refusal`: the body reports a rejection, whatever the status. `is_unseen`: a placeholder for the
-    traffic of a plugin that does not use HTTP; `refused` is the rejection that it received. `proxy` names
-    the proxy in between, if there is one. `connect_s` is the time until TLS was set up.
-    `is_preparation`: a login or lookup, which surely does not carry the message.
+    `is_refusal` means that the body reports a rejection, whatever the status. `is_unseen` marks a placeholder
+    for the traffic of a plugin that does not use HTTP; `refused` is the rejection that it received. `proxy`
+    names the proxy, if there is one. `connect_s` is the time until TLS was set up. `is_preparation` marks a
+    login or lookup, which cannot carry the message.
     """
 
     proxy: str = ""
@@ -214,7 +214,7 @@ class Recorder:
 
     @contextlib.contextmanager
     def preparing(self) -> Iterator[None]:
-        """The requests within the block cannot carry the message, so their failure has delivered nothing."""
+        """Mark the requests in the block as not carrying the message, so a failure has delivered nothing."""
         before, self._is_preparing = self._is_preparing, True
         try:
             yield
@@ -227,7 +227,7 @@ class Recorder:
         return self.last
 
     def start_over(self) -> None:
-        """Forget the exchanges so far, none of which may have delivered anything."""
+        """Forget the exchanges so far. The caller must know that none of them delivered anything."""
         with self._lock:
             self.exchanges, self._socket = [], None
 
@@ -275,7 +275,7 @@ class Recorder:
                 self.begin()
             if self._is_abandoned or not self._fence():
                 self.last.is_fenced = True
-                raise Fenced("the claim ran out before the first byte")
+                raise Fenced("the claim expired before the first byte")
             self._socket = sock
             self.last.has_left = True
 
@@ -318,8 +318,9 @@ class Recorder:
         if is_accepted and (is_proven or proof is Proof.NONE):
             shown = f"HTTP {good[-1].status}" if good else "accepted"
             return Ending(outcome=Outcome.ACCEPTED, detail=shown, receipt=receipt)
-        # Not simply the last exchange: some plugins end with a logout, and Matrix tries to register when
-        # its login has failed for a moment. The message counts first, then a failure that may pass.
+        # The last exchange is not always the relevant one: some plugins end with a logout, and Matrix tries
+        # to register after a transient login failure. The message's exchange takes priority, then a temporary
+        # failure.
         failed = [one for one in reversed(self.exchanges) if not one.is_good]
         last = min(
             failed,
@@ -331,7 +332,9 @@ class Recorder:
         if last.refused is not None:
             return last.refused
         ending = (
-            Ending(outcome=Outcome.AMBIGUOUS, detail=_ambiguous_detail(lost)) if lost else _negative(last)
+            Ending(outcome=Outcome.AMBIGUOUS, detail=_ambiguous_detail(lost))
+            if lost
+            else _failed_ending(last)
         )
         if last.status:
             return ending
@@ -352,7 +355,7 @@ class Rehearsal(Recorder):
         raise requests.ConnectionError("only a rehearsal")
 
 
-def _negative(last: Exchange) -> Ending:
+def _failed_ending(last: Exchange) -> Ending:
     """The result when the message was certainly not accepted."""
     if last.is_fenced:
         through = f" through {last.proxy}" if last.proxy else ""
@@ -373,7 +376,7 @@ def _negative(last: Exchange) -> Ending:
 
 
 def _is_lost(exchange: Exchange) -> bool:
-    """Bytes may have left, and nothing says that they were refused."""
+    """True if bytes may have been sent and nothing shows that they were rejected."""
     if not exchange.has_left or exchange.status >= 300:
         return exchange.has_left and exchange.status in _AMBIGUOUS_STATUS
     return not exchange.status or bool(exchange.error)
@@ -443,8 +446,8 @@ def _assert_hook_points() -> None:
         function = owner.__dict__.get(name)
         if not callable(function) or parameter not in inspect.signature(function).parameters:
             raise DeliveryError(
-                f"{library} {release} has no {owner.__name__}.{name} as watchtower knows it, so the outcome "
-                f"of a delivery could not be told; install a {library} release that has it"
+                f"{library} {release} has no {owner.__name__}.{name} with the expected signature, so "
+                f"delivery outcomes cannot be determined; install a {library} release that has it"
             )
     if "request" in urllib3.connection.HTTPSConnection.__dict__:
         raise DeliveryError(
@@ -509,7 +512,7 @@ def _prepare(recorder: Recorder, url: str, proxy: str | None, options: dict[str,
         try:
             parts = urllib3.util.parse_url(proxy)
         except ValueError:
-            return  # requests says so
+            return  # requests reports the error
         address = recorder.dialler.reachable(parts.host or "", parts.port or SOCKS_PORT)
         options["proxies"] = {"all": parts._replace(host=f"[{address}]" if ":" in address else address).url}
 
@@ -658,7 +661,7 @@ _PHRASES: Final[tuple[tuple[type[BaseException], str], ...]] = (
     (TimeoutError, NO_ANSWER),
     (smtplib.SMTPServerDisconnected, "the server hung up"),
 )
-"""For what outbound/failures.py has no words, or knows only as a timeout."""
+"""Phrases for errors that outbound/failures.py does not describe, or describes only as a timeout."""
 
 
 def phrase(error: BaseException) -> str:
@@ -667,7 +670,7 @@ def phrase(error: BaseException) -> str:
         return str(error)
     chain = list(causes(error))
     if any(isinstance(cause, Fenced) for cause in chain):
-        return "the claim ran out"
+        return "the claim expired"
     if (text := network_phrase(error)) and text != NO_ANSWER:
         return text
     texts = (text for kind, text in _PHRASES if any(isinstance(cause, kind) for cause in chain))
@@ -675,7 +678,7 @@ def phrase(error: BaseException) -> str:
 
 
 def _proxy_phrase(proxy: str, error: BaseException) -> str:
-    """Why no connection through `proxy` came about."""
+    """The reason why the connection through `proxy` failed."""
     if isinstance(error, requests.exceptions.InvalidSchema):
         return f"{proxy} needs SOCKS, which is not installed: pip install PySocks"
     if isinstance(error, requests.exceptions.InvalidURL | urllib3.exceptions.LocationValueError):
@@ -690,7 +693,7 @@ def own_fault(error: BaseException) -> str:
     """Like `phrase`, but reports anything other than a network error as an internal error."""
     if isinstance(error, DeliveryError):
         return str(error)
-    # The C library reports a time that no calendar has as EOVERFLOW.
+    # The C library reports a time outside the range of the calendar as EOVERFLOW.
     if isinstance(error, OSError) and error.errno != errno.EOVERFLOW:
         return phrase(error)
     return f"{OWN_FAULT} ({type(error).__name__})"

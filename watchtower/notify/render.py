@@ -36,7 +36,7 @@ from watchtower.core.probing import route53
 from watchtower.core.records.audit import NOT_CHECKED, SentAudit
 from watchtower.core.rules.chaos_builtin import TEST_OUTAGE
 from watchtower.core.settings import CHANNEL_PREFIX, PEER_PREFIX, Settings
-from watchtower.core.verdicts import chaos as alerts
+from watchtower.core.verdicts import chaos
 from watchtower.notify import alertmanager, digests, wording
 from watchtower.notify.layout import WHY
 from watchtower.notify.message import LINE_MAX, Fact, Group, Link, Message, Opened, Outline, Tone, clean
@@ -59,7 +59,7 @@ _IMPACT: Final = {
 _IMPACT_UNPROVEN: Final = "alerts are still sent to it; check it, then run: watchtower drill"
 
 STOPPED_NOTE: Final = "This may be a repeat: the previous sender stopped during delivery."
-LOST_NOTE: Final = "This may be a repeat: the answer to an earlier attempt was lost."
+LOST_NOTE: Final = "This may be a repeat: the response to an earlier attempt was lost."
 UNDELIVERED_NOTE: Final = "The alert itself may not have reached you."
 
 
@@ -173,7 +173,7 @@ def _fallback_notes(item: Notification, state: State) -> Iterator[str]:
 
 
 def _without_alert(parts: Iterable[Notification], state: State) -> list[str]:
-    """The services that recover here though none of their alerts is known to have arrived on this channel."""
+    """The services that recover in `parts` although none of their alerts is known to have arrived."""
     ends = {part.incident: part for part in parts if part.kind is NoticeKind.RESOLVED}
     alerts = [
         item
@@ -236,7 +236,7 @@ class _Context(Struct, frozen=True, kw_only=True):
 
     @property
     def level(self) -> str:
-        """`DOWN`."""
+        """The status in capitals, such as `DOWN`."""
         return wording.level_word(self.item.service, self.item.notice.level)
 
     @property
@@ -248,12 +248,12 @@ class _Context(Struct, frozen=True, kw_only=True):
         return wording.cause_or_reason(subject, notice.evidence, reason)
 
     def phrase(self, adverb: str = "") -> str:
-        """`is down`."""
+        """The status as a predicate, such as `is down`."""
         return wording.phrase(self.item.service, self.item.notice.level, adverb)
 
     @property
     def since(self) -> str:
-        """When it began to fail in this way."""
+        """The time at which the subject entered this status."""
         return utc_and_local(self.item.notice.since_wall, self.settings.alerting.timezone)
 
     @property
@@ -277,13 +277,15 @@ def _changed(it: _Context) -> Message:
 
 
 def _reminder(it: _Context) -> Message:
-    phrase = f"{it.phrase('still')}, for {it.lasted} now"
-    return _alert(it, "STILL", f"[STILL {it.level}] {it.name} for {it.lasted}", phrase, _nobody(it))
+    phrase = f"{it.phrase('still')} after {it.lasted}"
+    return _alert(
+        it, "STILL", f"[STILL {it.level}] {it.name} for {it.lasted}", phrase, _unacknowledged_remark(it)
+    )
 
 
 def _escalation(it: _Context) -> Message:
     start = f"[{it.level}] {it.name} for {it.lasted}, not acknowledged"
-    return _alert(it, it.level, start, f"{it.phrase()}, for {it.lasted} now", _nobody(it))
+    return _alert(it, it.level, start, f"{it.phrase('still')} after {it.lasted}", _unacknowledged_remark(it))
 
 
 def _flapping(it: _Context) -> Message:
@@ -291,7 +293,7 @@ def _flapping(it: _Context) -> Message:
     window_s = announce.flap_window_s(subject, it.settings)
     count = sum(at_wall - window_s < turn <= at_wall for turn in it.state.service(subject).turns)
     changes = f": {count} changes in {rounded_duration(window_s)}" if count > 1 else ""
-    remark = "The next notification follows when it is stable."
+    remark = "The next notification will be sent once it is stable."
     message = _alert(it, "FLAPPING", f"[FLAPPING] {it.name}", f"is flapping{changes}", remark)
     return replace(message, tone=Tone.WARNING)
 
@@ -304,7 +306,7 @@ def _settled(it: _Context) -> Message:
 def _resolved(it: _Context) -> Message:
     notice, incident, zone = it.item.notice, it.incident, it.settings.alerting.timezone
     began_wall = incident.since_wall if incident else notice.since_wall
-    state, text = _end(it)
+    state, text = _ending(it)
     # Dependents that did not recover with this service.
     found = causes.impact(it.state, it.settings, it.item.service)
     names = [row.title for row in found.rows if row.is_failing]
@@ -320,9 +322,9 @@ def _resolved(it: _Context) -> Message:
         headline=f"{it.opening} {text}",
         address=wording.address_of(it.item.service, it.settings),
         facts=(
-            ("Was", facts["Last error"] or _beyond_votes(facts["Was"])),
-            ("Now", _beyond_votes(facts["Why"]) if notice.evidence else facts["Why"]),
-            *_picked(facts, "Began", "Lasted", "Still failing"),
+            ("Was", facts["Last error"] or _unless_vote_count(facts["Was"])),
+            ("Now", _unless_vote_count(facts["Why"]) if notice.evidence else facts["Why"]),
+            *_nonempty_facts(facts, "Began", "Lasted", "Still failing"),
         ),
     )
     return Message(
@@ -333,25 +335,25 @@ def _resolved(it: _Context) -> Message:
         ),
         summary=clean(f"{it.opening} {text} after {it.lasted}.", LINE_MAX),
         outline=outline,
-        facts=_picked(facts, *facts),
+        facts=_nonempty_facts(facts, *facts),
         evidence=wording.peer_evidence(notice.evidence, it.settings),
         since_wall=began_wall,
     )
 
 
 def _has_failed_back(it: _Context) -> bool:
-    """True for the recovery of a name that its secondary was serving."""
+    """True for the recovery of a DNS name that was being served by its secondary."""
     service = it.settings.services.get(it.item.service)
     if it.incident is None or service is None or not service.target.has_findings:
         return False
     is_said = any(one.text.startswith(route53.FAILED_BACK) for one in it.item.notice.evidence)
-    # A closed incident has the evidence of its worst level; this is about its last finding.
+    # A closed incident keeps the evidence of its worst status, but the last finding is needed here.
     changes = (step.finding for step in reversed(it.incident.timeline) if step.finding)
     finding = next(changes, finding_of(it.incident.evidence))
     return finding in route53.ON_SECONDARY or (is_said and finding != route53.Finding.STANDBY_DOWN)
 
 
-def _end(it: _Context) -> tuple[str, str]:
+def _ending(it: _Context) -> tuple[str, str]:
     state, text = wording.ending(it.item.service, it.item.notice.reason, it.settings)
     return state, "has failed back to the primary" if state == "RECOVERED" and _has_failed_back(it) else text
 
@@ -389,7 +391,7 @@ def _alert(it: _Context, state: str, start: str, phrase: str, remark: str = "") 
         subject=subject_line(parts, it.settings),
         summary=clean(f"{headline}{f': {it.cause}' if has_cause else ''}. {remark}", LINE_MAX),
         outline=_outline(it, headline, remark, facts, found),
-        facts=_picked(facts, *facts),
+        facts=_nonempty_facts(facts, *facts),
         groups=groups,
         evidence=wording.peer_evidence(notice.evidence, it.settings),
         since_wall=notice.since_wall,
@@ -399,7 +401,7 @@ def _alert(it: _Context, state: str, start: str, phrase: str, remark: str = "") 
 def _facts(it: _Context, around: list[Fact]) -> dict[str, str]:
     """The facts of an open incident, under the labels that webhooks and templates know."""
     notice, subject = it.item.notice, it.item.service
-    advice = route53.advice(finding_of(notice.evidence)) or alerts.advice(subject, it.state)
+    advice = route53.advice(finding_of(notice.evidence)) or chaos.advice(subject, it.state)
     return {
         "What to do": clean(advice, LINE_MAX),
         "At risk": wording.at_risk(subject, notice, it.state, it.settings),
@@ -419,7 +421,7 @@ def _facts(it: _Context, around: list[Fact]) -> dict[str, str]:
 def _outline(
     it: _Context, headline: str, remark: str, facts: dict[str, str], found: causes.AffectedServices
 ) -> Outline:
-    reason, acknowledged = _beyond_votes(facts["Why"]), facts["Acknowledged"]
+    reason, acknowledged = _unless_vote_count(facts["Why"]), facts["Acknowledged"]
     why = reason if it.cause in reason else it.cause
     affected, others = wording.affects(found)
     return Outline(
@@ -429,28 +431,28 @@ def _outline(
         is_acknowledged=bool(acknowledged),
         facts=(
             (WHY, why),
-            *_picked(facts, "Cause"),
+            *_nonempty_facts(facts, "Cause"),
             ("Since", it.since),
             ("Affects", affected or facts.get("Grouped", "")),
-            *_picked(facts, "At risk", "Impact"),
+            *_nonempty_facts(facts, "At risk", "Impact"),
         ),
         details=(
-            ("Verdict", "" if reason in why else reason),
+            ("Status reason", "" if reason in why else reason),
             ("Also affects", others),
-            *_picked(facts, "What to do", "Not delivered", "Before", "Severity"),
+            *_nonempty_facts(facts, "What to do", "Not delivered", "Before", "Severity"),
         ),
     )
 
 
-def _picked(facts: dict[str, str], *labels: str) -> tuple[Fact, ...]:
+def _nonempty_facts(facts: dict[str, str], *labels: str) -> tuple[Fact, ...]:
     return tuple((label, facts[label]) for label in labels if facts[label])
 
 
-def _beyond_votes(reason: str) -> str:
+def _unless_vote_count(reason: str) -> str:
     return "" if _VOTE_COUNT.fullmatch(reason) else reason
 
 
-def _nobody(it: _Context) -> str:
+def _unacknowledged_remark(it: _Context) -> str:
     return wording.NOBODY if it.incident is None or it.incident.ack is None else ""
 
 
@@ -502,7 +504,7 @@ def _as_drill(it: _Context, message: Message) -> Message:
         state="DRILL",
         tone=tone,
         subject=subject_line([f"[DRILL] Fire drill on {clean(channel, 60)}: {head}"], it.settings),
-        summary=clean(f"{text}, nothing is broken. {sentence}", LINE_MAX),
+        summary=clean(f"{text}; nothing is broken. {sentence}", LINE_MAX),
         outline=Outline(headline=text, text=f"Nothing is broken. {sentence}", facts=(("Began", it.since),)),
         facts=tuple(fact for fact in message.facts if fact[0] in ("Since", "Lasted")),
         groups=(),
@@ -551,7 +553,7 @@ def ceiling(item: Notification, settings: Settings) -> Message:
 
 
 def _audit(item: Notification, state: State, settings: Settings) -> Message:
-    """The scheduled audit. Of one that a newer has replaced, only the summary is left."""
+    """The result of the scheduled audit. If a newer audit has replaced it, only its summary remains."""
     summary = clean(item.notice.reason, LINE_MAX)
     is_stored = state.audit and state.audit.at_wall == item.notice.at_wall
     sent = (

@@ -92,7 +92,7 @@ def _without_tags(text: str) -> str:
 
 
 def defuser(message: Message) -> Callable[[str], str]:
-    """What makes the subject and text of `message` harmless. The addresses in a post stay as written."""
+    """The function that defuses the subject and text of `message`. A post's URLs stay as written."""
     return _without_tags if message.page else defused
 
 
@@ -102,7 +102,7 @@ def plain(message: Message, limit: int = UNLIMITED) -> str:
 
 
 def _within(layout: Layout, limit: int, write: Callable[[Layout], list[Part]]) -> str:
-    """With little room a message shows fewer facts and fewer lines of a digest, rather than none."""
+    """Write `layout` within `limit`, showing fewer facts and digest lines rather than none."""
     named = tuple(map(_with_names, layout.groups))
     for groups in (named, tuple(replace(group, addresses=()) for group in named)):
         if len(text := fitted(write(replace(layout, groups=groups)), UNLIMITED)) <= limit:
@@ -118,7 +118,7 @@ def _within(layout: Layout, limit: int, write: Callable[[Layout], list[Part]]) -
 
 
 def with_details_cut(layout: Layout, is_fit: Callable[[Layout], bool]) -> Layout:
-    """Its longest details cut by as little as makes it fit, but to no less than a line."""
+    """Truncate the longest details just enough to make the layout fit, but to no less than a line."""
 
     def within(limit: int) -> Layout:
         return replace(layout, details=tuple((label, cut(text, limit)) for label, text in layout.details))
@@ -146,13 +146,13 @@ def _plain(message: Message, layout: Layout) -> list[Part]:
         Part(Rank.BUTTON, _lines(_plain_links([layout.button] if layout.button else []))),
         Part(Rank.NOTES, defused(_lines(layout.notes))),
         *(
-            Part(Rank.GROUPS, _lines([defused(one.title), *_items(one, defused, str)]))
-            for one in layout.groups
+            Part(Rank.GROUPS, _lines([defused(group.title), *_items(group, defused, str)]))
+            for group in layout.groups
         ),
         Part(Rank.PEERS, defused(peers)),
         Part(Rank.DETAILS, _lines(_plain_facts(layout.details))),
         Part(Rank.LINKS, _lines(_plain_links(layout.links))),
-        Part(Rank.SPARE_LINKS, _under(f"By peer {layout.spare_peer}:", _plain_links(layout.spare_links))),
+        Part(Rank.SPARE_LINKS, _under(f"Via peer {layout.spare_peer}:", _plain_links(layout.spare_links))),
         Part(Rank.FOOTER, defused(layout.footer)),
     ]
 
@@ -223,7 +223,7 @@ def markdown(message: Message, limit: int = UNLIMITED) -> str:
 
 
 def _markdown(message: Message, layout: Layout) -> list[Part]:
-    """The subject stands for the headline, because these channels have no other preview."""
+    """The paragraphs in Markdown. The subject replaces the headline, since there is no other preview."""
     # The subject of a digest may name a cause in place of the first alert, or be cut before its labels.
     has_alerts = message.kind == NoticeKind.DIGEST and message.tone is not Tone.SUCCESS
     headline = escaped(layout.headline) if has_alerts and layout.facts else ""
@@ -242,7 +242,7 @@ def _markdown(message: Message, layout: Layout) -> list[Part]:
         Part(Rank.PEERS, _lines(peers)),
         Part(Rank.DETAILS, _lines(_markdown_facts(layout.details))),
         Part(Rank.LINKS, _markdown_links(layout.links)),
-        Part(Rank.SPARE_LINKS, spare and f"By peer {escaped(layout.spare_peer)}: {spare}"),
+        Part(Rank.SPARE_LINKS, spare and f"Via peer {escaped(layout.spare_peer)}: {spare}"),
         Part(Rank.FOOTER, escaped(layout.footer)),
     ]
 
@@ -253,7 +253,7 @@ def _markdown_text(text: str, message: Message) -> str:
 
 
 def _posted_url(url: str) -> str:
-    """Customers read it, so only what would become markup or call everybody is percent-encoded."""
+    """A URL in a post. Customers read it, so only markup and group mentions are percent-encoded."""
     return _EVERYBODY.sub("%40", _SPECIAL.sub(lambda found: safe_url(found[0]), url))
 
 
@@ -270,7 +270,7 @@ def _markdown_links(links: Iterable[Link]) -> str:
 
 
 def _code(address: str) -> str:
-    """As code, an address is neither fetched for a preview nor searched for emoji."""
+    """Format an address as code, so that it is neither fetched for a preview nor searched for emoji."""
     return address and f"`{address}`"
 
 

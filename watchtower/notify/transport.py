@@ -1,7 +1,7 @@
 """One attempt at a channel: apply its template, choose a format, and call its plugin in a thread.
 
-Each attempt has its own daemon thread, so a hanging Slack delays neither mail nor shutdown. Nothing is
-retried here but in a simpler form; claims.py decides what a result means for the notification.
+Each attempt has its own daemon thread, so a stalled Slack request delays neither mail nor shutdown. The only
+retry here is in a simpler format; claims.py decides what a result means for the notification.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ from watchtower.outbound.threads import Threads
 log = logging.getLogger(__name__)
 
 BODY_LINE_MAX: Final = templating.OUTPUT_MAX * 3 // 4
-"""Also of a variable, so that the long description of an alert does not make a template fail."""
+"""This also limits variables, so that an alert's long description does not make a template fail."""
 _TEXTS: Final = (
     "subject", "summary", "state", "kind", "level", "severity", "service", "title", "reason", "cluster",
     "peer", "delivery_id",
@@ -88,7 +88,7 @@ _FORM_REFUSED: Final = (400, 413, 422)
 
 THREADS_MAX: Final = 2
 THREADS_KEPT_MAX: Final = 8
-"""Threads that are started ahead, for a host that can start no more when the alert comes."""
+"""This many threads are started in advance, in case the host cannot start more when an alert is due."""
 SEARCH_BODY_MAX: Final = 2_097_152
 """A page of a busy Slack channel's history is far longer than any answer to a message."""
 _BROKEN: Final = Ending(outcome=Outcome.NOT_SENT, detail="blocked by the experiment break-channel")
@@ -113,9 +113,10 @@ class Transport(Protocol):
     def amend(
         self, channel: Channel, message: Message, recorder: Recorder, *, may_exist: bool
     ) -> asyncio.Future[Ending]:
-        """As `post`, for a Slack bot's reply to `message.opened` or its edit. No channel gets `full` by it.
+        """Like `post`, for a Slack bot's reply to `message.opened` or an edit of that message.
 
-        With `may_exist` the thread is read first, and what is there already counts as accepted.
+        It never makes a channel `full`. With `may_exist`, the thread is read first, and an amendment that is
+        already there counts as accepted.
         """
 
     def search(
@@ -224,7 +225,7 @@ def attempt(channel: Channel, message: Message, recorder: Recorder) -> Ending:
     is_refused = ending.is_about_content and ending.is_permanent
     if not is_refused and not (is_unwritten and ending.outcome is Outcome.NOT_SENT):
         return ending
-    log.warning("message %s to %s is tried in its plain form", message.delivery_id, channel.name)
+    log.warning("retrying message %s to %s in its plain form", message.delivery_id, channel.name)
     recorder.start_over()
     second = _attempt(channel, plain_form.of_message(message), recorder)
     return ending if is_refused and second.outcome is Outcome.NOT_SENT else second
@@ -238,7 +239,9 @@ def _attempt(channel: Channel, templated: Message, recorder: Recorder) -> Ending
         return Ending(outcome=Outcome.REJECTED, detail=str(error), is_permanent=True)
     try:
         with recording(recorder):
-            is_accepted = _send(plugin, templated, recorder) and _closed(channel, plugin, templated, recorder)
+            is_accepted = _send(plugin, templated, recorder) and _close_other_pages(
+                channel, plugin, templated, recorder
+            )
     except Fenced:
         is_accepted = False
     except Exception as error:  # noqa: BLE001 - the root of the attempt: any of 170 plugins may raise anything
@@ -291,8 +294,8 @@ def rehearse(channel: Channel, message: Message, rehearsal: Rehearsal | None = N
     return rehearsal.urls
 
 
-def _closed(channel: Channel, plugin: NotifyBase, message: Message, recorder: Recorder) -> bool:
-    """Close the further pages that the message ends."""
+def _close_other_pages(channel: Channel, plugin: NotifyBase, message: Message, recorder: Recorder) -> bool:
+    """Close the additional pages that the message resolves."""
     return not pagers.is_joined(plugin) or all(
         _send(channels.build(channel), message, recorder, thread) for thread in message.ended
     )
@@ -320,10 +323,10 @@ def _send(plugin: NotifyBase, message: Message, recorder: Recorder, ended: str =
 
 
 def _give_address(plugin: Any, dialler: Dialler) -> None:
-    """For the plugins whose lookups no hook sees. Raises OSError."""
-    if _is(plugin, _RSYSLOG):  # it hands the name to sendto
+    """Resolve the host for plugins whose lookups bypass the hooks. Raises OSError."""
+    if _has_scheme(plugin, _RSYSLOG):  # it hands the name to sendto
         plugin.host = dialler.ipv4(plugin.host)
-    elif _is(plugin, _XMPP):
+    elif _has_scheme(plugin, _XMPP):
         from watchtower.notify import xmpp  # noqa: PLC0415 - plugins are loaded when they are used
 
         xmpp.give_address(plugin, dialler)
@@ -409,13 +412,13 @@ class Fit(Struct, frozen=True, kw_only=True):
 def fit(plugin: NotifyBase, message: Message) -> Fit:
     """`message` as SMS, Markdown, HTML or plain text, within the limits of `plugin`."""
     limit = int(plugin.body_maxlen)
-    if 0 < limit < _SHORT_BELOW or _is(plugin, _TEXT_MESSAGES):
+    if 0 < limit < _SHORT_BELOW or _has_scheme(plugin, _TEXT_MESSAGES):
         # The subject is the message: there is no title beside it.
         return Fit(title="", body=short(message, min(limit, SHORT_MAX)), format=NotifyFormat.TEXT)
-    if _is(plugin, _MARKDOWN):
+    if _has_scheme(plugin, _MARKDOWN):
         return Fit(title="", body=markdown(message, limit), format=NotifyFormat.MARKDOWN)
     title = _title(plugin, message)
-    if _is(plugin, _MAIL_APIS) and plugin.notify_format == NotifyFormat.HTML:
+    if _has_scheme(plugin, _MAIL_APIS) and plugin.notify_format == NotifyFormat.HTML:
         html = mail_parts(message, with_logo=False).html
         if len(html) <= limit:
             return Fit(title=title, body=html, format=NotifyFormat.HTML)
@@ -423,7 +426,7 @@ def fit(plugin: NotifyBase, message: Message) -> Fit:
     shares_room = int(plugin.title_maxlen) <= 0 or plugin.overflow_amalgamate_title
     room = max(limit - len(title) - _TITLE_GAP if shares_room else limit, 0)
     body = plain(message, room)
-    while _is(plugin, _NTFY) and len(json.dumps(body)) > _NTFY_BYTES_MAX:
+    while _has_scheme(plugin, _NTFY) and len(json.dumps(body)) > _NTFY_BYTES_MAX:
         room = room * 4 // 5
         body = plain(message, room)
     return Fit(title=title, body=body, format=NotifyFormat.TEXT)
@@ -441,7 +444,7 @@ def simpler_fit(plugin: NotifyBase, message: Message, refused: Exchange, first: 
     return None if barest.body == first.body else barest
 
 
-def _is(plugin: NotifyBase, schemes: frozenset[str]) -> bool:
+def _has_scheme(plugin: NotifyBase, schemes: frozenset[str]) -> bool:
     return bool(schemes & {*_names(plugin.protocol), *_names(plugin.secure_protocol)})
 
 

@@ -112,7 +112,7 @@ class Watchdog:
         now, every_s = self._clock.now(), snap.settings.watchdog.every_s
         if is_sent:
             self.stats.last_wall[name] = now.wall
-        # At the nearest check, or every period would be one check too long.
+        # Round to the nearest check. Otherwise every period would be one check too long.
         self._due_boot[name] = now.boot + (every_s if is_sent else min(RETRY_S, every_s)) - CHECK_EVERY_S / 2
 
     async def _send(self, name: str, url: Secret) -> bool:
@@ -128,7 +128,7 @@ class Watchdog:
         return not why
 
     async def _send_by_another_peer(self) -> bool:
-        """Alerts leave through other peers if only this one has no way out, so the pings must go on."""
+        """Ping through another peer. If only this peer has no outbound access, alerts still get through."""
         for peer in self._snapshot().cluster.links:
             snap = self._snapshot()
             # Older releases close the link when they get a request.

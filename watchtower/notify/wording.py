@@ -13,8 +13,7 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from watchtower.core.alerting.incidents import GONE
-from watchtower.core.dependencies import causes as dependencies
-from watchtower.core.dependencies import risk
+from watchtower.core.dependencies import causes, risk
 from watchtower.core.formatting import listed, plural, rounded_duration, utc_and_local, with_more
 from watchtower.core.model import (
     DRILL_PREFIX,
@@ -58,7 +57,7 @@ _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
 NAMED_MAX: Final = 10
 ADDRESS_MAX: Final = 120
 AFFECTS_MAX: Final = 100
-"""Characters of the affected services that are named above the button."""
+"""The maximum length of the list of affected services above the button."""
 NOBODY: Final = "Nobody has acknowledged it."
 _PHRASE: Final = {
     Level.DOWN: "is down",
@@ -92,7 +91,7 @@ def name_of(subject: str, settings: Settings) -> str:
 
 
 def address_of(subject: str, settings: Settings) -> str:
-    """Where a service is probed, without secrets and without what any format takes for markup."""
+    """The address at which a service is probed, without secrets or characters that could be markup."""
     service = settings.services.get(subject)
     return clean(service.target.public_address().translate(_MARKUP), ADDRESS_MAX) if service else ""
 
@@ -103,7 +102,7 @@ def opening(subject: str, name: str) -> str:
 
 
 def phrase(subject: str, level: Level, adverb: str = "") -> str:
-    """`is down`, `is still down`, `still fails from some locations`."""
+    """The status as a predicate: `is down`, `is still down`, `still fails from some locations`."""
     verb, _, rest = _phrase(subject, level).partition(" ")
     return " ".join(filter(None, (verb, adverb, rest) if verb in ("is", "does") else (adverb, verb, rest)))
 
@@ -124,7 +123,7 @@ def is_service(subject: str) -> bool:
 
 
 def ending(subject: str, reason: str, settings: Settings) -> tuple[str, str]:
-    """State and phrase for an incident that ended for `reason`. What was removed has not recovered."""
+    """The state and phrase for an incident closed for `reason`. A removed service has not recovered."""
     if is_posted(subject):
         return ("EXPIRED", "has expired") if EXPIRED in reason else ("RESOLVED", "is resolved")
     if subject.startswith(RESTORE_PREFIX):
@@ -143,13 +142,13 @@ def ending(subject: str, reason: str, settings: Settings) -> tuple[str, str]:
 
 
 def period(since_wall: float, until_wall: float, settings: Settings) -> str:
-    """`from 2026-10-01 14:00:00 UTC to 2026-10-01 14:00:40 UTC, 40 s`."""
+    """A period as text: `from 2026-10-01 14:00:00 UTC to 2026-10-01 14:00:40 UTC, 40 s`."""
     began, ended = (utc_and_local(wall, settings.alerting.timezone) for wall in (since_wall, until_wall))
     return f"from {began} to {ended}, {rounded_duration(until_wall - since_wall)}"
 
 
 def subject_line(parts: list[str], settings: Settings) -> str:
-    """The parts, then the cluster's name, which is never cut away."""
+    """Join the parts and append the cluster's name, which is never truncated."""
     tail = clean(f" - {settings.cluster.name}", NAME_MAX)
     return f"{clean(' '.join(part for part in parts if part), SUBJECT_MAX - len(tail) - 1)} {tail}"
 
@@ -158,28 +157,28 @@ def subject_line(parts: list[str], settings: Settings) -> str:
 
 
 def cause(evidence: tuple[Evidence, ...]) -> str:
-    """What most of the failing peers saw; on a tie, the first."""
+    """The error that most of the failing peers saw. The first one wins a tie."""
     finding = finding_of(evidence)
     failing = (item for item in evidence if item.opinion in _FAILING and (item.finding or "") == finding)
     texts = [item.text for item in failing]
-    if len(set(texts)) == 1:  # as for nearly all of the thousand rows of a digest
+    if len(set(texts)) == 1:  # This is the fast path for nearly all rows of a large digest.
         return clean(texts[0], LINE_MAX)
     texts = [clean(text, LINE_MAX) for text in texts]
-    most = Counter(shortly(text) for text in texts if text).most_common(1)
-    return next(text for text in texts if shortly(text) == most[0][0]) if most else ""
+    most = Counter(short_reason(text) for text in texts if text).most_common(1)
+    return next(text for text in texts if short_reason(text) == most[0][0]) if most else ""
 
 
 def cause_or_reason(subject: str, evidence: tuple[Evidence, ...], reason: str) -> str:
-    """What the peers saw, or else `reason`. That of a probed service would only count the votes."""
+    """What the peers saw, or else `reason`, except for a probed service, where it only counts votes."""
     return cause(evidence) or ("" if evidence and is_service(subject) else clean(reason, LINE_MAX))
 
 
 def headline_cause(evidence: tuple[Evidence, ...], text: str) -> str:
-    """The cause `text` for a subject line. That of a dead standby begins with the part that works."""
-    return "the standby is down" if finding_of(evidence) == Finding.STANDBY_DOWN else shortly(text)
+    """The cause for a subject line. For a failed standby, `text` would begin with the part that works."""
+    return "the standby is down" if finding_of(evidence) == Finding.STANDBY_DOWN else short_reason(text)
 
 
-def shortly(text: str) -> str:
+def short_reason(text: str) -> str:
     """Shorten a reason for the subject line: drop further reasons, then details."""
     for mark in ("; ", " ("):
         text = text if len(text) <= CAUSE_MAX else text.partition(mark)[0]
@@ -187,13 +186,13 @@ def shortly(text: str) -> str:
 
 
 def score(evidence: tuple[Evidence, ...]) -> str:
-    """`2/3 peers` that see it failing."""
+    """The share of peers that see a failure, such as `2/3 peers`."""
     failing = sum(item.opinion in _FAILING for item in evidence)
     return f"{failing}/{len(evidence)} peers" if evidence else ""
 
 
 def votes(evidence: tuple[Evidence, ...]) -> str:
-    """`a, b: down; others: c up`, or `c up (probing again)` if its latest probe failed."""
+    """The votes as text: `a, b: down; others: c up`, or `c up (probing again)` after a failed probe."""
     groups: dict[tuple[Opinion, bool], list[str]] = {}
     for item in evidence:
         is_shaky = item.suspect and item.opinion not in _FAILING
@@ -230,12 +229,12 @@ def peer_evidence(evidence: tuple[Evidence, ...], settings: Settings) -> tuple[P
 
 
 def level_word(subject: str, level: Level) -> str:
-    """`DOWN`; an alert is `FIRING`."""
+    """The status in capitals, such as `DOWN`, or `FIRING` for a Prometheus alert."""
     return "FIRING" if is_posted(subject) else level.value.upper()
 
 
 def with_alert(message: Message, incident: Incident | None) -> Message:
-    """Adds the description, labels and links of the alert that opened `incident`, if one did."""
+    """Add the description, labels and links of the alert that opened `incident`, if one did."""
     if incident is None or not incident.alert:
         return message
     alert = incident.alert
@@ -265,7 +264,7 @@ def with_alert(message: Message, incident: Incident | None) -> Message:
 
 
 def links_of_alert(alert: Alert) -> tuple[Link, ...]:
-    """Its runbook, dashboard and graph."""
+    """The links to the alert's runbook, dashboard and graph."""
     return tuple(Link(label=label, url=url) for label, url in alert_links(alert).items() if is_web(url))
 
 
@@ -298,7 +297,7 @@ def is_web(url: str) -> bool:
 
 
 def _action_links(subject: str, incident: int, mark: str, settings: Settings) -> list[Link]:
-    """Acknowledge and silence; a second peer's page may answer when the sender's does not."""
+    """The links to acknowledge and silence. A second peer may be reachable when the sender is not."""
     code = action_links.code(settings, incident, mark)
     if not code:
         return []
@@ -331,17 +330,17 @@ def _pages(label: str, page: str, settings: Settings, subject: str = "") -> list
 # Dependencies and history
 
 
-def causes(state: State, settings: Settings) -> dependencies.Causes:
+def current_causes(state: State, settings: Settings) -> causes.Causes:
     """Root causes according to the open incidents of `state`."""
     graph = settings.graph
     needed = filter(None, map(state.open_incident, graph.dependents))
-    return dependencies.Causes(graph, dependencies.failing(needed))
+    return causes.Causes(graph, causes.failing(needed))
 
 
 def root_cause(subject: str, level: Level, state: State, settings: Settings) -> str:
-    """`Orders DB is down (incident 7)`; "" when nothing that it needs explains it."""
+    """The root cause, such as `Orders DB is down (incident 7)`, or "" if no dependency explains it."""
     texts = []
-    for root in causes(state, settings).roots(subject, level)[:3]:
+    for root in current_causes(state, settings).roots(subject, level)[:3]:
         incident = state.open_incident(root)
         number = f" (incident {incident.number})" if incident else ""
         texts.append(f"{name_of(root, settings)} is {incident.level.value if incident else 'down'}{number}")
@@ -349,7 +348,7 @@ def root_cause(subject: str, level: Level, state: State, settings: Settings) -> 
 
 
 def impact(
-    found: dependencies.AffectedServices, number: int, state: State, settings: Settings
+    found: causes.AffectedServices, number: int, state: State, settings: Settings
 ) -> tuple[list[Fact], tuple[Group, ...]]:
     """The affected dependents, and the incidents that are grouped under this one."""
     grouped = [
@@ -361,7 +360,7 @@ def impact(
     if not found.count:
         return facts, ()
     lines = [
-        f"{clean(row.title, NAME_MAX)}: {_how(row.degraded, is_failing=row.is_failing)}"
+        f"{clean(row.title, NAME_MAX)}: {_effect_on_dependent(row.degraded, is_failing=row.is_failing)}"
         for row in found.rows[:NAMED_MAX]
     ]
     services = plural(found.count, "service")
@@ -371,7 +370,7 @@ def impact(
     return facts, (Group(title=f"Affected ({found.count})", lines=and_more(lines, found.count)),)
 
 
-def affects(found: dependencies.AffectedServices) -> tuple[str, str]:
+def affects(found: causes.AffectedServices) -> tuple[str, str]:
     """The affected services that fit above the button, and the others: `shop (failing), login and 3 more`."""
     names = []
     for row in found.rows[:NAMED_MAX]:
@@ -383,7 +382,10 @@ def affects(found: dependencies.AffectedServices) -> tuple[str, str]:
 
 
 def risk_phrase(subject: str, notice: Notice, state: State, settings: Settings) -> str:
-    """`one failure away from losing 4 services`, counted as in the audit; "" unless its replicas are lost."""
+    """A phrase like `one failure away from losing 4 services`, or "" unless the replicas are lost.
+
+    Services are counted in the same way as in the audit.
+    """
     if subject not in settings.services or not redundancy.is_lost(finding_of(notice.evidence)):
         return ""
     threat = risk.risk_of(state, settings).threat_of(subject)
@@ -418,7 +420,7 @@ def and_more(lines: list[str], total: int) -> tuple[str, ...]:
 def before(
     kind: NoticeKind, notice: Notice, incident: Incident | None, state: State, settings: Settings
 ) -> str:
-    """The previous level of this incident, or the previous incident of this service."""
+    """The previous status of this incident, or the previous incident of this service."""
     if incident is None:
         return ""
     zone = settings.alerting.timezone
@@ -445,7 +447,7 @@ def _named(grouped: list[Incident], settings: Settings) -> str:
     return clean(f"{plural(len(names), 'incident')}: {listed(names, 5)}", LINE_MAX)
 
 
-def _how(degraded: str, *, is_failing: bool) -> str:
+def _effect_on_dependent(degraded: str, *, is_failing: bool) -> str:
     if degraded:
         return f"{clean(degraded, NAME_MAX)}{' (failing)' if is_failing else ''}"
     return "failing" if is_failing else "depends on it"

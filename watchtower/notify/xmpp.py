@@ -21,16 +21,16 @@ def host_of(plugin: base.NotifyXMPP) -> str:
 
 
 def give_address(plugin: base.NotifyXMPP, dialler: Dialler) -> None:
-    """Spare the plugin its lookup. TLS still verifies the domain of the account. Raises OSError."""
+    """Resolve the host for the plugin. TLS still verifies the account's domain. Raises OSError."""
     port = plugin.port or SECURE_MODES[str(plugin.secure_mode)]["default_port"]
     plugin.xmpp_host = dialler.reachable(host_of(plugin), port)
 
 
 class _Adapter(SlixmppAdapter):
-    """apprise takes a connection that ends before the login for a success, as after a bad certificate."""
+    """Detects a disconnect before the login, as after a bad certificate. apprise reports it as success."""
 
     def process(self) -> bool:
-        """Send one message. False if the session did not get as far."""
+        """Send one message. Return False if the session ended before that."""
         began = threading.Event()
         self.before_message = began.set
         has_ended = super().process()

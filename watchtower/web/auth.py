@@ -35,14 +35,14 @@ CALLER: Final = web.RequestKey("caller", str)
 PERSON: Final = web.RequestKey("person", str)
 """The user name that a trusted proxy sent, or ""."""
 RULES_WITHIN_S: Final = 3.0
-"""How long a request waits for rules that are on their way. Commands give a read 4 s."""
+"""How long a request waits for access rules that are still loading. Commands allow 4 s for a read."""
 _RULES_STEP_S: Final = 0.02
 _COOKIE_MAX: Final = 512
 _READS: Final = ("GET", "HEAD")
 _PORTS: Final = {"http": 80, "https": 443}
 FOREIGN_PAGE: Final = (
-    "this was sent from a page of another address than http.public_url and those of the peers: "
-    "behind a proxy set http.public_url to what browsers show"
+    "the request's origin is neither http.public_url nor the URL of a peer: "
+    "behind a proxy, set http.public_url to the address that browsers show"
 )
 
 
@@ -62,9 +62,9 @@ class Caller(Struct, frozen=True):
 
 
 class Denied(Exception):  # noqa: N818 - a response, not a defect
-    """The request is not authenticated (401), not authorized (403), or cannot be judged yet (503).
+    """The request is not authenticated (401), not authorized (403), or cannot be decided yet (503).
 
-    `is_undecided`: this peer does not know the rules, and may admit the same request later.
+    `is_undecided` means that this peer does not know the rules yet, and may admit the same request later.
     """
 
     def __init__(self, status: int, detail: str, *, is_undecided: bool = False) -> None:
@@ -123,7 +123,7 @@ class Access:
         return (*configured, Token(name="host", scope="admin", token=Secret(host.token)))
 
     async def prepare(self, request: web.Request, presented: str = "") -> None:
-        """Wait for the rules by which a request, or the token of a login, is judged. Raises Denied."""
+        """Wait for the rules that apply to a request, or to the token of a login. Raises Denied."""
         presented = presented or _bearer(request) or self._basic_token(request)
         if self._read_host_token and (self._host_token or presented.startswith(HOST_TOKEN_PREFIX)):
             found = await self._read_host_token()
@@ -135,18 +135,18 @@ class Access:
         )
 
     async def settle(self, *, needs_ledger: bool) -> None:
-        """Wait a moment for rules that are on their way. Raises Denied while a revision is being read."""
+        """Wait briefly for rules that are still loading. Raises Denied while a revision is being read."""
         awaited = (Knowledge.CHANGING, Knowledge.JOINING) if needs_ledger else (Knowledge.CHANGING,)
         for _ in range(round(RULES_WITHIN_S / _RULES_STEP_S)):
             if self._knowledge() not in awaited:
                 return
             await asyncio.sleep(_RULES_STEP_S)  # noqa: TID251 - rare, and over in a moment
         if self._knowledge() is Knowledge.CHANGING:
-            detail = "this peer is still reading the revision in force: try again, or ask another"
+            detail = "this peer is still reading the revision in force: try again, or try another peer"
             raise Denied(503, detail, is_undecided=True)
 
     def allows(self, request: web.Request, scope: Scope) -> bool:
-        """Whether `admit` would let the request in now."""
+        """Whether `admit` would allow the request now."""
         try:
             self.admit(request, scope)
         except Denied:
@@ -170,7 +170,7 @@ class Access:
                 401, "reading needs a token: send 'Authorization: Bearer <token>' or log in at /login"
             )
         if caller is not None:
-            raise Denied(403, f"this needs a token of scope {scope.name.lower()}; yours is of a lower scope")
+            raise Denied(403, f"this needs a token of scope {scope.name.lower()}; yours has a lower scope")
         raise Denied(
             401,
             f"this needs a token of scope {scope.name.lower()} (http.tokens in the config): "
@@ -178,7 +178,7 @@ class Access:
         )
 
     def caller_with(self, request: web.Request, scope: Scope) -> str:
-        """As `admit`, but "" for a caller without `scope`."""
+        """Like `admit`, but return "" for a caller without `scope`."""
         try:
             return self.admit(request, scope)
         except Denied:
@@ -260,7 +260,7 @@ class Access:
         return Scope.READ if self._anonymous_read and _bearer(request) is None else 0
 
     def _from_proxy(self, request: web.Request, header: str) -> str:
-        """A header that comes twice counts as absent: the proxy has added its own to that of the client."""
+        """A header from a trusted proxy. A repeated header is ignored, since one copy is the client's."""
         values = request.headers.getall(header, []) if header else []
         if len(values) != 1 or not self.is_proxy(request.remote or ""):
             return ""
@@ -286,7 +286,7 @@ class Access:
         caller = max(callers, key=lambda one: one.scope, default=None)
         if caller is None or self.is_same_origin(request):
             return caller
-        # karma's proxy adds the password, and passes on its own Origin with the browser's verdict on it.
+        # karma's proxy adds the password, and forwards its own Origin with the browser's Sec-Fetch-Site.
         if basic and request.headers.get("Sec-Fetch-Site") == "same-origin":
             return _holder_of(basic)
         if request.method in _READS:
@@ -294,9 +294,9 @@ class Access:
         raise Denied(403, FOREIGN_PAGE)
 
     def _basic_token(self, request: web.Request) -> str:
-        """The password of basic authentication under /api/v2, unless it is no token and so meant for a proxy.
+        """The basic authentication password under /api/v2, if it is a token and so not meant for a proxy.
 
-        A browser repeats it unasked, so its origin is checked like that of a cookie.
+        A browser resends it automatically, so its origin is checked like that of a cookie.
         """
         scheme, _, encoded = request.headers.get("Authorization", "").partition(" ")
         if scheme.lower() != "basic" or not request.path.startswith(self._basic_path):
@@ -309,7 +309,7 @@ class Access:
         return password if matches or password.startswith(HOST_TOKEN_PREFIX) else ""
 
     def _token_of(self, presented: str) -> Token | None:
-        """Compares with every token, so that timing does not reveal which one matched."""
+        """Find the token. Every token is compared, so that timing does not reveal which one matched."""
         found = None
         for token in self._tokens:
             if _same(presented, token.token.reveal()):

@@ -1,4 +1,4 @@
-"""What makes large answers cheap to poll: documents that are rebuilt one by one, and reusable bodies."""
+"""Makes large responses cheap to poll, with individually rebuilt documents and reusable bodies."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from aiohttp import web
 from isal import isal_zlib
 
 REUSE_S: Final = 0.7
-"""Verdicts are computed every 0.25 s, so those in a reused answer are less than a second old."""
+"""Statuses are computed every 0.25 s, so those in a reused response are less than a second old."""
 REUSE_FROM_BYTES: Final = 131_072
-"""A smaller answer is cheap enough to be current."""
+"""A smaller response is cheap enough to rebuild for every request."""
 _GZIP: Final = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
 _Key = TypeVar("_Key")
 _Doc = TypeVar("_Doc")

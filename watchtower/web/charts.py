@@ -19,7 +19,7 @@ _WIDTH: Final = 1_000
 _HEIGHT: Final = 100
 _CELL: Final = "h3v1h-3z"
 _NEXT_CELL: Final = "h1v1h3V0"
-"""From the top right corner of the one before. The line across the gap has no area, so it is not drawn."""
+"""This starts at the previous cell's top right corner. The line across the gap has no area to fill."""
 _CELL_STEP: Final = 4
 _SPARK_TOP_MIN_MS: Final = 10.0
 """Below this, differences are noise, and a line that fills the height would make them look like trouble."""
@@ -67,12 +67,15 @@ class Band(Struct, frozen=True):
 
 
 def chart(lines: Sequence[Line], bands: Iterable[Band], titles: Sequence[str], label: str) -> Markup:
-    """Lines from zero to `axis_top`, with the classes `line-0`, `line-1` ... `titles`: one for each value."""
+    """Lines from zero to `axis_top`, with the classes `line-0`, `line-1` and so on.
+
+    `titles` has one entry for each value.
+    """
     top, step = axis_top(lines), _WIDTH / max(1, len(titles))
     parts = [Markup('<path class="grid" d="M0 0h1000M0 50h1000M0 100h1000"/>')]
     parts += [_column("slot", at * step, step, title) for at, title in enumerate(titles) if title]
     for band in bands:
-        # Wide enough to be seen, however short the incident was.
+        # A band is wide enough to be seen, however short the incident was.
         start = min(max(0.0, band.start) * _WIDTH, _WIDTH - 3)
         width = max(3.0, min(1.0, band.end) * _WIDTH - start)
         parts.append(_column(f"band {band.tone}", start, width, band.title))
@@ -96,7 +99,7 @@ def _highest(lines: Iterable[Line]) -> float:
 
 
 def _isolated(line: Line) -> Line:
-    """Only the values between two gaps, as a rare probe has them. They are drawn thicker."""
+    """The values between two gaps, which an infrequent probe produces. They are drawn thicker."""
     padded = (None, *line, None)
     return [value if padded[at] is padded[at + 2] is None else None for at, value in enumerate(line)]
 
@@ -107,7 +110,7 @@ def _column(classes: str, start: float, width: float, title: str) -> Markup:
 
 
 def _shape(line: Line, top: float, digits: int = 0) -> str:
-    """`h0` makes a value between two gaps a dot."""
+    """The SVG path of a line. `h0` turns a value between two gaps into a dot."""
     parts, is_drawing, step = [], False, _WIDTH / max(1, len(line) - 1)
     for at, value in enumerate(line):
         if value is not None:

@@ -29,12 +29,12 @@ def is_shared(route: Route) -> bool:
 
 
 def is_preflight(request: web.Request) -> bool:
-    """Whether a browser asks what it may send."""
+    """Whether this is a CORS preflight request."""
     return request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers
 
 
 def preflight(request: web.Request, origin: str) -> web.Response:
-    """The answer to that question from a listed `origin`, or "". Raises HttpError."""
+    """The response to a preflight request. `origin` is "" unless it is listed. Raises HttpError."""
     if not origin or request.headers["Access-Control-Request-Method"] not in ("GET", "HEAD"):
         raise HttpError(403, "not allowed", "other sites may only GET, and must be in http.cors_origins")
     request[SHARED_WITH] = origin
@@ -42,7 +42,7 @@ def preflight(request: web.Request, origin: str) -> web.Response:
 
 
 def add_headers(request: web.Request, response: web.StreamResponse) -> None:
-    """Errors get them too, or the page could not tell a 503 from a network failure."""
+    """Add the CORS headers. Errors need them too, or a 503 would look like a network failure."""
     if SHARED_WITH not in request or "Access-Control-Allow-Origin" in response.headers:
         return
     response.headers["Vary"] = ", ".join((*response.headers.getall("Vary", ()), "Origin"))

@@ -34,7 +34,7 @@ NAME: Final = r"{name:(?:peer/)?[^/]+}"
 JSON: Final = "application/json; charset=utf-8"
 COMPRESS_IN_THREAD_BYTES: Final = 32_768
 BODY_BYTES_MAX: Final = 32_768
-"""Holds the longest post: a character takes up to 12 bytes in a form, or escaped in JSON."""
+"""This fits the longest post. A character takes up to 12 bytes in a form, or escaped in JSON."""
 BODY_S: Final = 30.0
 PROPOSE_S: Final = 5.0
 VERSION_S: Final = 2.0
@@ -60,7 +60,7 @@ class Param(Struct, frozen=True):
     is_required: bool = False
 
 
-CURSOR: Final = Param("cursor", "`next` of the previous page.")
+CURSOR: Final = Param("cursor", "The `next` value of the previous page.")
 LIMIT: Final = Param("limit", f"By default 50; at most {PAGE_MAX} are returned.", Positive)
 
 
@@ -179,7 +179,7 @@ class Resource:
         """Raises HttpError if a write should go to another peer."""
         snap = self._snapshot()
         if not snap.cluster.can_write:
-            detail = "this peer has no quorum and cannot write: send it to another peer"
+            detail = "this peer has no majority and cannot write: send it to another peer"
             raise HttpError(503, "no majority", detail)
         if is_clock_off(snap.view.me, snap.view):
             off_s = abs(clock_error_s(snap.view.me, snap.view))
@@ -198,7 +198,7 @@ class Resource:
         await self._require_writable()
         answer = await self._control.submit(command, timeout_s=PROPOSE_S)
         if answer is None:
-            detail = "not confirmed in time, it may have been done: check before you try again"
+            detail = "not confirmed in time, but it may have succeeded: check before you try again"
             raise HttpError(503, "not known", detail)
         if not answer.ok:
             raise HttpError(409, error, answer.reason)
@@ -302,7 +302,7 @@ def parse_number(text: str, name: str) -> int:
     """The value of the parameter `name`. Raises BadQuery."""
     number = whole_number(text)
     if number is None:
-        raise BadQuery(f"{name} is a whole number")
+        raise BadQuery(f"{name} must be a whole number")
     return number
 
 
@@ -315,13 +315,13 @@ def limit_of(text: str, most: int) -> int:
     """An explicit `limit`, capped at `most`. Raises BadQuery."""
     number = parse_number(text, "limit")
     if number < 1:
-        raise BadQuery("limit is a whole number from 1 on")
+        raise BadQuery("limit must be at least 1")
     return min(number, most)
 
 
 async def receive_body(request: web.Request) -> None:
     """Buffer the whole body, so that `post` and `read` do not wait. Raises as `reading_body` does."""
-    async with reading_body("the body cannot be read: a form is in UTF-8, and as its Content-Type says"):
+    async with reading_body("the body cannot be read: a form must be UTF-8 and match its Content-Type"):
         # `post` first: a multipart body can be read only once.
         await request.post()
         await request.read()
@@ -345,9 +345,9 @@ async def json_body(request: web.Request, kind: type[_Body]) -> _Body:
     """Decode the body as `kind`; an empty body counts as `{}`. Raises BadBody."""
     fields = ", ".join(kind.__struct_encode_fields__)
     if request.content_type == "multipart/form-data":
-        raise BadBody(f"the body is a JSON object with {fields}, not a form")
+        raise BadBody(f"the body must be a JSON object with {fields}, not a form")
     try:
         return msgspec.json.decode(await request.read() or b"{}", type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         # The error may quote the request, for example an unknown key.
-        raise BadBody(f"the body is a JSON object with {fields}: {clean(str(error))}") from None
+        raise BadBody(f"the body must be a JSON object with {fields}: {clean(str(error))}") from None

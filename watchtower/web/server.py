@@ -87,7 +87,7 @@ REQUESTS_MAX: Final = 500
 CONNECTIONS_MAX: Final = 2_000
 """Bounds memory, however many files the process may open."""
 IDLE_S: Final = 75.0
-"""Longer than the 60 s for which proxies keep an idle connection: the proxy must close it first."""
+"""This exceeds the 60 s for which proxies keep an idle connection, so the proxy closes it first."""
 SEND_TIMEOUT_S: Final = 60.0
 """How long a client may accept no data."""
 HEADER_BYTES_MAX: Final = 8_190
@@ -114,9 +114,9 @@ SECURITY_HEADERS: Final = {
 _ADJUSTABLE: Final = ("Content-Security-Policy", "Cross-Origin-Resource-Policy")
 """Status pages have their own policy, and other sites embed badges."""
 _HINTS: Final = {
-    408: f"the body did not come within {BODY_S:.0f} s",
+    408: f"the body did not arrive within {BODY_S:.0f} s",
     404: "no such path; docs/reference/http.md lists them",
-    405: "the path exists, the method does not; see the Allow header",
+    405: "this path does not support the method; see the Allow header",
     413: f"the body is over the limit of {BODY_BYTES_MAX} bytes (4 MiB for a configuration or alerts)",
 }
 
@@ -218,7 +218,7 @@ class WebServer:
             host, port = self._address
             raise ClusterError(
                 f"cannot listen for HTTP on {host}:{port}: {error.strerror or error}; "
-                "set http.listen to a free address, or stop what holds it"
+                "set http.listen to a free address, or stop the process that is using it"
             ) from error
         self._runner = runner
         snap = self._snapshot()
@@ -250,7 +250,7 @@ class WebServer:
         self._ring.publish(index, state_changes(before, state))
 
     def on_verdicts(self, held_verdicts: Mapping[str, HeldVerdict]) -> None:
-        """Publish the verdicts that changed."""
+        """Publish the statuses that changed."""
         before, self._verdicts = self._verdicts, held_verdicts
         self._ring.publish(self._ring.index, verdict_changes(before, held_verdicts))
 
@@ -337,7 +337,7 @@ class WebServer:
             self._counters.failed_total += 1
             log.exception("A request to %s could not be answered.", request.match_info.route.resource)
             return self._error(
-                request, HttpError(500, "internal error", "internal error; the log of this peer says why")
+                request, HttpError(500, "internal error", "internal error; see the log of this peer")
             )
 
     def _error(self, request: web.Request, error: HttpError) -> web.Response:
@@ -370,7 +370,7 @@ class WebServer:
         cors.add_headers(request, response)
         if self._is_public(request):
             return
-        if response.status == 404:  # a command may have a file with another path than this process serves
+        if response.status == 404:  # the client's configuration may have a different base path
             response.headers["X-Watchtower-Base-Path"] = self._base_path or "/"
         snap = self._snapshot()
         response.headers["X-Watchtower-Peer"] = snap.settings.me
@@ -379,7 +379,7 @@ class WebServer:
         response.headers["X-Watchtower-Lag-Ms"] = str(int(snap.cluster.last_commit_age_s * 1000))
 
     async def _watch_cluster(self) -> None:
-        """Poll for changes that have no log entry, such as a lost quorum, and publish them."""
+        """Poll for changes that have no log entry, such as a lost majority, and publish them."""
         snap = self._snapshot()
         cluster, reasons = snap.cluster, ineligibility(snap)
         polls = count()
@@ -426,7 +426,7 @@ class Listener:
         self._admissions = TaskSupervisor()
         self._arriving = 0
         self._idle: dict[web.RequestHandler, None] = {}
-        """Ordered, longest idle first."""
+        """The idle connections, with the longest idle first."""
         self._busy: set[web.RequestHandler] = set()
         self._logged: dict[str, float] = {}
 
@@ -462,11 +462,11 @@ class Listener:
             self._listen(listening)
 
     def _add_ipv4(self) -> None:
-        """A socket of its own, so that clients keep their IPv4 addresses."""
+        """Listen on a separate IPv4 socket, so that clients keep their IPv4 addresses."""
         try:
             self._sockets.append(_listening(socket.AF_INET, (_ALL_IPV4, self.port)))
         except OSError as error:  # earlier releases left that port to other programs
-            log.warning("HTTP is served over IPv6 only: port %d of IPv4: %s", self.port, error.strerror)
+            log.warning("HTTP is served over IPv6 only: IPv4 port %d: %s", self.port, error.strerror)
 
     async def stop(self) -> None:
         """Stop accepting. The server closes the open connections."""
@@ -533,7 +533,7 @@ class Listener:
             return True
         self._counters.crowded_out_total += 1
         self._log_throttled(
-            "%d HTTP connections are open, as many as may be: idle ones are closed.", self.connections
+            "%d HTTP connections are open, which is the limit: closing idle ones.", self.connections
         )
         if not self._idle:
             return False
@@ -593,7 +593,7 @@ class _Connection(web.RequestHandler):
         """Answer a malformed request without logging it."""
         if status != 400:
             return super().handle_error(request, status, exc, message)
-        detail = f"this is no HTTP request, or one of its lines has more than {HEADER_BYTES_MAX} bytes"
+        detail = f"this is not an HTTP request, or one of its lines exceeds {HEADER_BYTES_MAX} bytes"
         answer = error_response(400, "bad request", detail, SECURITY_HEADERS)
         answer.force_close()
         return answer
@@ -603,9 +603,7 @@ class _Connection(web.RequestHandler):
     ) -> tuple[web.StreamResponse, bool]:
         """Answer an unknown `Expect`, which aiohttp refuses before any middleware runs."""
         if isinstance(resp, web.HTTPExpectationFailed):
-            resp = error_response(
-                417, "expectation failed", "Expect: 100-continue is the only one known here"
-            )
+            resp = error_response(417, "expectation failed", "only Expect: 100-continue is supported")
         return await super().finish_response(request, resp, start_time)
 
 

@@ -148,7 +148,7 @@ def test_tls_verifies_the_name_at_the_last_address(dns, ca, kind):
     dns.is_failing = True
     with receiver(kind, ca) as url:
         why = send(url.replace("hook.test", "other.test"))
-    remedy = "" if kind == "jsons" else "; write the server's name as it is in the certificate"
+    remedy = "" if kind == "jsons" else "; write the server's name as it appears in the certificate"
     assert why == f"the certificate is not trusted{remedy}, at the last known address: {FAILS}"
 
 

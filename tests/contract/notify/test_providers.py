@@ -133,7 +133,7 @@ TAKES_NOTHING: Final[dict[str, tuple[str, dict[str, str], str]]] = {
         name: (
             f"{name}://me:pw123456@127.0.0.1:{{port}}",
             {"AuthenticateByName": '{"AccessToken": "a", "User": {"Id": "1"}}', "": "[]"},
-            "nobody is logged in there",
+            "nobody is logged in to read it",
         )
         for name in ("emby", "jellyfin")
     },

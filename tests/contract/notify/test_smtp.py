@@ -109,7 +109,7 @@ def test_what_a_refusal_after_the_message_concerns(reply, is_about_content):
         ),
         ({"EHLO": "250-hi\n250 AUTH XOAUTH2"}, LOGIN, Outcome.REJECTED, "o365://"),
         ({"EHLO": "250-hi\n250 AUTH GSSAPI NTLM"}, LOGIN, Outcome.REJECTED, "only by GSSAPI NTLM"),
-        ({"EHLO": "250 hi"}, LOGIN, Outcome.REJECTED, "offers no login"),
+        ({"EHLO": "250 hi"}, LOGIN, Outcome.REJECTED, "does not offer a login"),
         ({"": "* OK IMAP ready"}, "", Outcome.NOT_SENT, "not SMTP: * OK IMAP"),
         ({"": "220-more\n" * 9_000}, "", Outcome.NOT_SENT, "not SMTP"),
         ({}, "&mode=ssl", Outcome.NOT_SENT, "mode=starttls"),
@@ -145,7 +145,10 @@ def test_a_server_without_smtputf8():
     with scripted({"EHLO": "250 hi"}) as (port, _):
         assert send(port, to="Jörg <j@bücher.test>").outcome is Outcome.ACCEPTED
         ending = send(port, to="jörg@x.test")
-    assert (ending.is_permanent, ending.detail.partition(";")[0]) == (True, "the server offers no SMTPUTF8")
+    assert (ending.is_permanent, ending.detail.partition(";")[0]) == (
+        True,
+        "the server does not offer SMTPUTF8",
+    )
 
 
 def test_a_port_with_tls_from_the_start(tmp_path, monkeypatch):

@@ -235,7 +235,7 @@ def test_mail_never_falls_back_to_clear_text(ca: TestCa) -> None:
         ending = send(mailbox(sink, "starttls"))
         assert (ending.outcome, ending.detail) == (
             Outcome.NOT_SENT,
-            "the server offers no STARTTLS; check the port, or use mailto:// for a relay without TLS",
+            "the server does not offer STARTTLS; check the port, or use mailto:// for a relay without TLS",
         )
         assert (sink.received, sink.logins) == ([], [])
 

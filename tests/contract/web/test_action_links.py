@@ -94,7 +94,7 @@ def test_a_webhook_receiver_posts_json() -> None:
     assert call(made, "POST", link(made), json={"act": "silence", "for": "1h", "by": "bot"})[0] == 200
     assert [type(one) for one in made.submitted] == [Acknowledge, SetSilence]
     for wrong, says in (
-        ({"act": "delete"}, "act is acknowledge"),
+        ({"act": "delete"}, "act must be acknowledge"),
         ({"act": "silence"}, "give a duration"),
         ({"act": "silence", "for": "8d"}, "at most 7 days"),
         ({"matchers": ["service=*"]}, "unknown field"),

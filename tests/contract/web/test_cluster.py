@@ -91,7 +91,7 @@ def test_a_transfer_needs_the_leader() -> None:
     """Another peer says whom to ask; at the leader it is done, or refused with Raft's own reason."""
     made = world()
     status, doc = _call(made, "POST", "/api/v1/cluster/transfer")
-    assert (status, doc["detail"]) == (409, "this peer is not the leader: ask b")
+    assert (status, doc["detail"]) == (409, "this peer is not the leader: send the request to b")
     made.turn(cluster=replace(made.snap.cluster, role="leader", leader="a"))
     assert _call(made, "POST", "/api/v1/cluster/transfer", json={"to": "c"})[0] == 200
     assert made.acts == [("transfer", "c")]
@@ -146,7 +146,7 @@ def test_a_peer_that_no_file_names_is_not_added() -> None:
     """Nobody could reach it."""
     made = world()
     status, doc = _resize(made, "a", "b", "c", "d")
-    assert (status, doc["detail"]) == (409, "the file of peer a does not name d: reload it first")
+    assert (status, doc["detail"]) == (409, "the file of peer a does not list d: reload it first")
 
 
 def test_a_backup_is_a_file() -> None:

@@ -68,7 +68,7 @@ def test_the_longest_idle_connections_are_closed(said: bytes, caplog: pytest.Log
     with caplog.at_level(logging.WARNING):
         asyncio.run(main())
     assert [record.getMessage() for record in caplog.records] == [
-        "20 HTTP connections are open, as many as may be: idle ones are closed."
+        "20 HTTP connections are open, which is the limit: closing idle ones."
     ]
 
 

@@ -124,7 +124,7 @@ def test_transitions_include_their_evidence(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("path", "status", "detail"),
     [
-        ("nothing/uptime", 404, "no service of that name"),
+        ("nothing/uptime", 404, "no service with that name"),
         ("shop/uptime?window=1y", 400, "24h or 7d"),
         ("shop/uptime?window=0h", 400, "24h or 7d"),
         ("shop/uptime?window=99999d", 400, "24h or 7d"),

@@ -62,7 +62,7 @@ def test_odd_requests(tmp_path: Path) -> None:
     assert "&lt;b&gt;a second one" in page
     assert "<script>" not in page
     for empty in (world(), world(http_service("web"))):
-        assert "Say what needs what" in _get(empty, "/map")[0]
+        assert "Declare your dependencies" in _get(empty, "/map")[0]
 
 
 def test_a_large_map_is_drawn_around_one_part(tmp_path: Path) -> None:

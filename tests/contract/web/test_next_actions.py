@@ -199,5 +199,5 @@ def test_maintenance_lasts_from_the_start_that_was_typed(hours_ago: int, left_s:
         ):
             return await answer.text()
 
-    assert ("is over already" in asyncio.run(main())) == (not left_s)
+    assert ("is in the past" in asyncio.run(main())) == (not left_s)
     assert [one.ends_wall - NOW for one in made.snap.state.silences.values()] == left_s

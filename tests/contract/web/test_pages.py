@@ -168,7 +168,7 @@ def test_a_lost_quorum_is_shown_first() -> None:
     made = _troubled()
     made.lose_quorum(age_s=134)
     page = _page(made, "/")
-    assert "Status unknown: no quorum" in page.words
+    assert "Status unknown: no majority" in page.words
     assert "2 min 14 s old" in page.words
 
 

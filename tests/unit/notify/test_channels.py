@@ -67,7 +67,7 @@ def test_usable_urls_are_accepted(url: str) -> None:
         (f"{WEBHOOK}/?retry=3", ["retry=", "itself"]),
         (f"{WEBHOOK}/?wait=1", ["wait=", "itself"]),
         (f"{WEBHOOK}/?optional=yes", ["optional=", "undelivered"]),
-        (f"{WEBHOOK}/?overflow=split", ["overflow=", "in part"]),
+        (f"{WEBHOOK}/?overflow=split", ["overflow=", "arrive incomplete"]),
         (f"{WEBHOOK}/?verify=no", ["verify=", "CA"]),
         (f"{WEBHOOK}/?redirect=yes", ["redirect=", "credentials"]),
         (f"{WEBHOOK}/?rto=abc", ["rto=", "timeouts"]),

@@ -104,7 +104,9 @@ def test_a_recovery_says_that_its_service_fails_again() -> None:
     """It is listed last, and would be the last word."""
     ended = replace(made.incident(1, "mail"), closed_wall=made.BEGAN + 20)
     both = [made.member(1, "mail", NoticeKind.RESOLVED), made.member(2, "mail")]
-    assert lines(made.digest([ended, made.incident(2, "mail")], both, 0))[-1].endswith(", and fails again")
+    assert lines(made.digest([ended, made.incident(2, "mail")], both, 0))[-1].endswith(
+        ", and is failing again"
+    )
 
 
 def test_plain_text_names_all_members_if_there_is_room() -> None:

@@ -133,5 +133,5 @@ def test_each_turn_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     assert [record.message for record in caplog.records] == [
         "circuit breaker of channel chat open: too many failures, paused",
         "circuit breaker of channel chat half-open: trying one request",
-        "circuit breaker of channel chat closed: works again",
+        "circuit breaker of channel chat closed: working again",
     ]

@@ -48,7 +48,7 @@ def test_an_alert_says_each_thing_once_and_in_order(visible, kind):
     login = replace(settings.services["shop"], name="login", title="", needs=(Need(names=("shop",)),))
     settings = replace(settings, services={**settings.services, "login": login})
     item = made.notification(NoticeKind(kind), notice_evidence=storms.REFUSED)
-    first, spare = VISIBLE[visible](render(item, made.state(), settings)).split("By peer b")
+    first, spare = VISIBLE[visible](render(item, made.state(), settings)).split("Via peer b")
     what = ("Checkout", "https://shop.example.com/health", "connection refused", "00:00:00 UTC", "login")
     assert_once_and_in_order(first, *what, "Acknowledge", "see it down", "Runbook", "Silence")
     assert_once_and_in_order(spare, "Acknowledge", "Silence", "delivery 0123456789abcdef")

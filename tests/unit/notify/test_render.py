@@ -103,9 +103,9 @@ SLOW = "its writes are not confirmed within 2 s"
             (),
             ": peer a reaches b only with small packets",
         ),
-        (Obstacles(stall=SLOW), (), f": no progress at peer a, {SLOW}"),
-        (Obstacles(stall=SLOW, slow_disks={"b": 0.3}), (), f": no progress at peer a, {SLOW}"),
-        (Obstacles(stall=SLOW, missing=("c",)), ("b",), f" on peer a: no progress at peer a, {SLOW}"),
+        (Obstacles(stall=SLOW), (), f": no progress on peer a, {SLOW}"),
+        (Obstacles(stall=SLOW, slow_disks={"b": 0.3}), (), f": no progress on peer a, {SLOW}"),
+        (Obstacles(stall=SLOW, missing=("c",)), ("b",), f" on peer a: no progress on peer a, {SLOW}"),
         (Obstacles(foreign_data={"b": "x"}), (), ": the data of another peer is on the volume of b"),
         (Obstacles(slow_answers={"b": 6.04}), (), ": slow link from peer a to b (6.0 s for an answer)"),
         (
@@ -113,7 +113,7 @@ SLOW = "its writes are not confirmed within 2 s"
             (),
             ": peer b cannot write to its disk (no room)",
         ),
-        (Obstacles(), (), ": no majority at peer a"),
+        (Obstacles(), (), ": no majority on peer a"),
     ],
 )
 def test_the_notice_names_the_cause(obstacles: Obstacles, elsewhere: tuple[str, ...], cause: str) -> None:

@@ -1,7 +1,7 @@
 """The recipient, the sender and the reply addresses of a mail channel, read from its URL as they are written.
 
-apprise searches a text for something like an address, and so finds `neill@` in `pat.o'neill@`. Its reading is
-used only for a text that is no address, and then with a warning.
+apprise searches a text for anything that resembles an address, and so finds `neill@` in `pat.o'neill@`. Its
+result is used only if the text is not a valid address, and then with a warning.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from watchtower.core.formatting import clean
 from watchtower.errors import DeliveryError
 
 ADDRESS_MAX: Final = 254
-"""In bytes (RFC 5321 section 4.5.3.1.3)."""
+"""The maximum length in bytes (RFC 5321 section 4.5.3.1.3)."""
 NAME_MAX: Final = 200
 _QUOTED: Final = r'"(?:[^"\\]|\\.)*"'
 _ATOM: Final = r'[^\s"(),.:;<>@\[\\\]]+'
@@ -47,7 +47,7 @@ class Mailbox(Struct, frozen=True):
 
 
 def mailbox(text: str) -> Mailbox | None:
-    """The mailbox that all of `text` stands for (RFC 5321 section 4.1.2, RFC 6531); None if there is none."""
+    """Parse all of `text` as a mailbox (RFC 5321 section 4.1.2, RFC 6531). Return None if it is invalid."""
     if len(text) > ADDRESS_MAX + 2 * NAME_MAX:
         return None
     found = next(filter(None, (form.fullmatch(text.strip()) for form in _FORMS)), None)
@@ -61,10 +61,10 @@ def mailbox(text: str) -> Mailbox | None:
 
 def ascii_domain(text: str) -> str:
     """A domain or an address literal as every server reads it; "" if `text` is neither."""
-    # Only letters, marks and digits: a pasted quotation mark would be encoded too.
+    # Only letters, marks and digits are allowed, because a pasted quotation mark would be encoded too.
     if not text.isascii() and all(one in ".-" or category(one)[0] in "LMN" for one in text):
         with suppress(ValueError):
-            # Not the codec `idna`, which makes another domain of one with a sharp s.
+            # The `idna` codec is not used, because it turns a domain with a sharp s into a different domain.
             text = URL.build(host=text).raw_host or ""
     return text if len(text) <= ADDRESS_MAX and _DOMAIN.fullmatch(text) else ""
 
@@ -93,7 +93,7 @@ def _guess(text: str) -> Mailbox | None:
 
 
 def decoded(text: str) -> str:
-    """A part of a URL without its escapes. `+` stays, as does the `%de` of `ops%dept@`: it is no UTF-8."""
+    """Decode a part of a URL. `+` is kept, and so is the `%de` in `ops%dept@`, which is not valid UTF-8."""
 
     def decode(run: re.Match[str]) -> str:
         try:
@@ -135,12 +135,12 @@ def _key(option: str) -> str:
 
 
 class Addresses:
-    """What a URL says of the addresses. Those that it does not name are empty. Raises DeliveryError.
+    """The addresses in a URL. Any that the URL omits are empty. Raises DeliveryError.
 
-    `targets` are the recipients as apprise's `parse_url` returns them. `count` is more than 1 if the URL
-    must be refused for its recipients. One in which apprise finds only one of several has always loaded, so
-    it gets a warning, and that recipient keeps getting the mail. `is_unreadable`: the URL names recipients,
-    and none is an address.
+    `targets` are the recipients as apprise's `parse_url` returns them. `count` is greater than 1 if the URL
+    must be refused for having several recipients. A URL in which apprise finds only one of several recipients
+    has always been accepted, so it only causes a warning, and that recipient still gets the mail.
+    `is_unreadable` means that the URL names recipients, but none is a valid address.
     """
 
     def __init__(self, url: MailUrl, targets: Sequence[str], reply_option: str) -> None:
@@ -183,11 +183,11 @@ class Addresses:
             text, name = name, ""
         found = mailbox(text)
         if found is None and (found := _guess(unquote(text))):
-            self.cautions.append(f"from= is no mail address, and is taken for {found.address}; {_FORM}")
+            self.cautions.append(f"from= is not a mail address and is read as {found.address}; {_FORM}")
         if found is None and parse_emails(text, store_unparseable=False):  # type: ignore[no-untyped-call] # apprise is untyped
-            raise DeliveryError(f"from= is not one mail address; {_FORM}")
+            raise DeliveryError(f"from= must be a single mail address; {_FORM}")
         if found is None and re.search(r"@|^\S+\.\w+$", text):
-            self.cautions.append(f"from= is no mail address, and is taken for the sender's name; {_FORM}")
+            self.cautions.append(f"from= is not a mail address and is used as the sender's name; {_FORM}")
         found = found or Mailbox(name=_name(text))
         return Mailbox(found.address, _name(name) or found.name)
 
@@ -203,14 +203,14 @@ class Addresses:
         written |= {one: _quoted("to", one) for text in self._url.values("to") for one in entries(text)}
         found = {one.address: one for one in map(mailbox, written) if one}
         unread = [label for text, label in written.items() if not mailbox(text)]
-        # `neill@` stands for `pat.o'neill@`.
+        # apprise reports `pat.o'neill@` as `neill@`.
         meant = [found[address] for one in guessed for address in found if address.endswith(one.address)]
         meant.sort(key=lambda one: len(one.address))
         chosen = next(iter(meant or (guessed if unread else []) or found.values() or guessed), Mailbox())
         if len(guessed) > 1 and (unread or len(found) > 1):
             self.count = len(guessed)
-        outcome = f"mail goes only to {chosen.address}" if chosen.address else "is left out"
-        self.cautions += [f"{label} is no mail address, and {outcome}; {_FORM}" for label in unread]
+        outcome = f"mail goes only to {chosen.address}" if chosen.address else "is ignored"
+        self.cautions += [f"{label} is not a mail address, and {outcome}; {_FORM}" for label in unread]
         if others := [address for address in found if address != chosen.address]:
             self.cautions.append(
                 f"{outcome}, not to {', '.join(others)}; make one channel per recipient and list the "
@@ -223,13 +223,15 @@ class Addresses:
         for text in (one for value in self._url.values(option) for one in entries(value)):
             some = [one] if (one := mailbox(text)) else guesses(text)
             if one is None:
-                outcome = f"taken for {', '.join(each.address for each in some)}" if some else "left out"
-                self.cautions.append(f"{_quoted(option, text)} is no mail address, and is {outcome}; {_FORM}")
+                outcome = f"read as {', '.join(each.address for each in some)}" if some else "ignored"
+                self.cautions.append(
+                    f"{_quoted(option, text)} is not a mail address and is {outcome}; {_FORM}"
+                )
             found += some
         return list(dict.fromkeys(found))
 
 
 def _quoted(option: str, text: str) -> str:
-    """Without an option that follows after a mistyped `&`: it may be the password."""
+    """Quote a value for a warning. An option after a mistyped `&` is masked, as it may be the password."""
     shown = re.sub(r"(?s)([?;, ]\w+=).*", r"\1***", text)
     return f"`{clean(shown, 80)}` in {option}="

@@ -17,7 +17,7 @@ from watchtower.notify.text_formats import around_links, defused, plain
 
 
 class _Colour(NamedTuple):
-    """For text on a light and on a dark card, as on the status page."""
+    """The text colours for a light and a dark card, as on the status page."""
 
     light: str
     dark: str
@@ -38,7 +38,7 @@ _ENVIRONMENT: Final = Environment(
     autoescape=True, trim_blocks=True, lstrip_blocks=True, undefined=StrictUndefined
 )
 _ENVIRONMENT.filters |= {"defused": defused, "colour_on": colour_on, "utc": utc}
-# Read now: when an alert is due, the disk may be what has failed.
+# The template is read at import, because the disk may have failed by the time an alert is due.
 _MAIL: Final = _ENVIRONMENT.from_string(files(__package__).joinpath("body.html").read_text("utf-8"))
 
 
@@ -67,7 +67,7 @@ def mail_parts(message: Message, *, with_logo: bool = True) -> MailParts:
         linked=lambda text: _linked(text, message),
     )
     subject, text = message.subject, plain(message)
-    if message.page:  # a post is no text from outside, so customers read it as it was written
+    if message.page:  # a post is trusted text, so customers read it as it was written
         paragraphs = (message.body or message.summary, *message.notes, message.footer)
         subject, text = with_at_signs(subject), with_at_signs("\n\n".join(paragraphs))
     return MailParts(

@@ -57,7 +57,7 @@ class Mail(Plugin, NotifyEmail):  # type: ignore[no-untyped-call] # apprise is u
             return None
         # apprise drops a host with an underscore or an umlaut. `_` stands for no host.
         host = re.sub(":[0-9]+$", "", urlsplit(url).netloc.rpartition("@")[2])
-        if "%40" in host:  # apprise takes it for a recipient
+        if "%40" in host:  # apprise mistakes it for a recipient
             written = replace(written, path=(host, *written.path))
         # With a slash in the password, its start is read as the server and its end as a recipient.
         is_odd = "." not in host and host not in ("_", *_THIS_HOST) and not host.startswith("[")
@@ -70,7 +70,7 @@ class Mail(Plugin, NotifyEmail):  # type: ignore[no-untyped-call] # apprise is u
         super().__init__(**arguments | {"from_addr": "unused@example.invalid", "reply_to": None})  # type: ignore[no-untyped-call] # apprise is untyped
         self.addresses = addresses = Addresses(written, targets, "reply")
         if addresses.is_unreadable:
-            raise DeliveryError("the recipient is no mail address; write to=ops@example.com")
+            raise DeliveryError("the recipient is not a mail address; write to=ops@example.com")
         login, host = unquote(arguments["user"] or ""), arguments["host"] or self.host
         if mailbox(login) and not login.endswith(f"@{host}"):
             self.user = login  # for some providers apprise removes the domain, or adds a second
@@ -87,7 +87,7 @@ class Mail(Plugin, NotifyEmail):  # type: ignore[no-untyped-call] # apprise is u
             raise DeliveryError("ehlo= needs a name like host.example.com, or an address like [192.0.2.1]")
 
     def _default_sender(self, login: str, host: str, *, is_domain: bool) -> str:
-        """The sender without `from=`. `is_domain`: `smtp=` names the server, so `host` is a mail domain."""
+        """The sender if `from=` is missing. With `is_domain`, `host` is a mail domain and not the server."""
         # A server called example.com may take only senders of that domain, whatever the login is.
         may_be_domain = is_domain or (_BARE_DOMAIN.fullmatch(host) and self.smtp_host == host)
         if (own := mailbox(login)) and (not may_be_domain or login.endswith(f"@{host}")):
@@ -100,7 +100,7 @@ class Mail(Plugin, NotifyEmail):  # type: ignore[no-untyped-call] # apprise is u
         if login and not (is_provider or (is_domain and not own)):
             self._sender_shown = f"(the user)@{host}"  # at some providers the user is a token
             self.addresses.cautions.append(
-                f"the sender is made up of the user and {host}, which servers may refuse; {_ADD_SENDER}"
+                f"the sender is built from the user name and {host}, which servers may refuse; {_ADD_SENDER}"
             )
         return made.address
 
@@ -110,16 +110,16 @@ class Mail(Plugin, NotifyEmail):  # type: ignore[no-untyped-call] # apprise is u
         for one in [one for one in addresses.reply_to if not (self._needs_utf8 or one.address.isascii())]:
             addresses.reply_to.remove(one)
             addresses.cautions.append(
-                f"reply={one.address} is left out, since only servers with SMTPUTF8 would take the mail; "
+                f"reply={one.address} is ignored, since only servers with SMTPUTF8 would accept the mail; "
                 "use an address that has only ASCII before the @"
             )
         for name in list(self.headers):
             if not _HEADER_NAME.fullmatch(name):
                 del self.headers[name]
-                addresses.cautions.append("a header is left out for its name; write +X-Name=value")
+                addresses.cautions.append("a header with an invalid name is ignored; write +X-Name=value")
             elif name.lower() == "reply-to" and addresses.reply_to:
                 del self.headers[name]
-                addresses.cautions.append("+Reply-To= is left out, since the URL has reply=; remove one")
+                addresses.cautions.append("+Reply-To= is ignored, since the URL has reply=; remove one")
 
     def __len__(self) -> int:
         return self.addresses.count
@@ -130,21 +130,20 @@ class Mail(Plugin, NotifyEmail):  # type: ignore[no-untyped-call] # apprise is u
 
     @property
     def is_plaintext(self) -> bool:
-        """True when neither login nor mail is encrypted on the way."""
+        """True if neither the login nor the mail is encrypted in transit."""
         return bool(self.secure_mode == SMTPSecureMode.INSECURE)
 
     def check(self) -> None:
-        """Refuse a URL with a password in clear, or with one of our headers."""
+        """Refuse a URL that would send a password unencrypted, or that sets one of our headers."""
         if self.password and self.is_plaintext and not is_loopback(self.smtp_host):
             raise DeliveryError(
-                "the password would cross the network in clear; use mailtos:// (STARTTLS, "
-                "or mode=ssl for port 465)"
+                "the password would be sent unencrypted; use mailtos:// (STARTTLS, or mode=ssl for port 465)"
             )
         if own := sorted(header for header in self.headers if header.lower() in OWN_HEADERS):
             raise DeliveryError(f"watchtower writes the header {own[0]} itself; remove it")
 
     def cautions(self) -> Iterator[str]:
-        """What is not used as it is written, and what is known to fail at most servers."""
+        """Warn about settings that are not used as written, or are known to fail on most servers."""
         if not self.smtp_host:
             yield _NO_SERVER
             return
@@ -153,7 +152,7 @@ class Mail(Plugin, NotifyEmail):  # type: ignore[no-untyped-call] # apprise is u
             return
         yield from self.addresses.cautions
         if any(name.lower() in ("cc", "bcc") for name in self.headers):
-            yield "the headers Cc and Bcc send no copy; make one channel per recipient"
+            yield "the Cc and Bcc headers do not send a copy; make one channel per recipient"
         is_ssl = self.secure_mode == SMTPSecureMode.SSL
         if self.port == TLS_PORT and not is_ssl:
             yield ADD_SSL
@@ -194,7 +193,7 @@ class Mail(Plugin, NotifyEmail):  # type: ignore[no-untyped-call] # apprise is u
         return self.ended.outcome is Outcome.ACCEPTED
 
     def ending(self, recorder: Recorder, *, is_accepted: bool, proof: Proof) -> Ending:
-        """The result of the dialogue, if it came to one."""
+        """The result of the SMTP dialogue, if one took place."""
         return self.ended or super().ending(recorder, is_accepted=is_accepted, proof=proof)
 
 

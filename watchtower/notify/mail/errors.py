@@ -1,7 +1,7 @@
-"""What the refusal of a mail concerns, whether it lasts, and its remedy: for SMTP and for Microsoft Graph.
+"""Classifies rejections by SMTP servers and Microsoft Graph: their scope, permanence and remedy.
 
-A channel has one recipient, so what concerns that recipient concerns the channel. Only a refusal of one
-message is told apart, by `Ending.is_about_content`.
+A channel has one recipient, so a problem with that recipient is a problem of the channel. Only the rejection
+of a single message is distinguished, by `Ending.is_about_content`.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from watchtower.notify.text_formats import cut
 USE_GRAPH: Final = "for Microsoft 365 use o365://, which needs no password"
 SET_EHLO: Final = "set the EHLO name with ehlo=host.example.com in the URL"
 _CHECK_LOGIN: Final = "check the user and the password in the URL"
-_SET_SENDER: Final = "set from= to an address that may send there"
+_SET_SENDER: Final = "set from= to an address that this server allows"
 _CHECK_RECIPIENT: Final = "check the recipient"
 
 
 def with_remedy(why: str, remedy: str) -> str:
-    """Both within the length of a detail. Only `why` is shortened."""
+    """Join the reason and the remedy within the length of a detail. Only `why` is shortened."""
     return f"{cut(why.rstrip('. '), DETAIL_MAX - len(remedy) - 2)}; {remedy}" if remedy else why
 
 
@@ -32,7 +32,7 @@ def with_remedy(why: str, remedy: str) -> str:
 
 
 class Step(Enum):
-    """What the server is to answer."""
+    """The step of the dialogue to which the server replies."""
 
     CONNECT = auto()
     TLS = auto()
@@ -47,7 +47,7 @@ class Step(Enum):
 
 
 def _reply(statuses: str, words: str) -> re.Pattern[str]:
-    """Matches a reply by its enhanced status code without the class (RFC 3463), or by its words."""
+    """A pattern for a reply's enhanced status code without the class (RFC 3463), or for its text."""
     return re.compile(rf"^\d+ #?[45]\.(?:{statuses.replace('.', '[.]')})\b|{words}", re.IGNORECASE)
 
 
@@ -78,7 +78,7 @@ _OF_CHANNEL: Final = (
         _CHECK_RECIPIENT,
     ),
     (re.compile("mailbox (?:is )?full", re.IGNORECASE), "make room in the mailbox"),
-    # A quota, a limit on sending, a system that takes no mail, a blocked account or host.
+    # These cover quotas, sending limits, systems that accept no mail, and blocked accounts or hosts.
     (_reply(r"1.\d+|2.2|3.[125]|4.[1-5]|6.7|7.13|7.70\d", "^[45]21|quota|client host"), ""),
     (
         re.compile(
@@ -87,24 +87,30 @@ _OF_CHANNEL: Final = (
         "",
     ),
 )
-"""The first that matches has the remedy. The step says little: Postfix refuses the EHLO name and the sender
-in its reply to RCPT, and Microsoft and Amazon refuse the sender only after the message."""
+"""The first pattern that matches gives the remedy.
+
+The step is a poor guide: Postfix refuses the EHLO name and the sender in its reply to RCPT, and Microsoft and
+Amazon refuse the sender only after the message.
+"""
 _BY_STEP: Final = {Step.AUTH: _CHECK_LOGIN, Step.MAIL: _SET_SENDER}
 _NAMES: Final = re.compile(r"<[^<>]*>|\S+@\S+|https?://\S+")
 """What a reply quotes, such as `<quota@example.com>`, says nothing about its reason."""
 
 
 def smtp_refusal(step: Step, code: int, text: str, shown: str) -> Ending:
-    """4yz is passing, 5yz lasting (RFC 5321 section 4.2.1). `shown` is `text` without secrets."""
+    """Classify a reply: 4yz is temporary and 5yz is permanent (RFC 5321 section 4.2.1).
+
+    `shown` is `text` without secrets.
+    """
     reply, is_permanent = _NAMES.sub("", f"{code} {text[:1000]}"), code >= 500
     known = next((remedy for pattern, remedy in _OF_CHANNEL if pattern.search(reply)), None)
-    # Sender and recipient were accepted before the message left: without another reason, this is a filter.
+    # The sender and recipient were already accepted, so without another reason this is a content filter.
     is_filter = step is Step.MESSAGE and known is None and (is_permanent or bool(_OF_FILTER.search(reply)))
     is_about_content = is_filter or (step.value >= Step.MAIL.value and bool(_OF_MESSAGE.search(reply)))
     if is_about_content or step in (Step.GREETING, Step.STARTTLS):
         remedy = ""
     elif step is Step.EHLO:
-        # Also if it is passing: Google's relay answers a name that it dislikes with "Try again later".
+        # This includes temporary errors: Google's relay rejects an EHLO name with "Try again later".
         remedy = "" if _OF_LOAD.search(reply) else SET_EHLO
     elif known is None:
         remedy = _BY_STEP.get(step, "") if is_permanent else ""
@@ -138,8 +144,8 @@ _GRAPH_REMEDIES: Final = {
     "ErrorInvalidRecipients": _CHECK_RECIPIENT,
     "ErrorQuotaExceeded": "make room in the sender's mailbox, and add savesent=no",
 }
-"""Lasting trouble of the channel."""
-_GRAPH_PASSING: Final = frozenset(
+"""The remedies for permanent errors of the channel."""
+_GRAPH_TEMPORARY: Final = frozenset(
     ("temporarily_unavailable", "server_error", "activityLimitReached", "serviceNotAvailable",
      "ErrorServerBusy", "ErrorMailboxMoveInProgress", "ErrorMailboxStoreUnavailable")
 )  # fmt: skip
@@ -149,9 +155,9 @@ _CONTENT_STATUS: Final = (400, 413, 422)
 
 
 def graph_refusal(ending: Ending, status: int, code: str, shown: str, *, is_login: bool) -> Ending:
-    """`ending`, which goes by the HTTP status, made exact by Microsoft's error code and words."""
+    """Refine `ending`, which is based on the HTTP status, with Microsoft's error code and message."""
     remedy = _GRAPH_REMEDIES.get(shown.partition(":")[0] if is_login else code, "")
-    is_permanent = ending.is_permanent and code not in _GRAPH_PASSING and status not in _BUSY_STATUS
+    is_permanent = ending.is_permanent and code not in _GRAPH_TEMPORARY and status not in _BUSY_STATUS
     is_content = code in _GRAPH_CONTENT or (status in _CONTENT_STATUS and not remedy)
     who = "the login failed with HTTP" if is_login else "HTTP"
     return replace(

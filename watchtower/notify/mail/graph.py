@@ -27,7 +27,7 @@ from watchtower.notify.recorder import Ending, Proof, Recorder, current
 from watchtower.notify.responses import read
 
 _THREAD_PROPERTIES: Final = ("String 0x1042", "String 0x1039")
-"""PidTagInReplyToId and PidTagInternetReferences, of which Exchange makes In-Reply-To and References."""
+"""PidTagInReplyToId and PidTagInternetReferences, which Exchange turns into In-Reply-To and References."""
 _JSON: Final = "application/json"
 _BAD_REQUEST: Final = 400
 
@@ -44,7 +44,7 @@ class Graph(Plugin, NotifyOffice365):  # type: ignore[no-untyped-call] # apprise
         whole = MailUrl.split(url)
         if not (arguments := parse(whole.without("from"))):
             return None
-        # apprise takes a recipient that it cannot read for a part of the secret.
+        # apprise mistakes a recipient that it cannot parse for a part of the secret.
         for at, part in enumerate(whole.path):
             if _has_address(decoded(part)):
                 before = parse(replace(whole, path=whole.path[:at]).without("from"))
@@ -68,15 +68,15 @@ class Graph(Plugin, NotifyOffice365):  # type: ignore[no-untyped-call] # apprise
         return self.addresses.count
 
     def cautions(self) -> Iterator[str]:
-        """What is not used as it is written."""
+        """Warn about settings that are not used as written."""
         yield from self.addresses.cautions
         if self.mode == Office365Mode.ORG and "/" in self.secret:
             yield (
-                "the client secret has a slash, or a recipient behind it is no mail address; write the "
+                "the client secret has a slash, or a recipient after it is not a mail address; write the "
                 "recipient as ?to=ops@example.com"
             )
         if not mailbox(self._account) and not self.source_is_object_id:
-            yield "the sender is no mail address and no object ID; begin with o365://alerts@example.com/"
+            yield "the sender is not a mail address or an object ID; start with o365://alerts@example.com/"
 
     def addressing(self) -> str:
         """Recipient and sender."""
@@ -115,8 +115,8 @@ class Graph(Plugin, NotifyOffice365):  # type: ignore[no-untyped-call] # apprise
             code, words = str(error), str(self._answer.get("error_description") or error or "")
         if isinstance(self.token, str) and self.token:
             words = words.replace(self.token, "***")
-        # The body of a login that has half worked may hold a token.
-        body = "the answer has no usable token" if last.is_preparation and last.status < 300 else last.body
+        # The response to a partly successful login may contain a token.
+        body = "the response has no usable token" if last.is_preparation and last.status < 300 else last.body
         shown = recorder.shown(words.partition("Trace ID:")[0].encode(errors="replace")) or body
         ending = recorder.ending(is_accepted=False)
         return graph_refusal(ending, last.status, code, shown, is_login=last.is_preparation)
@@ -153,7 +153,7 @@ class Graph(Plugin, NotifyOffice365):  # type: ignore[no-untyped-call] # apprise
         return self._fetch(f"{self.graph_url}/v1.0/{account}/sendMail", payload)[0]
 
     def _fetch(self, url: str, payload: Any, content_type: str = _JSON) -> tuple[bool, dict[str, Any]]:  # type: ignore[override] # what its login needs
-        """In place of apprise's request, which drops the answer of a refusal."""
+        """Replace apprise's request, which discards the response to a rejection."""
         login = {"Authorization": f"Bearer {self.token}"} if self.token else {}
         self._answer = {}
         try:
@@ -172,13 +172,15 @@ class Graph(Plugin, NotifyOffice365):  # type: ignore[no-untyped-call] # apprise
 
 
 def _has_address(text: str) -> bool:
-    """A secret may have an at sign too, so a domain that apprise does not take needs a dot."""
+    """True if `text` has an address. A secret may contain @, so a domain unknown to apprise needs a dot."""
     found = filter(None, map(mailbox, entries(text)))
     return bool(guesses(text)) or any("." in one.address.rpartition("@")[2] for one in found)
 
 
-def _recipient(one: Mailbox) -> dict[str, Any]:
-    return {"emailAddress": {"address": one.address} | ({"name": one.name} if one.name else {})}
+def _recipient(recipient: Mailbox) -> dict[str, Any]:
+    return {
+        "emailAddress": {"address": recipient.address} | ({"name": recipient.name} if recipient.name else {})
+    }
 
 
 def _ids(message: Message) -> dict[str, Any]:

@@ -26,9 +26,9 @@ OWN_HEADERS: Final = frozenset(
 )  # fmt: skip
 DELIVERY_HEADER: Final = "X-Watchtower-Delivery-Id"
 _LINE_MAX: Final = 76
-"""Of a header line with an encoded word (RFC 2047 section 2)."""
+"""The maximum length of a header line with an encoded word (RFC 2047 section 2)."""
 _WORD_BYTES_MAX: Final = 39
-"""Encoded, this many fit behind `Reply-To: `."""
+"""This many bytes fit after `Reply-To: ` once they are encoded."""
 _NOT_IN_ID: Final = re.compile(r"[^A-Za-z0-9_.-]+")
 _STRAY_DOT: Final = re.compile(r"^\.|\.$|(?<=\.)\.")
 _ATOM: Final = re.compile(r"[A-Za-z0-9!#$%&'*+/=?^_`{|}~-]+")
@@ -70,7 +70,7 @@ def delivery_id(message: Message) -> str:
 
 
 def message_id(message: Message) -> str:
-    """The same for every attempt, from every peer."""
+    """The Message-ID, which is the same for every attempt from every peer."""
     return f"<{delivery_id(message)}@{_domain(message)}>"
 
 
@@ -84,7 +84,7 @@ def _id(text: str) -> str:
 
 
 def _domain(message: Message) -> str:
-    """`prod.watchtower.invalid`: unique to the cluster, and never a real host (RFC 2606)."""
+    """A domain like `prod.watchtower.invalid`, unique to the cluster and never a real host (RFC 2606)."""
     name = re.sub(r"[^a-z0-9-]+", "-", message.cluster.lower()).strip("-") or "cluster"
     if len(name) > _LABEL_MAX:
         name = name[: _LABEL_MAX - 8] + hashlib.sha256(name.encode()).hexdigest()[:8]
@@ -127,7 +127,7 @@ def _is_atom(word: str) -> bool:
 
 
 def _is_plain_word(word: str) -> bool:
-    """False for what is not ASCII, does not fit on a line, or could be taken for an encoded word."""
+    """False if `word` is not ASCII, does not fit on a line, or could be mistaken for an encoded word."""
     return word.isascii() and len(word) <= _LINE_MAX - len("Subject: ") and "=?" not in word
 
 

@@ -39,12 +39,12 @@ _REPLY_LINE: Final = re.compile(rb"(?P<code>[2-5][0-9]{2})(?P<more>-?)(?P<text>.
 _LEADING_DOT: Final = re.compile(rb"(?m)^\.")
 _BY_VERIFY_CODE: Final = {
     **dict.fromkeys((9, 10), "it has expired, or this host's clock is wrong"),
-    **dict.fromkeys((62, 64), "write the server's name as it is in the certificate"),
+    **dict.fromkeys((62, 64), "write the server's name as it appears in the certificate"),
 }
-"""OpenSSL's codes for a certificate outside its dates, and for one of another name or address."""
+"""Remedies by OpenSSL's code: the certificate is outside its validity period, or for another name."""
 _CLOSING: Final = 421
 _NOT_ABOUT_LOGIN: Final = (_CLOSING, 500, 501, 502, 504)
-"""Replies to AUTH that say less than the reply to another method did."""
+"""Replies to AUTH that are less informative than an earlier reply to another method."""
 
 
 class Server(Struct, frozen=True, kw_only=True):
@@ -89,7 +89,7 @@ class Session(smtplib.SMTP):
     """One dialogue. Where smtplib tries something else after a refusal, this keeps the server's reason."""
 
     def __init__(self, server: Server, recorder: Recorder) -> None:
-        # Without a name smtplib asks the resolver, and no mail leaves while that hangs.
+        # Without a name, smtplib queries the resolver, and no mail can be sent while that hangs.
         name = server.ehlo or ascii_domain(own_domain(socket.gethostname(), HOSTS))
         super().__init__(local_hostname=name, timeout=server.timeout_s)
         self._server, self._recorder, self._step = server, recorder, Step.CONNECT
@@ -132,15 +132,15 @@ class Session(smtplib.SMTP):
             self.sock = tls.wrap_socket(self.sock, server_hostname=self._host)
         self.sock.settimeout(server.timeout_s)
         self._step = Step.GREETING
-        _want(2, self.getreply())
+        _expect(2, self.getreply())
         has_login = bool(self.user and self.password)
         if server.mode == "starttls":
             self._hello(needs_extensions=True)
             self._step = Step.STARTTLS
             if not self.has_extn("starttls"):
-                # Not permanent: a firewall on the way of this peer may have removed the offer.
+                # This is not permanent, because a firewall on this peer's path may have stripped the offer.
                 raise _UnusableError(
-                    "the server offers no STARTTLS",
+                    "the server does not offer STARTTLS",
                     "check the port, or use mailto:// for a relay without TLS",
                 )
             self.starttls(context=tls)
@@ -156,7 +156,7 @@ class Session(smtplib.SMTP):
                 older = self.helo()
                 # The refusal of EHLO has the reason, unless the server does not know that command.
                 reply = older if older[0] < 300 or reply[0] in (500, 502) else reply
-        _want(2, reply)
+        _expect(2, reply)
 
     def _log_in(self) -> None:
         """Try each method that both sides have: servers offer some that fail for every user."""
@@ -174,7 +174,7 @@ class Session(smtplib.SMTP):
             except OSError as error:
                 raise (refusal or error) from None
             else:
-                # smtplib takes 503 for "already logged in", which is not so after a refusal.
+                # smtplib treats 503 as "already logged in", which is wrong after a refusal.
                 if code < 300 or refusal is None:
                     return
         raise refusal or self._no_login(" ".join(dict.fromkeys(offered)))
@@ -182,7 +182,7 @@ class Session(smtplib.SMTP):
     def _no_login(self, offered: str) -> _UnusableError:
         if not offered:
             remedy = "use mailtos://" if self.has_extn("starttls") else "check the port, or remove the login"
-            return _UnusableError("the server offers no login", remedy, is_permanent=True)
+            return _UnusableError("the server does not offer a login", remedy, is_permanent=True)
         remedy = "watchtower needs PLAIN, LOGIN or CRAM-MD5" + (
             f"; {USE_GRAPH}" if "OAUTH" in offered else ""
         )
@@ -195,22 +195,22 @@ class Session(smtplib.SMTP):
         if not mail.isascii():
             if not self.has_extn("smtputf8"):
                 remedy = "use addresses that have only ASCII before the @"
-                raise _UnusableError("the server offers no SMTPUTF8", remedy, is_permanent=True)
+                raise _UnusableError("the server does not offer SMTPUTF8", remedy, is_permanent=True)
             options = " SMTPUTF8 BODY=8BITMIME" if self.has_extn("8bitmime") else " SMTPUTF8"
         # smtplib's own commands would parse the addresses again.
         self._step = Step.MAIL
-        _want(2, self.docmd(f"MAIL FROM:<{sender}>{options}"))
+        _expect(2, self.docmd(f"MAIL FROM:<{sender}>{options}"))
         self._step = Step.RCPT
-        _want(2, self.docmd(f"RCPT TO:<{recipient}>"))
+        _expect(2, self.docmd(f"RCPT TO:<{recipient}>"))
         self._step = Step.DATA
-        _want(3, self.docmd("DATA"))
+        _expect(3, self.docmd("DATA"))
         self._step = Step.MESSAGE
         body = _LEADING_DOT.sub(b"..", mail).removesuffix(b"\r\n") + b"\r\n.\r\n"
         self._recorder.pass_fence(self.sock)
         # A server may refuse and hang up before the end. Its reply can still be read.
         with contextlib.suppress(ConnectionError, ssl.SSLEOFError):
             self._socket.sendall(body)
-        _want(2, self.getreply())
+        _expect(2, self.getreply())
 
     @property
     def _socket(self) -> socket.socket:
@@ -219,7 +219,7 @@ class Session(smtplib.SMTP):
         return self.sock
 
     def getreply(self) -> tuple[int, bytes]:
-        """Code and text of a reply of at most REPLY_MAX bytes. A refusal counts even if it breaks off."""
+        """Read the code and text of a reply, up to REPLY_MAX bytes. A refusal counts even if truncated."""
         self._recorder.watch(self._socket)
         self.file = self.file or self._socket.makefile("rb")
         code, texts, room = 0, list[bytes](), REPLY_MAX
@@ -241,16 +241,16 @@ class Session(smtplib.SMTP):
         return code, b"\n".join(texts)
 
     def auth_plain(self, challenge: Any = None) -> str:
-        """The answer of smtplib, in UTF-8."""
+        """The PLAIN response of smtplib, in UTF-8."""
         return Utf8(super().auth_plain(challenge))
 
     def auth_cram_md5(self, challenge: Any = None) -> Any:
-        """The same; None asks for a challenge first."""
+        """The CRAM-MD5 response of smtplib, in UTF-8. None requests a challenge first."""
         answer = super().auth_cram_md5(challenge)
         return answer and Utf8(answer)
 
     def _shown(self, text: bytes) -> str:
-        """The server's words without the login, which it may repeat as it was sent."""
+        """The server's reply with the credentials masked, since the server may echo them."""
         for secret in (self.auth_plain(), self.password) if self.password else ():
             text = text.replace(base64.b64encode(secret.encode()), b"***")
         # Each line of a reply repeats the enhanced status code.
@@ -288,7 +288,7 @@ class Session(smtplib.SMTP):
         return why
 
 
-def _want(first_digit: int, reply: tuple[int, bytes]) -> None:
+def _expect(first_digit: int, reply: tuple[int, bytes]) -> None:
     if reply[0] >= 400:
         raise smtplib.SMTPResponseException(*reply)
     if reply[0] // 100 != first_digit:
@@ -296,7 +296,7 @@ def _want(first_digit: int, reply: tuple[int, bytes]) -> None:
 
 
 def own_domain(hostname: str, hosts: Path) -> str:
-    """The fully qualified name of this machine by its host name or its hosts file; "" if they have none."""
+    """This machine's fully qualified name from its host name or hosts file, or "" if neither has one."""
     if "." in hostname:
         return hostname
     with contextlib.suppress(OSError), hosts.open(encoding="ascii", errors="ignore") as lines:
@@ -307,5 +307,5 @@ def own_domain(hostname: str, hosts: Path) -> str:
 
 
 def _address_literal(address: str) -> str:
-    """What EHLO gives in place of a domain (RFC 5321 section 4.1.3)."""
+    """The address literal that EHLO sends instead of a domain (RFC 5321 section 4.1.3)."""
     return f"[IPv6:{address.partition('%')[0]}]" if ":" in address else f"[{address}]"

@@ -23,11 +23,14 @@ CONTEXT_MAX: Final = 2_000
 BUTTON_MAX: Final = 75
 URL_MAX: Final = 3_000
 TEXT_MAX: Final = 3_500
-"""Within Slack's limits: https://docs.slack.dev/reference/block-kit/blocks"""
+"""These values are within Slack's limits: https://docs.slack.dev/reference/block-kit/blocks"""
 GROUPS_MAX: Final = 20
 """Each group is a block, and a message may have 50 blocks."""
 BLOCKS_SIZE_MAX: Final = 11_000
-"""Of their JSON. Slack documents no total, and refuses about 13,000 characters (slackapi/bolt-js#2509)."""
+"""The maximum size of the blocks as JSON.
+
+Slack documents no total, but refuses about 13,000 characters (slackapi/bolt-js#2509).
+"""
 
 _MARK: Final = {
     Tone.FAILURE: "\N{LARGE RED CIRCLE}",
@@ -72,7 +75,10 @@ def _is_small(blocks: list[Json]) -> bool:
 
 
 def _post(message: Message, page: StatusPage) -> Layout:
-    """The subject has the name of the page and the status. Customers get a link, which needs no Slack app."""
+    """The layout of a post, headed by its subject, which names the page and the status.
+
+    Customers get a link instead of a button, because a link needs no Slack app.
+    """
     layout = post_layout(message, page)
     return replace(
         layout, headline=message.subject, button=None, links=(layout.button,) if layout.button else ()
@@ -80,7 +86,7 @@ def _post(message: Message, page: StatusPage) -> Layout:
 
 
 def _arranged(message: Message, layout: Layout) -> list[Json]:
-    # The subject is only the preview, so the header has to tell production from staging.
+    # The subject appears only in the preview, so the header must distinguish production from staging.
     cluster = "" if layout.headline == message.subject else slack_text(f" - {message.cluster}", 70)
     header = slack_text(f"{_MARK[message.tone]} {layout.headline}", HEADER_MAX - len(cluster)) + cluster
     peers = [f"*{PEERS}:* {slack_text(line)}" for line in layout.peers]
@@ -98,7 +104,7 @@ def _arranged(message: Message, layout: Layout) -> list[Json]:
         *(block for group in layout.groups[:GROUPS_MAX] for block in _section(_group(group))),
         *_section(peers),
         *_details(layout.details),
-        *_context([_links(layout.links), spare and f"By peer {slack_text(layout.spare_peer)}: {spare}"]),
+        *_context([_links(layout.links), spare and f"Via peer {slack_text(layout.spare_peer)}: {spare}"]),
         *_context([slack_text(layout.footer, 900)]),
     ]
 
@@ -118,7 +124,7 @@ def _facts(facts: Iterable[Fact]) -> list[str]:
 
 
 def _details(details: Iterable[Fact]) -> list[Json]:
-    """In as many sections as the description of an alert needs."""
+    """The details, in as many sections as the description of an alert needs."""
     text = "\n".join(f"*{slack_text(label)}:* {slack_text(text)}" for label, text in details)
     blocks = []
     while text:
@@ -131,7 +137,7 @@ def _details(details: Iterable[Fact]) -> list[Json]:
 
 
 def _group(group: Group) -> list[str]:
-    """Its title and lines, each within its share of a section."""
+    """The group's title and lines, each limited to its share of a section."""
     share = SECTION_MAX // (len(group.lines) + 1) - len("•  \n")
     rows = ((slack_text(line, share), _code(address)) for line, address in group.rows)
     return [f"*{slack_text(group.title, share)}*", *(f"• {_joined(row, ' ', share)}" for row in rows)]
@@ -168,7 +174,7 @@ def _plain_text(text: str) -> Json:
 
 
 def _mrkdwn(text: str) -> Json:
-    """`verbatim` keeps Slack from turning names and addresses inside the text into links and mentions."""
+    """A mrkdwn object. `verbatim` stops Slack from turning names and addresses into links and mentions."""
     return {"type": "mrkdwn", "text": text, "verbatim": True}
 
 
@@ -179,7 +185,7 @@ def _section(lines: Iterable[str]) -> list[Json]:
 
 
 def _context(lines: Iterable[str]) -> list[Json]:
-    """The same in small type."""
+    """A context block, which is shown in small type, or nothing if there are no lines."""
     text = _joined(lines, "\n", CONTEXT_MAX)
     return [{"type": "context", "elements": [_mrkdwn(text)]}] if text else []
 
@@ -235,7 +241,7 @@ def _preview(message: Message) -> str:
 
 
 def _mentions(message: Message) -> str:
-    """Not escaped: they come from the configuration, which allows only ids, `here` and `channel`."""
+    """The mentions. They need no escaping: the configuration allows only ids, `here` and `channel`."""
     return " ".join(
         f"<!{who}>" if who in EVERYBODY else f"<!subteam^{who}>" if who.startswith("S") else f"<@{who}>"
         for who in message.mentions

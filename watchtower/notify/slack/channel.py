@@ -34,7 +34,7 @@ SERVER_OPTION: Final = "server"
 ACKNOWLEDGED: Final = "acknowledged"
 """The kind of an amendment that is a reply. Any other is an edit."""
 _ENDED: Final = "ended"
-"""In the metadata of a message that has been edited."""
+"""The metadata key that marks an edited message."""
 _RECEIPT: Final = re.compile(r"(?P<channel>[CGD][A-Z0-9]{7,})/(?P<ts>\d{1,12}\.\d{1,9})")
 _CODE: Final = re.compile(r"[a-z][a-z0-9_]{0,59}")
 _SCOPES: Final = re.compile(r"[a-z:.,_]{1,70}")
@@ -103,13 +103,13 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
 
     @staticmethod
     def parse_url(url: str) -> Any:  # type: ignore[override] # as in apprise's plugin
-        """As apprise, which keeps only the last `to=`."""
+        """Parse the URL as apprise does, and note if a recipient is lost: only the last `to=` is kept."""
         arguments = NotifySlack.parse_url(url)  # type: ignore[no-untyped-call] # apprise is untyped
         return arguments and arguments | {"has_lost_target": len(set(_TO.findall(url))) > 1}
 
     @staticmethod
     def parse_native_url(url: str) -> Any:
-        """As apprise, which takes a GovSlack webhook with options for one of slack.com."""
+        """Parse a webhook URL. apprise mistakes a GovSlack webhook with options for one at slack.com."""
         address, _, options = url.partition("?")
         hook = NotifySlack.parse_native_url(address)  # type: ignore[no-untyped-call] # apprise is untyped
         if not hook or not hook.get("token_a"):
@@ -122,7 +122,7 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
 
     @property
     def is_bot(self) -> bool:
-        """True for a bot token, whose answers name channel and time of the message."""
+        """True for a bot token. Responses to a bot include the channel and timestamp of the message."""
         return self.mode == SlackMode.BOT
 
     def _direct_at(self, server: str) -> None:
@@ -133,7 +133,7 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
             raise DeliveryError(f"{SERVER_OPTION}= needs a URL like https://chat.example.com")
         if split.scheme == "http" and not is_loopback(split.hostname):
             raise DeliveryError(
-                f"{SERVER_OPTION}= over plain http would show the token to the network; use https"
+                f"{SERVER_OPTION}= over plain http would send the token unencrypted; use https"
             )
         base = server.rstrip("/")
         self.webhook_url = f"{base}/services"
@@ -147,7 +147,7 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
             raise DeliveryError("Slack workflows cannot confirm a delivery; use a webhook or a bot")
 
     def cautions(self) -> Iterator[str]:
-        """What may keep the message from the recipient that was meant."""
+        """Warn about anything that may keep the message from its intended recipient."""
         if self._has_lost_target:
             yield "only the last to= is used; make one channel per recipient and list them in `alert:`"
         if self.is_bot and not self._is_named:
@@ -230,7 +230,7 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
             match self.get(_LOOKUP, {"email": target.text}):
                 case {"user": {"id": str(user)}}:
                     return {"channel": user}
-        raise SlackError(f"{_LOOKUP}: the answer names nobody")
+        raise SlackError(f"{_LOOKUP}: the response contains no user")
 
     def _post(self, address: Json, message: Message) -> Json:
         sender = {"username": self.user} if self.user else {}
@@ -255,7 +255,7 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
         return self._request(url, body=address | slack_bare(message, is_bot=False) | kept)
 
     def amend(self, message: Message, recorder: Recorder, *, may_exist: bool) -> Ending:
-        """Post `message` as a reply to `message.opened`, or put it in the place of that one."""
+        """Post `message` as a reply to `message.opened`, or replace that message with it."""
         (channel, ts), is_reply = _place(message), message.kind == ACKNOWLEDGED
         thread_ts = self.target.thread_ts or ts
         try:
@@ -311,7 +311,10 @@ class Slack(Plugin, NotifySlack):  # type: ignore[no-untyped-call] # apprise is 
 
 
 def _refusal(status: int, answer: Json, body: bytes) -> SlackError:
-    """The API gives its code in JSON, mostly with status 200. A webhook gives it as the whole body."""
+    """The error in a response. The API sends its code in JSON; a webhook sends it as the whole body.
+
+    The API mostly does so with status 200.
+    """
     code = str(answer.get("error", "")) if answer else body[:100].decode("ascii", "replace").strip()
     if status == _TOO_LARGE and code not in CLASSES:
         kind = CLASSES["msg_too_long"]
@@ -372,18 +375,18 @@ def _channel_id(plugin: Slack, target: Target) -> str:
     if target.form is not Form.NAME:
         raise SlackError("only a channel can be searched")
     try:
-        found = _listed(plugin, target, "public_channel,private_channel")
+        found = _find_channel_id(plugin, target, "public_channel,private_channel")
     except SlackError as why:
         if why.code not in ("missing_scope", "invalid_types"):
             raise
         # Private channels need a scope of their own, which a bot in a public one may lack.
-        found = _listed(plugin, target, "public_channel")
+        found = _find_channel_id(plugin, target, "public_channel")
     if not found:
-        raise SlackError("the bot does not see the channel")
+        raise SlackError("the bot cannot see the channel")
     return found
 
 
-def _listed(plugin: Slack, target: Target, kinds: str) -> str:
+def _find_channel_id(plugin: Slack, target: Target, kinds: str) -> str:
     """The id of the channel; "" if it is not among those of these kinds."""
     query = {"limit": CHANNELS_PAGE, "exclude_archived": "true", "types": kinds}
     channels = _items(plugin, "conversations.list", "channels", query)
@@ -411,7 +414,10 @@ def _messages(plugin: Slack, channel: str, thread: str, oldest_wall: float) -> I
 
 
 def _items(plugin: Slack, method: str, field: str, query: Json) -> Iterator[Json]:
-    """The objects in `field` of all pages. Raises SlackError beyond PAGES_MAX: unread is not absent."""
+    """The objects in `field` on all pages.
+
+    Raises SlackError after PAGES_MAX pages, because the wanted object may be on an unread page.
+    """
     cursor = ""
     for _ in range(PAGES_MAX):
         page = plugin.get(method, query | ({"cursor": cursor} if cursor else {}))
@@ -423,7 +429,7 @@ def _items(plugin: Slack, method: str, field: str, query: Json) -> Iterator[Json
             if page.get("has_more"):
                 break
             return
-    raise SlackError(f"{method}: too much to read")
+    raise SlackError(f"{method}: too many pages to read")
 
 
 def _has_delivery_id(posted: Json, delivery_id: str) -> bool:

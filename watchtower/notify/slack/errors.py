@@ -1,4 +1,4 @@
-"""Slack's error codes: what each concerns, whether it passes, and the remedy.
+"""Slack's error codes, each with its scope, its permanence and a remedy.
 
 The table has those of incoming webhooks, chat.postMessage, chat.update, conversations.list, .history and
 .replies, and users.lookupByEmail: https://docs.slack.dev/reference/methods
@@ -13,7 +13,7 @@ from msgspec import Struct
 
 
 class Scope(StrEnum):
-    """What an error concerns. A channel has one recipient, so the trouble of that is the channel's too."""
+    """What an error concerns. A channel has one recipient, so a recipient's error affects the channel."""
 
     MESSAGE = "message"
     THREAD = "thread"
@@ -22,7 +22,7 @@ class Scope(StrEnum):
 
 
 class Course(StrEnum):
-    """Whether the same request can succeed later. UNCERTAIN passes, and the request may have worked."""
+    """Whether the same request can succeed later. UNCERTAIN is temporary, and may have succeeded."""
 
     LASTING = "lasting"
     PASSING = "passing"
@@ -38,9 +38,9 @@ class ErrorClass(Struct, frozen=True):
 
 
 UNKNOWN: Final = ErrorClass(Scope.MESSAGE, Course.LASTING, "look this code up at docs.slack.dev")
-"""A new code sends the alert to the fallback at once, but is no proof that the channel is broken."""
+"""An unknown code sends the alert to the fallback at once, but does not mark the channel as broken."""
 
-_AGAIN: Final = "it is tried again"
+_AGAIN: Final = "it will be retried"
 _REPORT: Final = "upgrade watchtower, or report this"
 _TABLE: Final = {
     (Scope.MESSAGE, Course.LASTING): {
@@ -76,15 +76,15 @@ _TABLE: Final = {
     (Scope.RECIPIENT, Course.LASTING): {
         "check the name or write the id, and invite the app to a private channel": "channel_not_found",
         "invite the app to the channel": "channel_is_limited_access no_permission not_in_channel",
-        "unarchive the channel, or name another": "channel_is_archived is_archived is_inactive",
+        "unarchive the channel, or use another": "channel_is_archived is_archived is_inactive",
         "write the address of the person's Slack profile, or the member id": "user_not_found users_not_found",
-        "ask an admin to let the app post there, or name another channel": """
+        "ask an admin to let the app post there, or use another channel": """
             app_access_restricted ekm_access_denied posting_to_channel_denied
             posting_to_general_channel_denied restricted_action restricted_action_read_only_channel""",
-        "name a thread in the URL, or another channel": "restricted_action_thread_only_channel",
+        "specify a thread in the URL, or use another channel": "restricted_action_thread_only_channel",
         "turn on the Messages tab in the app's settings": "messages_tab_disabled",
         "write the channel's id instead of its name": "missing_argument team_not_found",
-        "name another channel": "method_not_supported_for_channel_type",
+        "use another channel": "method_not_supported_for_channel_type",
     },
     (Scope.RECIPIENT, Course.PASSING): {_AGAIN: "external_channel_migrating"},
     (Scope.CHANNEL, Course.LASTING): {
@@ -98,7 +98,7 @@ _TABLE: Final = {
         "create a new webhook, and use its URL": """
             invalid_token no_active_hooks no_service no_service_id no_team team_disabled""",
         "ask an admin to allow the app": "access_denied action_prohibited",
-        "the workspace has used up its messages; ask an admin": "message_limit_exceeded",
+        "the workspace has reached its message limit; ask an admin": "message_limit_exceeded",
         _REPORT: """
             deprecated_endpoint invalid_charset invalid_form_data invalid_post_type method_deprecated
             missing_post_type unknown_method""",

@@ -50,13 +50,13 @@ class Target(Struct, frozen=True):
                 "underscores; correct it, or write the channel's id"
             )
         if self.form is Form.USER and not _ID.fullmatch(name):
-            yield "Slack finds nobody by a display name; write the member id (U...) or the mail address"
+            yield "Slack cannot look up a display name; write the member id (U...) or the mail address"
         if self.thread_ts and not _TS.fullmatch(self.thread_ts):
             yield "write the Slack thread with a dot before its last six digits: #ops:1700000000.000100"
 
 
 def target_of(written: str) -> Target:
-    """The meaning of any text. Whether the recipient exists is left to Slack."""
+    """Parse any text as a recipient. Slack decides whether the recipient exists."""
     threaded = _THREAD.fullmatch(written)
     text, ts = (threaded["target"], threaded["ts"]) if threaded else (written, "")
     if address := _ADDRESS.fullmatch(text):

@@ -1,4 +1,4 @@
-"""The record of runs. Writing it needs an admin, because the peers act on a built-in experiment's run."""
+"""The record of runs. Writes need the admin scope, because peers act on runs of built-in experiments."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class RunList(Struct, frozen=True):
 
 
 class AbortBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Who asks."""
+    """The author of the request."""
 
     author: ShortText = ""
 
@@ -62,15 +62,18 @@ class Comparison(Struct, frozen=True):
     match: restores.Match
 
 
-def _shown(run: Run, request: web.Request) -> Run:
-    """The commands of older releases name no version, and reject a whole answer for one unknown result."""
+def _for_client(run: Run, request: web.Request) -> Run:
+    """The run as this client can read it.
+
+    The CLI of older releases sends no version, and rejects a whole response that has one unknown result.
+    """
     run = masked_run(run)  # during an upgrade the ledger still has the arguments
     is_older = request.headers.get("User-Agent") == "watchtower-cli"
     return replace(in_version(run, CHAOS_SINCE) if is_older else run, hashes=UNSET)
 
 
 def _start_refusal(run: Run, snap: Snapshot) -> str:
-    """The record of a built-in experiment starts its fault, and its plan may be minutes old."""
+    """Why the run may not start. Recording a built-in run starts its fault, and its plan may be stale."""
     own = builtin.refusal(run.experiment, run.target, snap) if run.experiment in BUILT_IN else ""
     return runs.start_refusal(snap.state, run) or own
 
@@ -80,31 +83,31 @@ class ChaosApi(Resource):
 
     @route("GET", "/api/v1/chaos/snapshot", Scope.READ)
     async def chaos_snapshot(self, request: web.Request) -> ClusterSnapshot:
-        """The verdicts, incidents and notifications by which a runner judges its experiment."""
+        """The statuses, incidents and notifications that a runner uses to evaluate its experiment."""
         found = snapshot_of(self._snapshot())
-        return replace(found, runs=tuple(_shown(run, request) for run in found.runs))
+        return replace(found, runs=tuple(_for_client(run, request) for run in found.runs))
 
     @route("GET", RUNS, Scope.READ)
     async def list_runs(self, request: web.Request) -> RunList:
         """The runs of experiments, oldest first."""
-        return RunList(tuple(_shown(run, request) for run in self._snapshot().state.runs or ()))
+        return RunList(tuple(_for_client(run, request) for run in self._snapshot().state.runs or ()))
 
     @route("GET", RUNS + "/{id}", Scope.READ)
     async def get_run(self, request: web.Request) -> Run:
         """One run with its timeline."""
-        return _shown(self._run(request.match_info["id"]), request)
+        return _for_client(self._run(request.match_info["id"]), request)
 
     @route("POST", RUNS, Scope.ADMIN, status=201, body=Run, errors=(409,))
     async def start_run(self, request: web.Request) -> Run:
         """Record a run before its fault is injected. Refused while another is running or not restored."""
         body, snap = await json_body(request, Run), self._snapshot()
         if not _ID.fullmatch(body.id) or not _EXPERIMENT.fullmatch(body.experiment):
-            raise BadBody("id and experiment are names of letters, digits, `-`, `_` and `.`")
+            raise BadBody("id and experiment may contain only letters, digits, `-`, `_` and `.`")
         if not 0 < body.deadline_s <= DEADLINE_MAX_S:
-            raise BadBody(f"deadline_s is above 0 and at most {DEADLINE_MAX_S:.0f}")
+            raise BadBody(f"deadline_s must be above 0 and at most {DEADLINE_MAX_S:.0f}")
         command = proposals.start(replace(body, by=author(request, body.by)), snap)
         run = command.run
-        # Checked before it is proposed: a peer of an older release could not read the entry.
+        # This is checked before proposing, because a peer of an older release could not read the entry.
         if not runs.find(snap.state, run.id) and (refusal := _start_refusal(run, snap)):
             raise HttpError(409, "not started", refusal)
         return await self._write(
@@ -149,14 +152,14 @@ class ChaosApi(Resource):
     async def _write(
         self, request: web.Request, command: Command, run_id: str, is_done: Callable[[Run], bool]
     ) -> Run:
-        """The run after the command. A refusal is no error if it `is_done` by an earlier request."""
+        """Apply the command and return the run. A refusal is ignored if an earlier request did the work."""
         try:
             await self._propose(command, "not recorded")
         except HttpError as error:
             kept = runs.find(self._snapshot().state, run_id)
             if error.status != 409 or kept is None or not is_done(kept):
                 raise
-        return _shown(self._run(run_id), request)
+        return _for_client(self._run(run_id), request)
 
     def _run(self, run_id: str) -> Run:
         run = runs.find(self._snapshot().state, run_id)

@@ -44,5 +44,7 @@ class BuiltinApi(Resource):
                 is_gone=run.restored.is_done,
             )
         if not snap.cluster.has_quorum:
-            raise HttpError(503, "no majority", "this peer has no quorum and may be behind: ask another peer")
+            raise HttpError(
+                503, "no majority", "this peer has no majority and may be behind: try another peer"
+            )
         return progress(run, snap)

@@ -34,9 +34,10 @@ from watchtower.web.routes import (
 
 
 class PeerDoc(Struct, frozen=True, kw_only=True):
-    """A peer as this one sees it. `reason`: why it is ineligible, `doubt`: why it is unhealthy.
+    """A peer as this one sees it. `reason` says why it is ineligible, and `doubt` why it is unhealthy.
 
-    `link` is null for this peer. `paths`: the channels whose circuit breaker is not closed there, and why.
+    `link` is null for this peer. `paths` lists the channels whose circuit breaker is not closed on that peer,
+    with the reasons.
     """
 
     name: str
@@ -66,7 +67,7 @@ class LeaseDoc(Struct, frozen=True, kw_only=True):
 
 
 class PeerDetail(PeerDoc, frozen=True, kw_only=True):
-    """A peer with its fast-changing fields. `clock_offset_s`: its wall clock minus ours."""
+    """A peer with its fast-changing fields. `clock_offset_s` is its wall clock minus ours."""
 
     clock_offset_s: float | None
     joined_at: datetime | None
@@ -90,8 +91,8 @@ class CheckpointDoc(Struct, frozen=True, kw_only=True):
 class MemberDoc(Struct, frozen=True, kw_only=True):
     """A peer that is a member, or configured, or both.
 
-    `http` is empty if it is not configured; `linked` is null for this peer. `live`: it reports through the
-    log. `confirmed`: it has confirmed the current members.
+    `http` is empty if the peer is not configured, and `linked` is null for this peer. `live` means that it
+    reports through the log, and `confirmed` that it has confirmed the current members.
     """
 
     name: str
@@ -110,10 +111,11 @@ class MemberDoc(Struct, frozen=True, kw_only=True):
 class ClusterDoc(Struct, frozen=True, kw_only=True):
     """Membership, and the Raft state of this peer.
 
-    `members` are those of the ledger, `counted` those of Raft, `file_peers` those of the configuration.
-    `gate`: the command version in force. `quarantine`: why this peer must not vote. `trouble`: what is wrong
-    with its disk now, `findings`: what was wrong at startup. `can_write`: it has a leader and links to a
-    majority; `quorum`: they also make progress.
+    `members` are the members in the ledger, `counted` those in Raft, and `file_peers` those in the
+    configuration. `gate` is the command version in force. `quarantine` says why this peer must not vote.
+    `trouble` is the current problem with its disk, and `findings` are the problems found at startup.
+    `can_write` means that it has a leader and links to a majority; `quorum` means that the majority also
+    makes progress.
     """
 
     cluster: str
@@ -166,7 +168,7 @@ class Membership(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Reloaded(Struct, frozen=True):
-    """Confirms a reload. `waits_for_start`: the changed keys that need a restart."""
+    """Confirms a reload. `waits_for_start` lists the changed keys that need a restart."""
 
     reloaded: bool
     config_hash: str
@@ -205,7 +207,7 @@ class ClusterApi(Resource):
         """The applied state with uptime and incidents, as a file for `watchtower cluster restore`."""
         snap = self._snapshot()
         if not snap.state.cluster:  # such a file would replace last night's, and restore nothing
-            raise HttpError(503, "no data", "this peer has no data of the cluster yet: ask another peer")
+            raise HttpError(503, "no data", "this peer has no cluster data yet: try another peer")
         name = f"watchtower-{snap.settings.cluster.name}-{snap.state.entries}.backup"
         try:
             body = await self._control.backup()
@@ -222,13 +224,13 @@ class ClusterApi(Resource):
 
     @route("POST", "/api/v1/cluster/transfer", Scope.ADMIN, body=TransferBody, errors=(409,))
     async def transfer(self, request: web.Request) -> Transferred:
-        """Transfer the Raft leadership; only at the leader.
+        """Transfer the Raft leadership. The request must be sent to the leader.
 
-        `{"to": "b"}`, or no body for the peer with the longest log.
+        Send `{"to": "b"}`, or no body to choose the peer with the longest log.
         """
         body, cluster = await json_body(request, TransferBody), self._snapshot().cluster
         if cluster.role != "leader":
-            hint = f"ask {cluster.leader}" if cluster.leader else "there is no leader now"
+            hint = f"send the request to {cluster.leader}" if cluster.leader else "there is no leader now"
             raise HttpError(409, "not transferred", f"this peer is not the leader: {hint}")
         if refusal := await self._control.transfer(body.to):
             raise HttpError(409, "not transferred", refusal)
@@ -245,7 +247,7 @@ class ClusterApi(Resource):
         answer = await self._control.submit(command, timeout_s=PROPOSE_S)
         if answer is None:
             hint = "check /api/v1/cluster before you try again"
-            raise HttpError(503, "not known", f"not confirmed in time, it may have been done: {hint}")
+            raise HttpError(503, "not known", f"not confirmed in time, but it may have succeeded: {hint}")
         if not answer.ok:
             raise HttpError(409, "not resized", answer.reason)
         return Membership(members, body.members_gen + 1)
@@ -269,7 +271,7 @@ class ClusterApi(Resource):
         "POST",
         "/-/drain",
         Scope.ADMIN,
-        query=(Param("for", "How long.", example="10m", is_required=True),),
+        query=(Param("for", "How long to drain the peer.", example="10m", is_required=True),),
         errors=(409,),
     )
     async def drain(self, request: web.Request) -> DrainDoc:
@@ -447,7 +449,7 @@ def _resize_risk(snap: Snapshot, wanted: Collection[str]) -> str:
     added, removed = sorted(set(wanted) - now), sorted(now - set(wanted))
     unknown = [name for name in added if name not in snap.settings.cluster.peer_names]
     if unknown:
-        return f"the file of peer {snap.settings.me} does not name {', '.join(unknown)}: reload it first"
+        return f"the file of peer {snap.settings.me} does not list {', '.join(unknown)}: reload it first"
     alive = [name for name in wanted if name in added or name == snap.settings.me or _is_live(snap, name)]
     needed = len(wanted) // 2 + 1
     if len(alive) >= needed:

@@ -1,4 +1,4 @@
-"""What `watchtower doctor` asks of a peer. No request says where to connect: only the configuration does."""
+"""The routes for `watchtower doctor`. Only the configuration, never a request, says where to connect."""
 
 from __future__ import annotations
 
@@ -33,5 +33,5 @@ class DoctorExchange(Resource):
             else b""
         )
         if not reply:
-            raise HttpError(403, "not allowed", "asking here needs the secret of this cluster")
+            raise HttpError(403, "not allowed", "this endpoint requires the cluster secret")
         return web.Response(body=reply, content_type=SEALED, headers={"Cache-Control": "no-store"})

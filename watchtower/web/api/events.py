@@ -1,7 +1,7 @@
 """Server-sent events (WHATWG HTML): derived by comparing states, and kept in one bounded ring.
 
 An event carries the complete new state of its subject, so a repeat is harmless. Its id is the log index, so a
-client can resume at any peer; only verdicts and links are a peer's own view. A client holds just a position
+client can resume at any peer; only statuses and links are a peer's own view. A client holds just a position
 in the ring, so a slow one costs no memory. It is disconnected when the ring overtakes it.
 """
 
@@ -71,7 +71,7 @@ class EventStream:
 
     @route("GET", "/fragment/events", Scope.READ, "text/event-stream")
     async def listen_batched(self, request: web.Request) -> web.StreamResponse:
-        """For the pages: at most one event a second, which says only that something has changed."""
+        """A stream for the pages, with at most one event a second that only signals a change."""
         return await self._stream(request, self._pump_batched)
 
     async def _stream(
@@ -120,7 +120,7 @@ class EventStream:
             if position == self._ring.end and not had_changed:
                 await self._ring.wait(TAB_KEEP_ALIVE_S - BATCH_S)
             has_changed = position != self._ring.end
-            # Once more after the last change, because the page was rendered from a cached status.
+            # One more event follows the last change, because the page was rendered from a cached status.
             kind = b"changed" if has_changed or had_changed else b"alive"
             position, had_changed = self._ring.end, has_changed
             if not self._ring.is_closed:
@@ -258,8 +258,8 @@ def state_changes(before: State, after: State) -> list[Event]:
 
 
 def verdict_changes(before: Mapping[str, HeldVerdict], after: Mapping[str, HeldVerdict]) -> list[Event]:
-    """Events for the services whose verdict or vote counts changed."""
-    # Healthy services share verdict objects, so each pair of objects is compared only once.
+    """Events for the services whose status or vote counts changed."""
+    # Healthy services share Verdict objects, so each pair of objects is compared only once.
     alike: dict[tuple[int, int], bool] = {}
     events = []
     for service in written(before, after):
@@ -278,7 +278,10 @@ def verdict_changes(before: Mapping[str, HeldVerdict], after: Mapping[str, HeldV
 def cluster_changes(
     before: ClusterStatus, after: ClusterStatus, was: Mapping[str, str], reasons: Mapping[str, str]
 ) -> list[Event]:
-    """Events for quorum, leader, links and eligibility. `was`, `reasons`: why each peer is ineligible."""
+    """Events for changes of the majority, the leader, links and eligibility.
+
+    `was` and `reasons` say why each peer was and is ineligible.
+    """
     events = []
     if (before.leader, before.has_quorum) != (after.leader, after.has_quorum):
         events.append(Event("cluster", {"quorum": after.has_quorum, "leader": after.leader or None}))
@@ -306,7 +309,7 @@ def _verdict(service: str, old: HeldVerdict | None, new: HeldVerdict) -> Event:
 
 def _comparable(held: HeldVerdict) -> object:
     verdict = held.verdict
-    # Without the reason, which may count seconds.
+    # The reason is left out, because it may contain a running count of seconds.
     return (held.level, verdict.level, verdict.counts)
 
 

@@ -1,6 +1,6 @@
 """Health checks for orchestrators and load balancers, as in draft-inadarei-api-health-check-06.
 
-Liveness ignores the cluster: otherwise an orchestrator would restart every peer when the quorum is lost.
+Liveness ignores the cluster. Otherwise an orchestrator would restart every peer when the majority is lost.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Health:
 
     @route("GET", "/livez", None, HEALTH_JSON, is_priority=True, also=(503,))
     async def livez(self, _request: web.Request) -> web.Response:
-        """200 while the process works, even without a quorum; 503 when its Raft thread is stuck for 30 s."""
+        """200 while the process works, even without a majority; 503 if its Raft thread is stuck for 30 s."""
         snap = self._snapshot()
         stuck = snap.cluster.tick_gap_s > TICK_GAP_MAX_S
         raft = _check("fail" if stuck else "pass", "s", snap.cluster.tick_gap_s)
@@ -53,7 +53,7 @@ class Health:
             snap.unhealthy_reason
             or (f"no alert can be delivered: {undeliverable}" if undeliverable else "")
             or cluster.disk_warning
-            or (f"no quorum: {cluster.stall_reason}" if cluster.stall_reason else "")
+            or (f"no majority: {cluster.stall_reason}" if cluster.stall_reason else "")
             or folders
         )
         status = "fail" if snap.ready_reason else "warn" if warning else "pass"
@@ -69,7 +69,7 @@ class Health:
         }
         # A duplicate peer name must become an incident even if the alerter does not see it itself.
         namesakes = {"namesakes": snap.cluster.namesakes} if snap.cluster.namesakes else {}
-        # Lets other peers name the sections in which two configurations differ.
+        # This lets other peers name the sections in which two configurations differ.
         config = snap.settings.section_hashes
         return _health(
             snap, status, snap.ready_reason or warning, checks, config=config, **namesakes, **_joining(snap)
@@ -84,41 +84,42 @@ class Health:
 
     @route("GET", "/leader", None, HEALTH_JSON, is_priority=True, also=(503,))
     async def leader(self, _request: web.Request) -> web.Response:
-        """200 only at the Raft leader with a majority."""
+        """200 only on the Raft leader, while it has a majority."""
         cluster = self._snapshot().cluster
         return _role_response(cluster.role == "leader" and cluster.can_write, "the leader", cluster.leader)
 
     @route("GET", "/alerter", None, HEALTH_JSON, is_priority=True, also=(503,))
     async def alerter(self, _request: web.Request) -> web.Response:
-        """200 only at the holder of the alerting lease."""
+        """200 only on the holder of the alerting lease."""
         snap = self._snapshot()
         lease = snap.state.lease
         return _role_response(snap.is_alerter, "the alerter", "" if lease.released else lease.holder)
 
     @route("GET", "/quorum", None, HEALTH_JSON, is_priority=True, also=(503,))
     async def quorum(self, request: web.Request) -> web.Response:
-        """200 only at a peer whose majority has a leader and makes progress.
+        """200 only on a peer whose majority has a leader and makes progress.
 
-        `can_speak`: whether this peer could send notifications without one. `sync_s`: its disk's sync time.
+        `can_speak` says whether this peer could send notifications without a majority. `sync_s` is the sync
+        time of its disk.
         """
         snap = self._snapshot()
-        # Peers without a quorum ask each other which alerts were already sent.
+        # Peers without a majority ask each other which alerts were already sent.
         more: dict[str, object] = {"alerts": snap.alerts} if "alerts" in request.query else {}
         more |= {"posted": snap.posted} if "posted" in request.query else {}
-        # They also try whether large packets pass.
+        # They also test whether large packets get through.
         more |= {"padding": " " * PADDING_BYTES} if "padding" in request.query else {}
         more |= {"disk_error": snap.cluster.trouble} if snap.cluster.trouble else {}
         more |= {"reserve": True} if snap.is_reserve else {}
         # A peer on the wrong volume has no ledger, so another one must name the folder.
         more |= {"foreign_data": snap.foreign_data} if snap.foreign_data else {}
         cluster = snap.cluster
-        what = f"in a quorum: {cluster.stall_reason}" if cluster.stall_reason else "in a quorum"
+        what = f"in a majority: {cluster.stall_reason}" if cluster.stall_reason else "in a majority"
         sync_s = round(cluster.sync_s, 3)
         return _role_response(cluster.has_quorum, what, "", can_speak=snap.can_notify, sync_s=sync_s, **more)
 
 
 def _joining(snap: Snapshot) -> dict[str, object]:
-    """What `cluster resize` asks of a new peer, which accepts no token yet."""
+    """The details that `cluster resize` needs from a new peer, which does not accept tokens yet."""
     if not snap.cluster.quarantine:
         return {}
     doc = {

@@ -62,7 +62,7 @@ class Heartbeats:
     @route("GET", _PATH + "/{signal}", None, "text/plain", is_priority=True, query=_QUERY)
     @route("POST", _PATH + "/{signal}", None, "text/plain", is_priority=True, query=_QUERY, body="text/plain")
     async def ping(self, request: web.Request) -> web.Response:
-        """200 `OK` once the ping is in the log; 503 when that is not certain: send it again, to any peer.
+        """200 `OK` once the ping is in the log, or 503 if that is uncertain. After a 503, retry on any peer.
 
         The end of the body, up to 120 characters, is kept as the job's last message.
         """
@@ -77,7 +77,7 @@ class Heartbeats:
             )
         is_known = self._access.is_ping_key(request.match_info["ping_key"])
         if parsed is None or not (self._is_heartbeat(service) and is_known):
-            raise NotFound("no heartbeat service of that name under that key")
+            raise NotFound("unknown ping key or heartbeat service")
         # Read the body first, so that a slow sender does not count towards the limit.
         body = await _end_of_body(request) or request.query.get("msg", "").encode("utf-8", "replace")
         text, run = _last_message(body, self._snapshot().settings), request.query.get("rid", "")
@@ -129,7 +129,7 @@ class Heartbeats:
         answer = await self._commit(ping)
         if answer is not None and answer.ok:
             return _ok()
-        reason = answer.reason if answer else "not confirmed in time, it may have been recorded"
+        reason = answer.reason if answer else "not confirmed in time, but it may have been recorded"
         return error_response(
             503, "not recorded", f"{reason}; send it again, here or to another peer", {"Retry-After": "2"}
         )
@@ -167,9 +167,9 @@ def _is_repeat(last: Heartbeat, signal: Signal, now_wall: float) -> bool:
 
 
 async def _end_of_body(request: web.Request) -> bytes:
-    """The last bytes of the body. Raises 413 above the limit, and as `reading_body` does."""
+    """The last bytes of the body. Raises 413 above the limit, and the errors of `reading_body`."""
     tail, read_bytes = b"", 0
-    async with reading_body("the body breaks off, or is not what its headers say"):
+    async with reading_body("the body is truncated or does not match its headers"):
         async for chunk in request.content.iter_any():
             tail, read_bytes = (tail + chunk)[-_TAIL_BYTES:], read_bytes + len(chunk)
             if read_bytes > PING_BYTES_MAX:

@@ -1,4 +1,4 @@
-"""Answers about the configuration in force, for commands. They never need its text, or its variables."""
+"""Queries about the configuration in force, so that commands need neither its text nor its variables."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ from watchtower.web.routes import (
     route,
 )
 
-_KEY_HASH: Final = Param("ping_key_sha256", "Of the ping key that the caller has, in hexadecimal.")
+_KEY_HASH: Final = Param("ping_key_sha256", "The SHA-256 hash of the caller's ping key, in hexadecimal.")
 
 
 class RouteTestBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """An alert to try: of a service, with labels like `team=db`, or both. `at` is now by default."""
+    """A test alert, given by a service, by labels like `team=db`, or both. `at` defaults to now."""
 
     service: LongText = ""
     labels: Annotated[tuple[LongText, ...], Meta(max_length=100)] = ()
@@ -43,7 +43,7 @@ class RouteTestBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class InForceApi(Resource):
-    """A peer that does not run the configuration in force answers 409, so that another is asked."""
+    """A peer that does not run the configuration in force returns 409, so that the client tries another."""
 
     @route("GET", CONFIG + "/outline", Scope.READ, query=(_KEY_HASH,), errors=(409,))
     async def outline(self, request: web.Request) -> Outline:
@@ -59,7 +59,7 @@ class InForceApi(Resource):
 
     @route("POST", CONFIG + "/route-test", Scope.READ, body=RouteTestBody, errors=(409,))
     async def route_test(self, request: web.Request) -> RoutedAlert:
-        """Which channels an alert would go to, with the swaps. Sends nothing."""
+        """The channels that an alert would go to, taking swaps into account. Nothing is sent."""
         body, snap = await json_body(request, RouteTestBody), self._current()
         try:
             return await to_thread(
@@ -77,7 +77,7 @@ class InForceApi(Resource):
 
     @route("GET", CONFIG + "/audit", Scope.ADMIN, "application/json", errors=(404, 409))
     async def audit(self, _request: web.Request) -> web.Response:
-        """The dependency map and what the rules say of it, from which `watchtower audit` makes its report."""
+        """The dependency map and the rule results, from which `watchtower audit` builds its report."""
         if self._control.audit is None:
             raise NotFound("this peer has no configuration file")
         return json_response(await to_thread(self._control.audit, self._current()))

@@ -67,16 +67,22 @@ from watchtower.web.routes import (
 )
 
 _REPEAT_S: Final = 60.0
-"""The same note again within this time is a button pressed twice, or a request sent to a second peer."""
+"""An identical note within this time is treated as a double click or a retry on another peer."""
 _TIME_CHARS_MAX: Final = 64
 ARCHIVED_DEPENDENTS_MAX: Final = 200
-"""In the details of their cause, whose `folded` has the numbers of all."""
+"""The most archived dependents in an incident's details. `folded` still lists all their numbers."""
 FILTERS: Final = (
     Param("state", "Only incidents in this state.", Literal["open", "closed"]),
-    Param("service", "Only those of the service with this name or title."),
-    Param("severity", "Only those of these severities, separated by commas.", example="critical,warning"),
-    Param("since", "Only those still open at this time or later: RFC 3339, or how long ago.", example="7d"),
-    Param("until", "Only those that had begun by this time: RFC 3339, or how long ago.", example="1h"),
+    Param("service", "Only incidents of the service with this name or title."),
+    Param(
+        "severity", "Only incidents with these severities, separated by commas.", example="critical,warning"
+    ),
+    Param(
+        "since",
+        "Only incidents that were open at or after this time (RFC 3339, or a duration ago).",
+        example="7d",
+    ),
+    Param("until", "Only incidents that had begun by this time (RFC 3339, or a duration ago).", example="1h"),
 )
 
 
@@ -97,7 +103,7 @@ class NoteDoc(Struct, frozen=True, kw_only=True):
 
 
 class MutedDoc(Struct, frozen=True, kw_only=True):
-    """Why an incident is muted, and `until` when, if that is known. `root`: the incident that causes it."""
+    """Why an incident is muted, and `until` when, if known. `root` is the incident that causes it."""
 
     why: MuteReason
     text: str
@@ -114,10 +120,11 @@ class AckDoc(Struct, frozen=True, kw_only=True):
 
 
 class IncidentDoc(Struct, frozen=True, kw_only=True):
-    """An incident. `since`: the first failure, `opened_at`: when the quorum agreed.
+    """An incident. `since` is the first failure, and `opened_at` is when the majority agreed.
 
-    Once it is resolved, `level`, `reason`, `severity` and `evidence` are those of its worst. `levels`: all
-    that it has had. `withheld`: why it is muted. `folded`: the incidents that are grouped under it.
+    Once it is resolved, `level`, `reason`, `severity` and `evidence` describe its worst status. `levels`
+    lists every status that it has had. `withheld` says why it is muted. `folded` lists the incidents that are
+    grouped under it.
     """
 
     number: int
@@ -139,7 +146,7 @@ class IncidentDoc(Struct, frozen=True, kw_only=True):
 
 
 class AffectedDoc(Struct, frozen=True, kw_only=True):
-    """A service that depends on the failed one. `degraded`: its state without it, if configured."""
+    """A service that depends on the failed one. `degraded` says how it runs without it, if configured."""
 
     service: str
     title: str
@@ -166,7 +173,7 @@ class AlertDoc(Struct, frozen=True):
 class IncidentDetail(IncidentDoc, frozen=True, kw_only=True):
     """An incident with its cause (`root`) and the incidents grouped under it (`dependents`).
 
-    `told_by`: the rule that selects its channels now; empty once it is resolved.
+    `told_by` is the rule that currently selects its channels. It is empty once the incident is resolved.
     """
 
     root: IncidentDoc | None
@@ -214,7 +221,7 @@ class IncidentsApi(Resource):
         """One incident with its timeline, notifications, cause and impact."""
         detail = incident_detail(self._snapshot(), _number(request))
         if detail is None:
-            raise NotFound("no incident of that number is kept here")
+            raise NotFound("this peer has no incident with that number")
         return detail
 
     @route("POST", "/api/v1/incidents/{number}/ack", Scope.WRITE, body=AckBody, errors=(409,))
@@ -243,12 +250,12 @@ class IncidentsApi(Resource):
             raise NotFound(f"incident {number} not found")
         note = Note(by=by, text=clean(text, NOTE_CHARS_MAX), at_wall=snap.now.wall)
         if not note.text or len(text) > NOTE_CHARS_MAX:
-            raise BadBody(f"a note has 1 to {NOTE_CHARS_MAX} characters")
+            raise BadBody(f"a note must have 1 to {NOTE_CHARS_MAX} characters")
         last = incident.notes[-1] if incident.notes else None
         if last and (last.by, last.text) == (by, note.text) and note.at_wall - last.at_wall < _REPEAT_S:
             return last
         command = AddNote(incident=number, note=note)
-        # Checked before it is proposed: a peer of an older release could not read the entry.
+        # This is checked before proposing, because a peer of an older release could not read the entry.
         if refusal := note_refusal(snap.state, command, incident):
             raise HttpError(409, "not added", refusal)
         await self._propose(command, "not added")
@@ -297,8 +304,8 @@ def incident_list(snap: Snapshot, query: Mapping[str, str]) -> IncidentList:
     selection = Selection(
         services=services,
         severities=_severities(query.get("severity", "")),
-        since_wall=_wall(query, "since", snap.now.wall) if query.get("since") else -math.inf,
-        until_wall=_wall(query, "until", snap.now.wall) if query.get("until") else math.inf,
+        since_wall=_parse_wall(query, "since", snap.now.wall) if query.get("since") else -math.inf,
+        until_wall=_parse_wall(query, "until", snap.now.wall) if query.get("until") else math.inf,
     )
     if selection.since_wall > selection.until_wall:
         return IncidentList([], None, "since is later than until")
@@ -328,10 +335,10 @@ def _severities(text: str) -> list[Severity]:
     try:
         return [Severity(word.strip()) for word in dict.fromkeys(text.lower().split(",")) if word]
     except ValueError:
-        raise BadQuery("severity is critical, warning or info, or several separated by commas") from None
+        raise BadQuery("severity must be critical, warning or info, or several separated by commas") from None
 
 
-def _wall(query: Mapping[str, str], key: str, now_wall: float) -> float:
+def _parse_wall(query: Mapping[str, str], key: str, now_wall: float) -> float:
     text = query[key] if len(query[key]) <= _TIME_CHARS_MAX else ""
     with suppress(InvalidValue):
         return now_wall - parse_duration(text)
@@ -339,7 +346,7 @@ def _wall(query: Mapping[str, str], key: str, now_wall: float) -> float:
         if (at := datetime.fromisoformat(text)).tzinfo:
             return at.timestamp()
     raise BadQuery(
-        f"{key} is how long ago, like 7d, or a time with its zone, like 2026-01-31T00:00:00Z; write + as %2B"
+        f"{key} must be a duration like 7d, or a time with its zone like 2026-01-31T00:00:00Z; write + as %2B"
     )
 
 
@@ -351,17 +358,18 @@ def incident_page(
     `wanted` is "", `open` or `closed`; `cursor` is what an earlier page gave. Raises BadQuery.
     """
     if wanted not in {"", "open", "closed"}:
-        raise BadQuery("state is 'open' or 'closed'")
+        raise BadQuery("state must be 'open' or 'closed'")
     (is_past_open, below), ledger = _incident_cursor(cursor), snap.state.incidents
     matching = list(filter(selection.matches, ledger.values()))
     numbers: list[int] = []
     if wanted != "closed" and not is_past_open:
         numbers += sorted(
-            (one.number for one in matching if one.is_open and one.number < below), reverse=True
+            (incident.number for incident in matching if incident.is_open and incident.number < below),
+            reverse=True,
         )
     if wanted != "open" and len(numbers) <= limit:
         closed = [number for number in snap.archive.select(selection) if number not in ledger]
-        closed += [one.number for one in matching if not one.is_open]
+        closed += [incident.number for incident in matching if not incident.is_open]
         numbers += sorted((number for number in closed if number < below or not is_past_open), reverse=True)
     page = _incidents(snap, numbers[:limit])
     if len(numbers) <= limit:
@@ -477,7 +485,7 @@ def _incident_doc(snap: Snapshot, incident: Incident, grouped: list[int]) -> Inc
 
 
 def _levels(incident: Incident) -> list[Level]:
-    """In the order of the timeline, without the recovery. A long timeline may have lost the worst."""
+    """The incident's statuses in order, without the recovery. A long timeline may have lost the worst."""
     steps = incident.timeline if incident.is_open else incident.timeline[:-1]
     return list(dict.fromkeys((*(step.level for step in steps), incident.level)))
 
@@ -508,5 +516,5 @@ def _incident_cursor(cursor: str) -> tuple[bool, float]:
     if not cursor:
         return (False, math.inf)
     if cursor[0] not in "oc":
-        raise BadQuery("cursor is what 'next' of an earlier page gave")
+        raise BadQuery("cursor must be the 'next' value of an earlier page")
     return (cursor[0] == "c", parse_number(cursor[1:], "cursor"))

@@ -66,7 +66,7 @@ from watchtower.web.routes import (
 
 
 class EvidenceDoc(Struct, frozen=True, kw_only=True):
-    """One peer's vote at a transition. `suspect`: its latest probe contradicts its opinion."""
+    """One peer's vote at a transition. `suspect` means that its latest probe contradicts the vote."""
 
     peer: str
     opinion: Opinion
@@ -86,10 +86,10 @@ class AttemptDoc(Struct, frozen=True, kw_only=True):
 
 
 class NotificationDoc(Struct, frozen=True, kw_only=True):
-    """One message to one channel. `doubt`: whether an unfinished one may have been delivered.
+    """One message to one channel. `doubt` says whether an unfinished one may have been delivered.
 
-    `waits`: why it has not been sent yet, `dropped`: why it was cancelled. `digest`: the id of the digest
-    that contains it, `members`: how many notifications a digest contains.
+    `waits` says why it has not been sent yet, and `dropped` why it was cancelled. `digest` is the id of the
+    digest that contains it. `members` is the number of notifications in a digest.
     """
 
     id: str
@@ -121,7 +121,7 @@ class NotificationDoc(Struct, frozen=True, kw_only=True):
 
 
 class NotificationDetail(NotificationDoc, frozen=True, kw_only=True):
-    """A notification with the probe results behind it. `told`: the notifications that a digest contains."""
+    """A notification with the probe results behind it. `told` lists the notifications in a digest."""
 
     since: datetime | None
     evidence: list[EvidenceDoc]
@@ -147,8 +147,8 @@ class RateDoc(Struct, frozen=True, kw_only=True):
 class ChannelDoc(Struct, frozen=True, kw_only=True):
     """The health and queue of a channel.
 
-    `trouble`: why it rejects every message. `paths`: the peers that cannot reach it, and why. At its hourly
-    limit it gets no messages (`full_until`) or fewer (`slowed_until`).
+    `trouble` says why it rejects every message. `paths` lists the peers that cannot reach it, with the
+    reasons. At its hourly limit it gets no messages (`full_until`) or fewer messages (`slowed_until`).
     """
 
     name: str
@@ -175,7 +175,10 @@ class ChannelList(Struct, frozen=True):
 
 
 class BreakerDoc(Struct, frozen=True, kw_only=True):
-    """A circuit breaker. `trial_at`: when an open one lets a call through. `window`: its recent calls."""
+    """A circuit breaker.
+
+    `trial_at` is when an open breaker next lets a call through. `window` counts its recent calls.
+    """
 
     purpose: str
     name: str
@@ -188,7 +191,7 @@ class BreakerDoc(Struct, frozen=True, kw_only=True):
 
 
 class BreakerList(Struct, frozen=True):
-    """One peer's breakers. `reported`: for every peer, the channels whose breaker is not closed."""
+    """One peer's breakers. `reported` lists, for every peer, the channels whose breaker is not closed."""
 
     peer: str
     breakers: list[BreakerDoc]
@@ -226,7 +229,10 @@ class DrillBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class DrillDoc(Struct, frozen=True, kw_only=True):
-    """The latest fire drill. `state`: never, waiting, arrived or missed; `incident` while it is open."""
+    """The latest fire drill.
+
+    `state` is never, waiting, arrived or missed. `incident` is set while the drill is open.
+    """
 
     state: str
     channel: str
@@ -247,8 +253,8 @@ class NotificationsApi(Resource):
         Scope.READ,
         query=(
             Param("stage", "Only notifications in this stage.", Stage),
-            Param("channel", "Only those for this channel."),
-            Param("incident", "Only those of this incident.", int),
+            Param("channel", "Only notifications for this channel."),
+            Param("incident", "Only notifications of this incident.", int),
             CURSOR,
             LIMIT,
         ),
@@ -273,7 +279,7 @@ class NotificationsApi(Resource):
         """One notification."""
         detail = notification_detail(self._snapshot(), request.match_info["id"])
         if detail is None:
-            raise NotFound("no notification of that id is kept here")
+            raise NotFound("this peer has no notification with that id")
         return detail
 
     @route("GET", "/api/v1/channels", Scope.READ)
@@ -292,8 +298,8 @@ class NotificationsApi(Resource):
     async def test_channels(self, request: web.Request) -> TestStarted:
         """Send test messages from each peer in turn; the notifications show their outcome.
 
-        `{"channels": ["chat"], "peers": ["b"]}`, by default all but the channels of status pages. At most
-        200 may wait.
+        The body is like `{"channels": ["chat"], "peers": ["b"]}`. By default, all channels except those of
+        status pages are tested. At most 200 tests may be pending.
         """
         body, snap = await json_body(request, TestBody), self._snapshot()
         named = [
@@ -306,7 +312,7 @@ class NotificationsApi(Resource):
         _check_names(wanted, snap.settings.channels, "channel")
         _check_names(senders, snap.state.members, "peer")
         if len(wanted) * len(senders) > TESTS_MAX:
-            raise HttpError(400, "too many", f"at most {TESTS_MAX} tests at once: name channels or peers")
+            raise HttpError(400, "too many", f"at most {TESTS_MAX} tests at once: select channels or peers")
         name, by = secrets.token_hex(8), author(request, body.by)
         command = TryChannels(id=name, channels=wanted, senders=senders, by=by, at_wall=snap.now.wall)
         await self._propose(command, "not tested")
@@ -334,7 +340,7 @@ class NotificationsApi(Resource):
         if snap.settings.is_public(channel):
             raise HttpError(409, "no drill", "this channel belongs to a status page and gets no alerts")
         if selfcheck.is_drill_in_progress(snap.state, snap.settings, snap.now):
-            detail = "one is in progress: acknowledge it by its link, or wait until it ends"
+            detail = "a drill is in progress: acknowledge it through its link, or wait until it ends"
             raise HttpError(409, "no drill", detail)
         by, seen_wall = author(request, body.by), snap.state.drill.started_wall
         command = StartDrill(channel=channel, by=by, at_wall=snap.now.wall, seen_wall=seen_wall)
@@ -433,7 +439,7 @@ def title_of(snap: Snapshot, subject: str) -> str:
 
 def _notification_doc(snap: Snapshot, item: Notification, gates: _Gates) -> NotificationDoc:
     channel = snap.settings.channels.get(item.channel)
-    waits, until_wall = _waits(snap, item, gates)
+    waits, until_wall = _wait_reason(snap, item, gates)
     return NotificationDoc(
         id=item.id,
         incident=item.incident,
@@ -465,7 +471,7 @@ def _notification_doc(snap: Snapshot, item: Notification, gates: _Gates) -> Noti
 
 
 class _Gates(Struct, frozen=True):
-    """What delays notifications, computed once per page. `heads`: the oldest unfinished of each lane."""
+    """What delays notifications, computed once per page. `heads` has each lane's oldest unfinished one."""
 
     channels: Mapping[str, ChannelState] = {}
     heads: Mapping[str, int] = {}
@@ -473,7 +479,7 @@ class _Gates(Struct, frozen=True):
 
 
 def _gates(snap: Snapshot) -> _Gates:
-    """As the alerter would see it now."""
+    """The current delays, as the alerter would see them."""
     state, lease = snap.state, snap.state.lease
     alerter = snap.view.me if lease.released else lease.holder or snap.view.me
     context = Context(state, snap.settings, replace(snap.view, me=alerter), snap.now)
@@ -481,12 +487,12 @@ def _gates(snap: Snapshot) -> _Gates:
     return _Gates(channels(context), outbox.lane_heads(state), due)
 
 
-def _waits(snap: Snapshot, item: Notification, gates: _Gates) -> tuple[str, float]:
+def _wait_reason(snap: Snapshot, item: Notification, gates: _Gates) -> tuple[str, float]:
     """Why a notification has not been sent yet, and until when (0.0 if unknown)."""
     if item.stage.finished:
         return "", 0.0
     if item.is_held:
-        return "it waits for the next message of its group", gates.groups[row_of(item)]
+        return "it is waiting for the next message of its group", gates.groups[row_of(item)]
     if item.stage is Stage.CLAIMED:
         return f"peer {item.owner} is sending it", 0.0
     if not outbox.is_next(snap.state, item, gates.heads):

@@ -35,7 +35,7 @@ from watchtower.web.routes import (
 
 AHEAD_MAX_S: Final = 366 * 86_400.0
 YEARS: Final = range(1970, 3000)
-_AT: Final = Param("at", "Another time than now.", datetime, example="2027-01-04T09:00:00Z")
+_AT: Final = Param("at", "The time to look up. The default is now.", datetime, example="2027-01-04T09:00:00Z")
 
 
 class SwapBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -53,7 +53,7 @@ class SwapBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class SwapDoc(Struct, frozen=True, kw_only=True):
-    """A time in which `person` is on call, whoever's turn it is."""
+    """A period in which `person` is on call, regardless of whose turn it is."""
 
     id: str
     rotation: str
@@ -135,7 +135,7 @@ class OnCallApi(Resource):
             reason=clean(body.reason, REASON_MAX),
         )
         command = AddSwap(swap=swap, at_wall=snap.now.wall)
-        # Checked before it is proposed: a peer of an older release could not read the entry.
+        # This is checked before proposing, because a peer of an older release could not read the entry.
         if refusal := swap_refusal(snap.state, command):
             raise HttpError(409, "not swapped", refusal)
         await self._propose(command, "not swapped")
@@ -186,14 +186,14 @@ def _period(body: SwapBody, timezone: str, now_wall: float) -> tuple[float, floa
     except InvalidValue as error:
         raise BadBody(f"for: {error.what}; {error.fix}") from None
     if max(abs(starts_wall - now_wall), until_wall - now_wall, length_s) > AHEAD_MAX_S:
-        raise BadBody("a swap lies within a year from now")
+        raise BadBody("a swap must be within a year from now")
     if not body.until:
-        # Whole days are those of the calendar, also when the clock changes.
+        # Whole days are calendar days, even across a daylight saving change.
         days, rest_s = divmod(length_s, 86_400)
         start = datetime.fromtimestamp(starts_wall, zone)
         until_wall = ((start + timedelta(days=days)).timestamp() if days else starts_wall) + rest_s
     if until_wall <= max(starts_wall, now_wall):
-        raise BadBody("a swap ends in the future, and after it starts")
+        raise BadBody("a swap must end in the future, and after it starts")
     return max(starts_wall, now_wall), until_wall
 
 

@@ -35,7 +35,7 @@ _LINK: Final = re.compile(r"\[([^]]+)\]\([^)]+\)")
 _ERRORS: Final = {
     400: "A parameter or the body is invalid.",
     401: "The token is missing or unknown.",
-    403: "The token's scope is too low, or the request comes from a page of another site.",
+    403: "The token's scope is too low, or the request comes from a page on another site.",
     404: "The request names something that does not exist.",
     408: "The body did not arrive in time.",
     409: "The current state does not allow this.",
@@ -88,7 +88,7 @@ def _document(routes: list[Route], version: str, base_path: str, *, anonymous_re
         "info": {
             "title": "watchtower",
             "version": version,
-            "description": "Every peer answers every read. Later versions may add fields to the answers.",
+            "description": "Every peer serves every read. Later versions may add fields to the responses.",
         },
         "servers": [{"url": base_path or "/"}],
         "paths": paths,

@@ -17,7 +17,7 @@ from watchtower.core.versions import LATE_PINGS_SINCE
 from watchtower.supervision import TaskSupervisor
 
 KEPT_MAX: Final = 2 * HEARTBEATS_MAX
-"""One for each service, and as many for runs with their own id."""
+"""There is room for one ping per service, and as many again for runs with their own id."""
 
 
 class RefusedPings:
@@ -35,7 +35,7 @@ class RefusedPings:
             self._pings[ping.service] = ping
 
     def on_state(self, state: State) -> None:
-        """A new state shows that the log can be written again."""
+        """Record the kept pings, because a new state shows that the log can be written again."""
         if state.gate < LATE_PINGS_SINCE:
             self._pings.clear()
         elif self._pings and not self._tasks:

@@ -1,4 +1,4 @@
-"""The configuration and its revisions. Texts need an admin, although their secrets are masked."""
+"""The configuration and its revisions. Texts need the admin scope, although their secrets are masked."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ CONFIG: Final = "/api/v1/config"
 REVISIONS: Final = CONFIG + "/revisions"
 TEXT_BYTES_MAX: Final = 4_194_304
 ESCAPED_BYTES_MAX: Final = 4 * TEXT_BYTES_MAX
-"""Holds the longest text as a form or as JSON escapes it."""
-_REVISION: Final = Param("revision", "By default the one in force.", Positive)
+"""This is enough for the longest text after form or JSON escaping."""
+_REVISION: Final = Param("revision", "The revision to return. The default is the one in force.", Positive)
 _SINCE: Final = Param("since", "Compare with this revision; by default with what it replaced.", Positive)
 
 
@@ -47,7 +47,7 @@ class ConfigText(Struct, frozen=True):
 
 
 class RevisionDoc(Struct, frozen=True, kw_only=True):
-    """A revision. `waiting_for`: the peers that have accepted it and do not run it yet."""
+    """A revision. `waiting_for` lists the peers that have accepted it but do not run it yet."""
 
     number: int
     stage: RevisionStage
@@ -71,7 +71,7 @@ class RevisionList(Struct, frozen=True):
 
 
 class ConfigApi(Resource):
-    """Handlers for revisions. The pages make theirs through the same methods."""
+    """Handlers for revisions. The pages create revisions through the same methods."""
 
     @route("GET", CONFIG, Scope.ADMIN, query=(_REVISION,), errors=(404, 409))
     async def get_config(self, request: web.Request) -> ConfigText:
@@ -157,7 +157,7 @@ class ConfigApi(Resource):
         if (change.text is not None) + (change.rollback is not None) + change.release != 1:
             raise BadBody("send exactly one of text, rollback and release")
         if change.text and len(change.text.encode()) > TEXT_BYTES_MAX:
-            raise HttpError(413, "too large", "a revision has at most 4 MiB")
+            raise HttpError(413, "too large", "a revision may be at most 4 MiB")
         if change.rollback is not None:
             self._with_text(change.rollback)
         await self._require_writable()

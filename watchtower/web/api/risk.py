@@ -34,7 +34,7 @@ class RiskDoc(Struct, frozen=True, kw_only=True):
 
 
 class LossDoc(Struct, frozen=True, kw_only=True):
-    """The services and components that go down without `part`, and how the degraded ones run on."""
+    """The services and components that go down without `part`, and how the degraded ones keep running."""
 
     part: str
     down: tuple[str, ...]
@@ -60,5 +60,5 @@ class RiskApi(Resource):
         snap, name = self._snapshot(), request.match_info["name"]
         now = risk.risk_of(snap.state, snap.settings)
         if name not in now.graph.parts and name not in now.graph.causes:
-            raise NotFound("no part of that name in the config of this peer")
+            raise NotFound("this peer's configuration has no part with that name")
         return LossDoc(part=name, **asdict(now.without(name)))

@@ -1,9 +1,9 @@
 """The status of a service as the endpoint of an inverted Route 53 health check.
 
-Route 53 cannot tell a dead peer from one that answers 503. So 200 means "failed": then trouble of the
-monitoring never starts a failover. The answer follows the incident in the ledger, not the current votes. An
-incident is the same on all peers, survives restarts, and stays down while votes are merely missing, so the
-loss of a voter does not end a failover either.
+Route 53 cannot distinguish a dead peer from one that returns 503. So 200 means "failed", and a problem with
+the monitoring never starts a failover. The response follows the incident in the ledger, not the current
+votes. An incident is the same on all peers, survives restarts, and stays down while votes are merely missing,
+so the loss of a voter does not end a failover either.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ from watchtower.web.routes import BadQuery, NotFound, Param, error_response, jso
 HEALTH_PATH: Final = "/api/v1/health"
 PROBLEMS_MAX: Final = 10
 REUSE_FROM: Final = 500
-"""The answer about so many services is reused for REBUILD_S, however many programs ask."""
+"""A response that covers at least this many services is reused for REBUILD_S."""
 _WORST_FIRST: Final = (Level.DOWN, Level.UNKNOWN, Level.PARTIAL, Level.DEGRADED, Level.UP)
 _QUERY: Final = (
     Param("service", "Any of these services.", list[str], ["shop"]),
@@ -33,7 +33,7 @@ _QUERY: Final = (
 
 
 class ProblemDoc(Struct, frozen=True, kw_only=True):
-    """A service that is not up. `muted`: why its incident alerts nobody."""
+    """A service that is not up. `muted` says why its incident alerts nobody."""
 
     service: str
     status: Level
@@ -43,7 +43,10 @@ class ProblemDoc(Struct, frozen=True, kw_only=True):
 
 
 class HealthDoc(Struct, frozen=True, kw_only=True):
-    """The worst `status` of some services. `counts`: by status, and `paused`. `problems`: the worst ten."""
+    """The worst `status` of the selected services.
+
+    `counts` has the number of services for each status and for `paused`. `problems` lists the worst ten.
+    """
 
     status: Level
     reason: str
@@ -80,7 +83,7 @@ class HealthApi:
 
 
 def unknown_health(request: web.Request, reason: str) -> web.Response:
-    """The answer of a peer that does not even know yet who may ask, nor which services there are."""
+    """The response of a peer that does not yet know the access rules or the services."""
     try:
         _matchers(request)
     except BadQuery as error:
@@ -94,13 +97,13 @@ def _response(request: web.Request, doc: HealthDoc) -> web.Response:
 
 
 def _matchers(request: web.Request) -> list[str]:
-    """Raises BadQuery. Ignoring a mistyped parameter would answer another question than was asked."""
+    """The matchers in the query. Raises BadQuery, since ignoring a typo would give a misleading answer."""
     query, known = request.query, [one.name for one in _QUERY]
     for key in query:
         if key not in known:
-            raise BadQuery(f"`{shown_key(key)}` is no parameter here; {suggestion(key, known)}")
+            raise BadQuery(f"`{shown_key(key)}` is not a valid parameter; {suggestion(key, known)}")
     if query.getall("unknown", []) not in ([], ["200"], ["503"]):
-        raise BadQuery("unknown is either 200 or 503")
+        raise BadQuery("unknown must be either 200 or 503")
     short = [f"{key}=" + "\n".join(query.getall(key)) for key in ("service", "group") if key in query]
     return [*short, *query.getall("match", [])]
 
@@ -117,7 +120,7 @@ def _health_doc(snap: Snapshot, wanted: Filter) -> HealthDoc:
     if paused and not any(found.values()) and not wanted.hint:
         reason = f"paused: {listed(paused, 3)}"
         return HealthDoc(status=Level.UNKNOWN, reason=reason, counts={"paused": len(paused)})
-    # A service whose status is unknown may have any level.
+    # A service whose status is unknown could have any status, so it matches every filter.
     found = {key: names for key, names in found.items() if names and key in (*wanted.levels, Level.UNKNOWN)}
     if not found or (wanted.hint and Level.DOWN not in found):
         raise NotFound(wanted.hint or "no service matches this filter")

@@ -1,4 +1,4 @@
-"""Services: verdict and votes, this peer's history of probe results, and the map of dependencies."""
+"""Services: status and votes, this peer's history of probe results, and the dependency map."""
 
 from __future__ import annotations
 
@@ -17,8 +17,7 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from watchtower.core.alerting import routing
-from watchtower.core.dependencies import causes as dependencies
-from watchtower.core.dependencies import risk
+from watchtower.core.dependencies import causes, risk
 from watchtower.core.dependencies.causes import Causes
 from watchtower.core.formatting import shown_key, suggestion, to_datetime
 from watchtower.core.model import Heartbeat, Level, Opinion, Reading, Result, ResultKind, Severity, Verdict
@@ -59,13 +58,13 @@ WINDOWS_MAX: Final = 8
 SAMPLES_MAX: Final = 1_000
 ROOTS_MAX: Final = 200
 NO_VERDICT: Final = HeldVerdict(
-    verdict=Verdict(level=None, reason="no verdict yet"), level=Level.UNKNOWN, since_boot=0.0, held_boot=0.0
+    verdict=Verdict(level=None, reason="no status yet"), level=Level.UNKNOWN, since_boot=0.0, held_boot=0.0
 )
 _SHOWN_OF_VERDICT: Final = attrgetter("level", "since_boot", "verdict")
 _UNITS_S: Final = {"h": 3_600, "d": 86_400}
 _DAYS_MAX: Final = 731
 _PATH: Final = "/api/v1/services/" + NAME
-_UNKNOWN: Final = "no service of that name in the config of this peer"
+_UNKNOWN: Final = "this peer's configuration has no service with that name"
 
 
 class VoteDoc(Struct, frozen=True, kw_only=True, gc=False):
@@ -82,7 +81,7 @@ class VoteDoc(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class ServiceDoc(Struct, frozen=True, kw_only=True):
-    """A service as the quorum sees it. While it is `undecided`, `verdict` is the last known one."""
+    """A service as the majority sees it. While it is `undecided`, `verdict` is the last known status."""
 
     name: str
     title: str
@@ -111,7 +110,7 @@ class ResultDoc(Struct, frozen=True, kw_only=True):
 
 
 class SideDoc(Struct, frozen=True):
-    """A record in Route 53. `healthy`: what its health check says; null if that is not known."""
+    """A record in Route 53. `healthy` is the result of its health check, or null if that is unknown."""
 
     name: str
     values: tuple[str, ...]
@@ -131,9 +130,9 @@ class ReadingDoc(Struct, frozen=True, kw_only=True):
 class ServiceDetail(ServiceDoc, frozen=True, kw_only=True):
     """A service with its settings and this peer's latest probe result.
 
-    `alert`: the channels to notify if it went down now, `told_by`: the rule that selects them. For a
-    heartbeat, `last_beat_at` is the last ping and `last_words` the job's last message. `at_risk_from`: the
-    parts and shared causes without redundancy whose failure would take it down now.
+    `alert` lists the channels that would be notified if it went down now, and `told_by` is the rule that
+    selects them. For a heartbeat, `last_beat_at` is the last ping and `last_words` is the job's last message.
+    `at_risk_from` lists the parts and shared causes without redundancy whose failure would take it down now.
     """
 
     interval_s: float
@@ -226,7 +225,7 @@ class UptimeList(_History, frozen=True):
 
 
 class NodeDoc(Struct, frozen=True, kw_only=True):
-    """A service. `unmet`: indices of its needs that are not met. `roots`: the causes of its failure."""
+    """A service. `unmet` has the indices of its unmet needs, and `roots` the causes of its failure."""
 
     service: str
     title: str
@@ -249,7 +248,7 @@ class EdgeDoc(Struct, frozen=True, kw_only=True):
 
 
 class RootDoc(Struct, frozen=True, kw_only=True):
-    """A failing service that nothing explains. `affected` depend on it, `failing` of them fail now."""
+    """A root cause. `affected` services depend on it, and `failing` of them are failing now."""
 
     service: str
     level: Level
@@ -292,7 +291,9 @@ class ServicesApi(Resource):
         if name not in settings.services:
             raise NotFound(_UNKNOWN)
         if all(service.name != name for service in settings.probed_by(settings.me)):
-            raise HttpError(409, "not looked at", f"peer {settings.me} does not look at {name}: ask another")
+            raise HttpError(
+                409, "not looked at", f"peer {settings.me} does not probe {name}: try another peer"
+            )
         self._control.probe_now((name,))
         return ProbeStarted(name, settings.me)
 
@@ -474,7 +475,7 @@ def _service_doc(
 
 
 def _since_wall(snap: Snapshot, service: str, held: HeldVerdict) -> float:
-    """When the verdict began, by its incident if there is one; 0.0 for a service that was always up."""
+    """When the status began, by its incident if there is one; 0.0 for a service that was always up."""
     number = snap.state.service(service).incident
     incident = snap.state.incidents.get(number)
     if incident is not None and incident.is_open:
@@ -528,12 +529,12 @@ def parse_windows(request: web.Request, days_max: int = _DAYS_MAX) -> list[tuple
 
 
 def parse_window(text: str, days_max: int = _DAYS_MAX) -> float:
-    """Seconds of `24h` or `7d`. Raises BadQuery."""
+    """Convert a window like `24h` or `7d` to seconds. Raises BadQuery."""
     match = re.fullmatch(r"([1-9]\d{0,4})([hd])", text, re.ASCII)
     seconds = int(match[1]) * _UNITS_S[match[2]] if match else 0
     if not 0 < seconds <= days_max * _UNITS_S["d"]:
         raise BadQuery(
-            f"window is a list of times like 24h or 7d, from 1h to {days_max}d, as in ?window=24h,30d"
+            f"window must list durations like 24h or 7d, from 1h to {days_max}d, as in ?window=24h,30d"
         )
     return seconds
 
@@ -560,7 +561,7 @@ def _uptime_doc(window: str, found: Figures) -> UptimeDoc:
 
 
 def rounded_ms(latency_ms: float | None) -> float | None:
-    """To the microsecond."""
+    """Round a latency to the microsecond."""
     return None if latency_ms is None else round(latency_ms, 3)
 
 
@@ -568,12 +569,12 @@ def rounded_ms(latency_ms: float | None) -> float | None:
 
 
 def map_doc(snap: Snapshot) -> MapDoc:
-    """The graph of `needs:` with current verdicts, without services that have no edge."""
+    """The graph of `needs:` with current statuses, without services that have no edge."""
     graph = snap.settings.graph
-    failing = dependencies.failing(snap.state.incidents.values(), snap.view.held_verdicts)
-    causes = Causes(graph, failing)
+    failing = causes.failing(snap.state.incidents.values(), snap.view.held_verdicts)
+    root_causes = Causes(graph, failing)
     names = [name for name in snap.settings.services if name in graph.needs or name in graph.dependents]
-    nodes = [_node(name, snap, graph, causes, failing.get(name)) for name in names]
+    nodes = [_node(name, snap, graph, root_causes, failing.get(name)) for name in names]
     causing = [
         node
         for node in nodes
@@ -584,11 +585,11 @@ def map_doc(snap: Snapshot) -> MapDoc:
     return MapDoc(peer=snap.settings.me, nodes=nodes, edges=_edges(graph, names), roots=roots)
 
 
-def _node(name: str, snap: Snapshot, graph: Graph, causes: Causes, failing: Level | None) -> NodeDoc:
+def _node(name: str, snap: Snapshot, graph: Graph, root_causes: Causes, failing: Level | None) -> NodeDoc:
     service, held = snap.settings.services[name], snap.view.held_verdicts.get(name)
     incident = snap.state.open_incident(name)
     # For a healthy service, even a degraded dependency counts as unmet.
-    unmet = causes.unmet(name, failing or Level.DEGRADED)
+    unmet = root_causes.unmet(name, failing or Level.DEGRADED)
     return NodeDoc(
         service=name,
         title=service.shown_as,
@@ -596,7 +597,7 @@ def _node(name: str, snap: Snapshot, graph: Graph, causes: Causes, failing: Leve
         level=held.level if held else Level.UNKNOWN,
         incident=incident.number if incident else None,
         unmet=tuple(index for index, need in enumerate(graph.needs.get(name, ())) if need in unmet),
-        roots=causes.roots(name, failing) if failing else (),
+        roots=root_causes.roots(name, failing) if failing else (),
     )
 
 
@@ -617,7 +618,7 @@ def _edges(graph: Graph, names: list[str]) -> list[EdgeDoc]:
 
 
 def _root(node: NodeDoc, snap: Snapshot) -> RootDoc:
-    impact = dependencies.impact(snap.state, snap.settings, node.service)
+    impact = causes.impact(snap.state, snap.settings, node.service)
     return RootDoc(
         service=node.service,
         level=node.level,

@@ -51,7 +51,7 @@ SILENCE_BYTES_MAX: Final = 24_576
 _WORD: Final = re.compile(r'\{.*\}|(?:"(?:\\.|[^"\\])*"|\S)+')
 """A space separates the matchers of a form, but not within quotes or braces."""
 _STATES: Final = ("active", "waits", "over")
-_STATE: Final = Param("state", "Only those in this state.", Literal[_STATES])
+_STATE: Final = Param("state", "Only entries in this state.", Literal[_STATES])
 _Matchers = Annotated[list[LongText], Meta(max_length=MATCHERS_MAX, examples=[["service=shop"]])]
 
 
@@ -83,7 +83,10 @@ class SilenceDoc(Struct, frozen=True, kw_only=True):
 
 
 class WindowDoc(Struct, frozen=True, kw_only=True):
-    """Scheduled maintenance. `open_until` is set while it is active; the other times are of the next."""
+    """Scheduled maintenance.
+
+    `open_until` is set while it is active. The other times belong to the next window.
+    """
 
     text: str
     matchers: list[MatcherDoc]
@@ -203,11 +206,11 @@ class SilencesApi(Resource):
     async def save(self, silence: Silence) -> None:
         """Write a silence to the ledger. Raises HttpError."""
         await self._require_writable()
-        # An older peer would drop the fields that it does not know, and store another silence.
+        # An older peer would drop the fields that it does not know, and store a different silence.
         if self._snapshot().state.gate < silence.needs_version:
             raise HttpError(409, "not set", "write globs until every peer runs this release")
         if len(msgspec.json.encode(silence)) > SILENCE_BYTES_MAX:
-            raise BadBody(f"a silence has at most {SILENCE_BYTES_MAX} bytes")
+            raise BadBody(f"a silence may have at most {SILENCE_BYTES_MAX} bytes")
         await self._propose(SetSilence(silence=silence), "not set")
 
     async def end(self, name: str, kind: SilenceKind, by: str) -> SilenceDoc:
@@ -239,7 +242,7 @@ class SilencesApi(Resource):
 def silence_docs(snap: Snapshot, kind: SilenceKind, *, wanted: str = "") -> list[SilenceDoc]:
     """The silences of a kind: active, then future, then ended. Raises BadQuery for an unknown state."""
     if wanted and wanted not in _STATES:
-        raise BadQuery("state is 'active', 'waits' or 'over'")
+        raise BadQuery("state must be 'active', 'waits' or 'over'")
     docs = [silence_doc(snap, one) for one in snap.state.silences.values() if one.kind is kind]
     docs = [doc for doc in docs if wanted in {"", doc.state}]
     return sorted(docs, key=lambda doc: (_STATES.index(doc.state), str(doc.ends_at), doc.id))
@@ -262,7 +265,7 @@ def silence_doc(snap: Snapshot, silence: Silence) -> SilenceDoc:
 
 
 def preview_doc(snap: Snapshot, matchers: tuple[Matcher, ...]) -> PreviewDoc:
-    """The subjects that the matchers cover at any level, and the open incidents that they match."""
+    """The subjects that the matchers cover in any status, and the open incidents that they match."""
     found = muting.preview(snap.state, snap.settings, matchers)
     known = snap.settings.services
     return PreviewDoc(
@@ -338,19 +341,19 @@ def parse_silence(body: SilenceBody, kind: SilenceKind, by: str, snap: Snapshot)
 def timed_silence(
     body: SilenceBody, matchers: tuple[Matcher, ...], kind: SilenceKind, by: str, snap: Snapshot
 ) -> Silence:
-    """As `parse_silence`, but with the given matchers instead of the body's."""
+    """Like `parse_silence`, but with the given matchers instead of the body's."""
     now_wall, known = snap.now.wall, snap.state.silences.get(body.id)
     starts_wall = _wall(body.starts, "starts") if body.starts else now_wall
     if starts_wall > now_wall + STARTS_WITHIN_S:
-        raise BadBody("starts: at most a year from now")
+        raise BadBody("starts: must be at most a year from now")
     ends_wall = _ends_wall(body, max(starts_wall, now_wall))
     if starts_wall < ends_wall <= now_wall:
-        raise BadBody("this time is over already: check the day")
+        raise BadBody("this period is in the past: check the date")
     if ends_wall <= max(starts_wall, now_wall):
         raise BadBody(f"{'for' if body.for_ else 'until'}: this ends before it starts")
     if ends_wall - starts_wall > SILENCE_MAX_S:
         raise BadBody(
-            "a silence lasts at most 366 days: to mute something for good, change the configuration"
+            "a silence may last at most 366 days: to mute something permanently, change the configuration"
         )
     return Silence(
         id=body.id or secrets.token_hex(6),

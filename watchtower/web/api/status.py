@@ -50,7 +50,7 @@ class Alarm(Struct, frozen=True, kw_only=True):
 
 
 class Summary(Struct, frozen=True, kw_only=True):
-    """Counts of services (without peers) and open incidents. `withheld`: muted incidents by reason."""
+    """Counts of services (without peers) and open incidents. `withheld` counts muted ones by reason."""
 
     services: int
     up: int
@@ -77,9 +77,10 @@ class ConfigDoc(Struct, frozen=True, kw_only=True):
 
 
 class StatusDoc(Struct, frozen=True, kw_only=True):
-    """The status as one peer knows it. `doubt`: why that peer is unhealthy, if it is.
+    """The status as one peer knows it. `doubt` says why that peer is unhealthy, if it is.
 
-    `stall`: why it has no quorum although it has a leader and links. `disk_warning`: that its disk is slow.
+    `stall` says why it has no majority although it has a leader and links. `disk_warning` is set if its disk
+    is slow.
     """
 
     cluster: str
@@ -106,7 +107,7 @@ class StatusDoc(Struct, frozen=True, kw_only=True):
 
 
 class Freshness(Struct, frozen=True, kw_only=True):
-    """The age of the status. Kept apart from it because the ETag must not depend on it."""
+    """The age of the status. It is a separate document because the ETag must not depend on it."""
 
     at: datetime
     index: int
@@ -114,7 +115,7 @@ class Freshness(Struct, frozen=True, kw_only=True):
 
 
 class StatusAnswer(StatusDoc, frozen=True, kw_only=True, omit_defaults=True):
-    """The status as one peer knows it, and its age. `doubt`: why that peer is unhealthy, if it is."""
+    """The status as one peer knows it, and its age. `doubt` says why that peer is unhealthy, if it is."""
 
     at: datetime
     index: int
@@ -123,7 +124,10 @@ class StatusAnswer(StatusDoc, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ServiceList(Struct, frozen=True, omit_defaults=True):
-    """Services; without `quorum`, as last known. `hint` explains a filter that names nothing known."""
+    """A list of services.
+
+    If `quorum` is false, the statuses are the last known ones. `hint` explains an unknown name in a filter.
+    """
 
     services: list[ServiceDoc]
     quorum: bool
@@ -192,7 +196,7 @@ class StatusCache:
 
     def _update(self, snap: Snapshot) -> None:
         age_s = snap.now.boot - self._built_boot
-        # A page that calls a revision in force must not list the services of the one before.
+        # A page that shows a revision as in force must not list the services of the previous one.
         if 0 <= age_s < REBUILD_S and snap.settings is self._inputs[0]:
             return
         inputs = _inputs(snap)
@@ -263,7 +267,7 @@ def status_doc(
 
 
 def _cluster_verdict(snap: Snapshot) -> tuple[Level, str]:
-    """A verdict is held for a while, but a cluster without a quorum is not up for a moment longer."""
+    """The cluster's status and reason. A status is normally held, but a lost majority shows at once."""
     held = snap.view.held_verdicts.get(CLUSTER_SUBJECT, NO_VERDICT)
     if snap.cluster.is_quorum_lost and held.level in (Level.UP, Level.UNKNOWN):
         return Level.UNKNOWN, ": ".join(filter(None, (NO_QUORUM, snap.cluster.stall_reason)))
@@ -305,7 +309,7 @@ def _inputs(snap: Snapshot) -> tuple[object, ...]:
 
 
 def _same_objects(left: tuple[object, ...], right: tuple[object, ...]) -> bool:
-    """Equal, where the first three, large and immutable, are compared by identity."""
+    """True if the inputs are equal. The first three are large and immutable, so identity is compared."""
     if len(left) != len(right):
         return False
     return all(a is b for a, b in zip(left[:3], right[:3], strict=True)) and left[3:] == right[3:]
@@ -324,8 +328,8 @@ def _not_modified(request: web.Request, etag: str) -> bool:
 def _narrowed(doc: StatusDoc, wanted: Filter, snap: Snapshot) -> StatusDoc:
     """The part of the status that a filter selects.
 
-    The summary counts each level, so `level` does not narrow it: `watchtower status` of earlier releases asks
-    for `level!=up`, and takes a summary without services for a cluster that monitors nothing.
+    The summary counts every status, so `level` does not narrow it. `watchtower status` of earlier releases
+    requests `level!=up`, and would mistake an empty summary for a cluster that monitors nothing.
     """
     names = frozenset(wanted.names)
     services = [one for one in doc.services if one.name in names]
@@ -361,9 +365,9 @@ def _is_wanted_alert(doc: IncidentDoc, wanted: Filter, snap: Snapshot) -> bool:
 
 
 def _hint(request: web.Request, wanted: Filter, doc: StatusDoc) -> str:
-    """What seems mistyped. An empty list alone would suggest that nothing is wrong."""
+    """A hint about likely typos. An empty list alone would suggest that nothing is wrong."""
     key = next((shown_key(key) for key in request.query if key != MATCH.name), "")
-    stray = key and f"`{key}` is no parameter here; write match={key}=..."
+    stray = key and f"`{key}` is not a valid parameter; write match={key}=..."
     finds_only_alerts = not wanted.names and any(is_posted(one.service) for one in doc.incidents)
     return "; ".join(filter(None, ("" if wanted.is_for_alerts or finds_only_alerts else wanted.hint, stray)))
 
@@ -376,7 +380,7 @@ def alarms(snap: Snapshot) -> list[Alarm]:
     undelivered = [*_undelivered(snap)]
     more = len(undelivered) - SHOWN_MAX
     if more > 0:
-        rest = Alarm(kind="undelivered", text=f"{more} more could not be delivered, see the notifications.")
+        rest = Alarm(kind="undelivered", text=f"{more} more could not be delivered; see the notifications.")
         undelivered = [*undelivered[:SHOWN_MAX], rest]
     return [*_no_channel_works(snap), *undelivered, *_late(snap), *_channels(snap), *_drill(snap)]
 
@@ -408,7 +412,7 @@ def _late(snap: Snapshot) -> Iterator[Alarm]:
         if snap.now.wall <= min(one.late_wall for one in items):
             continue
         age_s = snap.now.wall - min(one.since_wall for one in items)
-        count = plural(len(items), "notification waits", "notifications wait")
+        count = plural(len(items), "notification is waiting", "notifications are waiting")
         parts = sorted((part for one in items for part in one.parts), key=lambda part: part.order)
         names = [*dict.fromkeys(title_of(snap, part.service) for part in parts if part.service)]
         about = f": {listed(names, SHOWN_MAX)}" if names else ""
@@ -437,5 +441,5 @@ def _drill(snap: Snapshot) -> Iterator[Alarm]:
 
 def _configuration_warnings(snap: Snapshot) -> tuple[str, ...]:
     errors = listed(snap.settings.errors, 3)
-    warnings = (snap.revision.warning, errors and f"the configuration runs in spite of errors: {errors}")
+    warnings = (snap.revision.warning, errors and f"the configuration is running despite errors: {errors}")
     return tuple(f"{one}." for one in warnings if one)

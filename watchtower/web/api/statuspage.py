@@ -42,8 +42,8 @@ _Rows = Annotated[tuple[ShortText, ...], Meta(max_length=AFFECTED_MAX)]
 class PostBody(Struct, frozen=True, forbid_unknown_fields=True):
     """A post. `incident` is an id or `new`; by default the open incident, or a new one if none is open.
 
-    `status` and `title` default to those of the incident; of a new one to `investigating` and the text.
-    So do `affected`, which has ids or names of rows, and `impact`; at first none, and `degraded`.
+    `status`, `title`, `affected` (ids or names of rows) and `impact` default to those of the incident. For a
+    new incident, they default to `investigating`, the text, no rows and `degraded`.
     """
 
     text: _Text
@@ -85,7 +85,7 @@ class PostDoc(Struct, frozen=True, kw_only=True):
 
 
 class Posted(Struct, frozen=True):
-    """A post, and the channels that it is being sent to. `is_repeat`: it was there already."""
+    """A post, and the channels that it is being sent to. `is_repeat` means that it already existed."""
 
     post: PostDoc
     channels: tuple[str, ...]
@@ -93,7 +93,7 @@ class Posted(Struct, frozen=True):
 
 
 class RowDoc(Struct, frozen=True):
-    """A row of a status page. `affected` of a post has such ids."""
+    """A row of a status page. A post's `affected` field lists these ids."""
 
     id: str
     name: str
@@ -212,7 +212,7 @@ class PostsApi(Resource):
         )
         channels = tuple(dict.fromkeys(page.notify)) if body.notify else ()
         command = AddPost(post=post, channels=channels)
-        # Checked before it is proposed: a peer of an older release could not read the entry.
+        # This is checked before proposing, because a peer of an older release could not read the entry.
         if refusal := post_refusal(snap.state, command):
             raise HttpError(409, "not posted", refusal)
         await self._propose(command, "not posted")
@@ -258,7 +258,7 @@ def _marks(
     if body.affected is not None:
         keys = _row_keys(body.affected, rows)
     elif body.impact and not keys:
-        raise BadBody("an impact needs affected rows: name them too")
+        raise BadBody("an impact needs affected rows: specify them too")
     return keys or (), body.impact or impact or Impact.DEGRADED
 
 
@@ -267,7 +267,7 @@ def _has_marks(post: Post, keys: tuple[str, ...], impact: Impact) -> bool:
 
 
 def _row_keys(names: Iterable[str], rows: Sequence[Row]) -> tuple[str, ...]:
-    """A row goes by its id, else by its public name, else by one of its services. Raises BadBody."""
+    """Find rows by id, else by public name, else by one of their services. Raises BadBody."""
     called = {name: row for row in reversed(rows) for name in row.services}
     called |= {row.title.casefold(): row for row in rows} | {row.title: row for row in rows}
     called |= {id_: row for row in rows for id_ in (row.id, *row.former_ids)}

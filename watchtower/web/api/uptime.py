@@ -1,4 +1,4 @@
-"""Uptime by the verdicts of the cluster, latency over all peers, and the route by which peers share them."""
+"""Uptime by the cluster's statuses, latency across all peers, and the route by which peers share them."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ from watchtower.web.routes import (
 
 _SERVICES_PER_TURN: Final = 200
 _SEALED: Final = "application/octet-stream"
-_WINDOWS: Final = Param("window", "Up to eight times from 1h to 90d.", example="24h,30d")
-_AT: Final = Param("at", "End of the windows, to ask about the past or to compare peers.", datetime)
+_WINDOWS: Final = Param("window", "Up to eight durations from 1h to 90d.", example="24h,30d")
+_AT: Final = Param("at", "The end of the windows, to query the past or to compare peers.", datetime)
 _PAGING: Final = (
-    Param("limit", "Services on a page, at most 200, in the order of their names. By default all.", int),
+    Param("limit", "The number of services per page, sorted by name: at most 200, by default all.", int),
     Param("cursor", "`next` of the previous page. Pass its `as_of` as `at` for figures of the same moment."),
 )
 
@@ -74,7 +74,7 @@ class BudgetDoc(Struct, frozen=True, kw_only=True):
 
 
 class OutageDoc(Struct, frozen=True):
-    """An unbroken time of one failing status."""
+    """A continuous period with one failing status."""
 
     from_at: datetime | None
     to_at: datetime | None
@@ -102,7 +102,7 @@ class ClusterUptime(Struct, frozen=True, kw_only=True):
 
 
 class UptimeDetail(ServiceUptime, frozen=True, kw_only=True):
-    """Also the calendar days in `timezone`, oldest first, and the outages, newest first."""
+    """A service's uptime with its days in `timezone`, oldest first, and its outages, newest first."""
 
     as_of: datetime | None
     sample_until: datetime | None
@@ -130,7 +130,7 @@ class PeerLatency(PercentilesDoc, frozen=True, kw_only=True):
 
 
 class LatencyDoc(Struct, frozen=True, kw_only=True):
-    """`merged` is of the probes of all `peers` together; those in `missing` did not answer."""
+    """The latency of a service. `merged` combines all `peers`; those in `missing` did not respond."""
 
     service: str
     from_at: datetime | None
@@ -145,7 +145,10 @@ class UptimeApi(Resource):
 
     @route("GET", "/api/v1/uptime", Scope.READ, ClusterUptime, query=(_WINDOWS, _AT, *_PAGING), errors=(404,))
     async def all(self, request: web.Request) -> web.Response:
-        """Uptime and error budget of all services by the verdicts of the cluster; the same at every peer."""
+        """The uptime and error budget of all services, by the cluster's statuses.
+
+        All peers return the same.
+        """
         snap = _with_history(self._snapshot())
         uptime, windows = _until(snap, request), dict(parse_windows(request, DAYS_MAX))
         docs: list[ServiceUptime] = []
@@ -166,10 +169,10 @@ class UptimeApi(Resource):
         "GET",
         "/api/v1/uptime/" + NAME,
         Scope.READ,
-        query=(_WINDOWS, _AT, Param("limit", "How many outages: 50, at most 200.", int)),
+        query=(_WINDOWS, _AT, Param("limit", "The number of outages: by default 50, at most 200.", int)),
     )
     async def one(self, request: web.Request) -> UptimeDetail:
-        """The same for one service, with its last 90 days and its outages."""
+        """The uptime and error budget of one service, with its last 90 days and its outages."""
         snap = _with_history(self._snapshot())
         uptime, service = _until(snap, request), _service(snap, request)
         outages = uptime.outages(service.name, limit=page_size(request.query.get("limit", "")))
@@ -195,7 +198,7 @@ class UptimeApi(Resource):
         "GET",
         "/api/v1/latency/" + NAME,
         Scope.READ,
-        query=(Param("window", "A time from 1h to 90d.", example="24h"),),
+        query=(Param("window", "A duration from 1h to 90d.", example="24h"),),
     )
     async def latency(self, request: web.Request) -> LatencyDoc:
         """Latency percentiles over all peers, and by peer over time; by default `?window=24h`."""
@@ -233,7 +236,7 @@ class HistoryExchange(Resource):
         except HistoryError as error:
             raise HttpError(503, "history does not answer", "see the log of this peer") from error
         if not reply:
-            raise HttpError(403, "not allowed", "only the peers of this cluster can ask here")
+            raise HttpError(403, "not allowed", "only the peers of this cluster may use this endpoint")
         return web.Response(body=reply, content_type=_SEALED, headers={"Cache-Control": "no-store"})
 
 
@@ -244,12 +247,12 @@ def _with_history(snap: Snapshot) -> Snapshot:
 
 
 def _page(services: list[Service], query: Mapping[str, str]) -> tuple[list[Service], str | None]:
-    """The services of a page, and the next cursor: a name, which no reload moves. Raises BadQuery."""
+    """A page of services and the next cursor, which is a name and so survives reloads. Raises BadQuery."""
     limit, cursor = query.get("limit", ""), query.get("cursor", "")
     if not limit and not cursor:
         return services, None
     if cursor and not values.NAME.fullmatch(cursor):
-        raise BadQuery("cursor is what 'next' of an earlier page gave")
+        raise BadQuery("cursor must be the 'next' value of an earlier page")
     size = page_size(limit)
     rest = sorted((one for one in services if one.name > cursor), key=lambda one: one.name)
     return rest[:size], rest[size - 1].name if len(rest) > size else None
@@ -273,7 +276,7 @@ def _until(snap: Snapshot, request: web.Request) -> Uptime:
     except ValueError:
         at = None
     if at is None or at.tzinfo is None or at.timestamp() <= 0:
-        raise BadQuery("at is a time with its zone, like 2026-01-31T00:00:00Z; write + as %2B")
+        raise BadQuery("at must be a time with its zone, like 2026-01-31T00:00:00Z; write + as %2B")
     return snap.uptime.until(at.timestamp())
 
 

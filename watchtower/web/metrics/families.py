@@ -89,7 +89,7 @@ def _readings(snap: Snapshot) -> Iterator[tuple[str, Reading]]:
 SERVICES: Final[list[Family[Snapshot]]] = [
     Family(
         "watchtower_incidents_open",
-        "Open incidents by level.",
+        "Open incidents by status.",
         lambda snap: _counts(
             "level",
             (Level.DEGRADED, Level.PARTIAL, Level.DOWN),
@@ -99,12 +99,12 @@ SERVICES: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_services_one_failure_away",
-        "Services that one more failure takes down, because redundancy is lost.",
+        "Services that one more failure would take down, because redundancy is lost.",
         lambda snap: len(risk.exposed(risk.threats_of(snap.state, snap.settings))),
     ),
     Family(
         "watchtower_service_one_failure_away",
-        "1 for each such service; absent for the others.",
+        "1 for each service that one more failure would take down; absent for the others.",
         lambda snap: [
             (labels(service=name), 1) for name in risk.exposed(risk.threats_of(snap.state, snap.settings))
         ],
@@ -112,17 +112,17 @@ SERVICES: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_outbox_pending",
-        "Notifications not finished yet.",
+        "Number of pending notifications.",
         lambda snap: len(_pending_ages_s(snap)),
     ),
     Family(
         "watchtower_outbox_oldest_seconds",
-        "Age of the oldest notification not finished yet, 0 without one.",
+        "Age of the oldest pending notification; 0 if there is none.",
         lambda snap: round(max([0.0, *_pending_ages_s(snap)]), 3),
     ),
     Family(
         "watchtower_notifications_shed_total",
-        "Notifications that a full outbox had no room for.",
+        "Notifications dropped because the outbox was full.",
         lambda snap: snap.state.shed,
     ),
     Family(
@@ -138,7 +138,7 @@ SERVICES: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_route53_health_timestamp_seconds",
-        "The time of the latest health from CloudWatch, in Unix seconds; 0 if there is none.",
+        "The time of the latest health data from CloudWatch, in Unix seconds; 0 if there is none.",
         lambda snap: [(labels(service=name), reading.health_wall) for name, reading in _readings(snap)],
         labels="service",
     ),
@@ -162,7 +162,7 @@ SIDES: Final[list[Family[Snapshot]]] = [
 SENDING: Final[list[Family[Snapshot]]] = [
     Family(
         "watchtower_notifications_total",
-        "Attempts to send by this peer, by channel and outcome.",
+        "Delivery attempts by this peer, by channel and outcome.",
         lambda snap: (
             (labels(channel=channel, outcome=str(outcome)), count)
             for (channel, outcome), count in sorted(snap.delivery.outcomes_total.items())
@@ -184,7 +184,7 @@ SENDING: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_breaker_events_total",
-        "What happened at the circuit breaker, by event.",
+        "Circuit breaker events, by type.",
         lambda snap: (
             (labels(purpose=view.purpose, breaker=view.name, event=event), view.totals[event])
             for view in snap.delivery.breakers
@@ -196,21 +196,21 @@ SENDING: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_watchdog_last_ping_timestamp_seconds",
-        "When a ping to the outside last arrived.",
+        "When a watchdog ping last succeeded, in Unix seconds.",
         lambda snap: ((labels(ping=name), at) for name, at in sorted(snap.watchdog.last_wall.items())),
         labels="ping",
         note="The [watchdog ping](delivery.md#watchdog-and-drills) of the `cluster` or of this `peer`.",
     ),
     Family(
         "watchtower_watchdog_held",
-        "1 while the ping to the outside is held back because alerts could not be delivered.",
+        "1 while the watchdog ping is paused because alerts could not be delivered.",
         lambda snap: ((labels(ping=name), bool(why)) for name, why in sorted(snap.watchdog.held.items())),
         labels="ping",
-        note="Also while another peer is the alerter.",
+        note="It is also 1 while another peer is the alerter.",
     ),
     Family(
         "watchtower_drill_last_success_timestamp_seconds",
-        "When a fire drill was last proven to have arrived; 0 for never.",
+        "When a fire drill was last confirmed to have arrived; 0 for never.",
         _after_first_drill(lambda snap: snap.state.drill.last_arrived_wall),
         note="Absent before the first drill.",
     ),
@@ -234,7 +234,7 @@ SENDING: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_experiment_held",
-        "1 if the latest result of the experiment is held, 0 if it is failed.",
+        "1 if the experiment's latest result is held, 0 if it failed.",
         _per_experiment(lambda run: run.outcome is RunOutcome.HELD),
         labels="experiment",
     ),
@@ -246,13 +246,13 @@ SENDING: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_fenced_total",
-        "Sends that the fence held back.",
+        "Delivery attempts that were stopped before their first byte.",
         lambda snap: snap.delivery.fenced_total,
         note="Their claim had expired.",
     ),
     Family(
         "watchtower_ambiguous_total",
-        "Sends whose outcome is not known.",
+        "Delivery attempts whose outcome is unknown.",
         lambda snap: snap.delivery.ambiguous_total,
     ),
     Family(
@@ -262,7 +262,7 @@ SENDING: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_reconciled_total",
-        "Deliveries found in their channel, not repeated.",
+        "Deliveries that were found in their channel and therefore not repeated.",
         lambda snap: snap.delivery.reconciled_total,
     ),
 ]
@@ -277,7 +277,7 @@ ALERTS: Final[list[Family[Snapshot]]] = [
             (item.channel for item in delivery.failing(snap.state, snap.now.wall)),
         ),
         labels="channel",
-        note="That is 60 s if critical, else 5 min, unless another channel accepted it. **Alert on this.**",
+        note="Limit: 60 s if critical, else 5 min, unless another channel accepted it. **Alert on this.**",
     ),
     Family(
         "watchtower_channel_trouble",
@@ -294,7 +294,7 @@ ALERTS: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_silences_active",
-        "Active silences, and maintenance that somebody started.",
+        "Active silences and manually started maintenance.",
         lambda snap: _counts(
             "kind",
             SilenceKind,
@@ -328,7 +328,7 @@ ALERTS: Final[list[Family[Snapshot]]] = [
 
 QUORUM: Final[Family[Snapshot]] = Family(
     "watchtower_has_quorum",
-    "1 when part of a majority that has a leader and makes progress.",
+    "1 when this peer is part of a majority that has a leader and makes progress.",
     lambda snap: snap.cluster.has_quorum,
 )
 
@@ -347,7 +347,7 @@ RAFT: Final[list[Family[Snapshot]]] = [
         "1 when that peer's votes count; else 0 with the reason.",
         lambda snap: ((labels(peer=peer, reason=why), not why) for peer, why in ineligibility(snap).items()),
         labels="peer, reason",
-        note="Reasons: not joined, leaving, silent (not reporting), config, clock; empty with 1.",
+        note="Reasons: not joined, leaving, silent (not reporting), config, clock; empty if the value is 1.",
     ),
     Family(
         "watchtower_peer_clock_offset_seconds",
@@ -361,10 +361,10 @@ RAFT: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_is_leader",
-        "1 at the Raft leader with a majority.",
+        "1 if this peer is the Raft leader with a majority.",
         lambda snap: snap.cluster.role == "leader" and snap.cluster.can_write,
     ),
-    Family("watchtower_is_alerter", "1 at the holder of the alerting lease.", lambda snap: snap.is_alerter),
+    Family("watchtower_is_alerter", "1 if this peer holds the alerting lease.", lambda snap: snap.is_alerter),
     Family("watchtower_raft_term", "Raft term.", lambda snap: snap.cluster.term),
     Family("watchtower_raft_commit_index", "Raft commit index.", lambda snap: snap.cluster.commit_index),
     Family(
@@ -394,29 +394,29 @@ RAFT: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_raft_peers_connected",
-        "Peers linked, without this one.",
+        "Number of other peers that this peer is connected to.",
         lambda snap: sum(snap.cluster.links.values()),
     ),
     Family(
         "watchtower_raft_last_commit_age_seconds",
-        "How old the latest committed entry known here is.",
+        "Age of the latest committed entry that this peer knows of.",
         lambda snap: snap.cluster.last_commit_age_s,
         note="This is the age of the peer's data.",
     ),
-    Family("watchtower_raft_log_bytes", "Length of the journal.", lambda snap: snap.cluster.log_bytes),
+    Family("watchtower_raft_log_bytes", "Size of the journal.", lambda snap: snap.cluster.log_bytes),
     Family(
         "watchtower_raft_state_bytes",
-        "Length of the latest snapshot, 0 before one.",
+        "Size of the latest snapshot; 0 if there is none.",
         lambda snap: snap.cluster.state_bytes,
     ),
     Family(
         "watchtower_raft_snapshot_seconds",
-        "How long the latest snapshot held this peer up.",
+        "How long the latest snapshot blocked this peer.",
         lambda snap: snap.cluster.snapshot_s,
     ),
     Family(
         "watchtower_disk_trouble",
-        "1 while the disk cannot be written and this peer takes no part.",
+        "1 while the disk cannot be written and this peer does not participate in the cluster.",
         lambda snap: bool(snap.cluster.trouble),
     ),
     Family(
@@ -426,15 +426,17 @@ RAFT: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_quarantined",
-        "1 while this peer must not vote because it may have forgotten what it promised.",
+        "1 while this peer must not vote because it may have lost its earlier votes or log entries.",
         lambda snap: bool(snap.cluster.quarantine),
     ),
     Family(
-        "watchtower_members", "Members of the cluster by the ledger.", lambda snap: len(snap.state.members)
+        "watchtower_members",
+        "Members of the cluster according to the ledger.",
+        lambda snap: len(snap.state.members),
     ),
     Family(
         "watchtower_command_version",
-        "Command version: the gate that is in force, and what this peer knows.",
+        "The command version in force, and the newest one that this peer supports.",
         lambda snap: [(labels(kind="gate"), snap.state.gate), (labels(kind="own"), COMMAND_VERSION)],
         labels="kind",
         note="`gate`: the version in which entries are written; `own`: the newest that this peer supports.",
@@ -460,10 +462,10 @@ def _config_hash(snap: Snapshot) -> Iterator[Sample]:
 
 
 PROCESS: Final[list[Family[Snapshot]]] = [
-    Family("watchtower_probes_started_total", "Probes begun.", lambda snap: snap.probes.started_total),
+    Family("watchtower_probes_started_total", "Probes started.", lambda snap: snap.probes.started_total),
     Family(
         "watchtower_probes_skipped_total",
-        "Probes left out because this peer was too busy.",
+        "Probes skipped because this peer was too busy.",
         lambda snap: snap.probes.skipped_total,
     ),
     Family(
@@ -471,19 +473,21 @@ PROCESS: Final[list[Family[Snapshot]]] = [
         "Probes that could not begin before the next one was due.",
         lambda snap: snap.probes.stale_total,
     ),
-    Family("watchtower_probes_in_flight", "Probes under way.", lambda snap: snap.probes.in_flight),
+    Family("watchtower_probes_in_flight", "Probes in progress.", lambda snap: snap.probes.in_flight),
     Family(
         "watchtower_probes_waiting",
-        "Probes that are due and wait for their turn.",
+        "Probes that are due and waiting to start.",
         lambda snap: snap.probes.waiting,
     ),
     Family("watchtower_probe_lag_seconds", "How late probes start.", lambda snap: snap.probes.lag_s),
-    _worker("up", "1 while the worker is to be trusted.", lambda one: bool(one.pid) and not one.trouble),
-    _worker("restarts_total", "Times the worker was started again.", lambda one: one.restarts_total),
+    _worker(
+        "up", "1 while the worker is running and healthy.", lambda one: bool(one.pid) and not one.trouble
+    ),
+    _worker("restarts_total", "Times the worker was restarted.", lambda one: one.restarts_total),
     _worker("dropped_total", "Results the peer did not read in time.", lambda one: one.dropped_total),
     _worker("lag_seconds", "How late the worker's loop was in the last second.", lambda one: one.lag_s),
-    _worker("resident_memory_bytes", "Memory that the worker holds.", lambda one: one.rss_bytes),
-    _worker("open_fds", "Descriptors that the worker holds open.", lambda one: one.open_files),
+    _worker("resident_memory_bytes", "Resident memory of the worker.", lambda one: one.rss_bytes),
+    _worker("open_fds", "Open file descriptors of the worker.", lambda one: one.open_files),
     Family("watchtower_loop_lag_seconds", "How late the app loop wakes up.", lambda snap: snap.loop_lag_s),
     Family(
         "watchtower_log_lines_dropped_total",
@@ -492,12 +496,12 @@ PROCESS: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_self_doubt",
-        "1 when this peer is unhealthy: failed probes that its trouble can explain are not counted.",
+        "1 when this peer is unhealthy: probe failures that its own problem may explain are not counted.",
         lambda snap: bool(snap.unhealthy_reason),
     ),
     Family(
         "watchtower_config_last_reload_successful",
-        "1 when the latest reload was taken.",
+        "1 when the latest reload succeeded.",
         lambda snap: not snap.reload_error,
     ),
     Family(
@@ -529,7 +533,7 @@ PROCESS: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_history_dropped_total",
-        "Probe results that history had no room for, or that could not be written.",
+        "Probe results dropped because the history had no room or could not be written.",
         lambda snap: snap.history.dropped_total,
     ),
     Family(
@@ -539,7 +543,7 @@ PROCESS: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_history_damaged_total",
-        "Times that a damaged history was moved away and started again.",
+        "Times that a damaged history was moved aside and recreated.",
         lambda snap: snap.history.damaged_total,
     ),
     Family(
@@ -550,7 +554,7 @@ PROCESS: Final[list[Family[Snapshot]]] = [
     ),
     Family(
         "watchtower_history_file_bytes",
-        "Size of the file that history is in.",
+        "Size of the history file.",
         lambda snap: snap.history.file_bytes,
     ),
 ]
@@ -559,7 +563,7 @@ REQUESTS: Final[list[Family[Counters]]] = [
     Family("watchtower_http_requests_total", "HTTP requests received.", lambda http: http.requests_total),
     Family(
         "watchtower_http_refused_total",
-        "HTTP requests refused because too many were under way.",
+        "HTTP requests refused because too many were in progress.",
         lambda http: http.refused_total,
     ),
     Family(
@@ -569,7 +573,7 @@ REQUESTS: Final[list[Family[Counters]]] = [
     ),
     Family(
         "watchtower_http_failed_total",
-        "HTTP requests that this peer could not answer through its own fault.",
+        "HTTP requests that failed with an internal error.",
         lambda http: http.failed_total,
     ),
 ]

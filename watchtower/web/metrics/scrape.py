@@ -66,7 +66,7 @@ class Metrics:
         """The [metrics](metrics.md) of this peer, or with `?view=cluster` those that all peers share."""
         snap, view = self._snapshot(), request.query.get("view", "")
         if view not in ("", "cluster"):
-            raise BadQuery("view is 'cluster'; leave it out for all metrics")
+            raise BadQuery("view must be 'cluster'; leave it out for all metrics")
         body = self._bodies.get(view)
         if body is None or not body.is_reusable(snap.now.boot):
             parts = self._shared(snap) if view else self.render(snap)
@@ -102,13 +102,13 @@ class Latencies:
         self.started_wall = 0.0
         self._detection = Histogram(
             "watchtower_detection_latency_seconds",
-            "From the first failed probe of any peer to the quorum opening an incident.",
+            "Time from the first failed probe on any peer until the majority opens an incident.",
             buckets=_DETECTION_BUCKETS,
             registry=registry,
         )
         self._delivery = Histogram(
             "watchtower_notification_latency_seconds",
-            "From the transition to the channel's acceptance of its notification.",
+            "Time from a status change until the channel accepts its notification.",
             ["channel"],
             buckets=_DELIVERY_BUCKETS,
             registry=registry,

@@ -131,7 +131,7 @@ def _votes(_services: list[Service], held: list[HeldVerdict | None]) -> Values:
     values: list[int | None] = []
     last, counts = None, list[int | None]([None] * len(_OPINIONS))
     for one in held:
-        if one is not last:  # healthy services share their verdict
+        if one is not last:  # healthy services share one Verdict
             last, counts = one, [one.verdict.counts.get(opinion, 0) if one else None for opinion in _OPINIONS]
         values += counts
     return values
@@ -164,7 +164,7 @@ PROBES: Final[list[ServiceGauge[Result]]] = [
     ),
     ServiceGauge(
         "watchtower_probe_phase_seconds",
-        "How long each phase of this peer's latest probe took, of every kind but http.",
+        "How long each phase of this peer's latest probe took, for every kind except http.",
         partial(_phases_s, _PHASES),
         labels="service, instance, phase",
         variants=_PHASES,
@@ -174,7 +174,7 @@ PROBES: Final[list[ServiceGauge[Result]]] = [
         "probe_ssl_earliest_cert_expiry",
         "When the certificate expires, in Unix seconds.",
         partial(_fact, "cert.expires_at"),
-        note="Of a chain, the one that expires first.",
+        note="In a chain, this is the certificate that expires first.",
     ),
     ServiceGauge(
         "probe_dns_serial",
@@ -223,14 +223,14 @@ PROBES: Final[list[ServiceGauge[Result]]] = [
 VERDICTS: Final[list[ServiceGauge[HeldVerdict]]] = [
     ServiceGauge(
         "watchtower_service_verdict",
-        "1 for the verdict that the service has, 0 for every other; unknown without a quorum.",
+        "1 for the service's current status, 0 for every other. Without a majority it is unknown.",
         lambda _, held: list(chain.from_iterable([_IS_LEVEL[(one or NO_VERDICT).level] for one in held])),
         labels="service, verdict",
         variants=tuple(Level),
     ),
     ServiceGauge(
         "watchtower_service_votes",
-        "How many eligible peers hold each opinion of the service.",
+        "Number of eligible peers that cast each vote on the service.",
         _votes,
         labels="service, opinion",
         variants=_OPINIONS,
@@ -245,7 +245,7 @@ def _has_slo(service: Service) -> bool:
 OBJECTIVES: Final[list[ServiceGauge[Budget]]] = [
     ServiceGauge(
         "watchtower_slo_target_ratio",
-        "The uptime that the service's `slo` asks for.",
+        "The uptime that the service's `slo` requires.",
         lambda services, _: [one.slo.target if one.slo else None for one in services],
         labels="service",
         applies=_has_slo,

@@ -17,7 +17,7 @@ from watchtower.web.routes import route
 
 
 class ExperimentsPage:
-    """The handler of the page. It starts nothing: a run is begun with the command."""
+    """The handler of the page. It is read-only: runs are started from the command line."""
 
     def __init__(self, snapshot: Callable[[], Snapshot], templates: Templates) -> None:
         self._snapshot = snapshot

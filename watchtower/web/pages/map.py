@@ -1,4 +1,4 @@
-"""The map page: the dependency graph with current verdicts, and what the loss of a selected part would do."""
+"""The map page: the dependency graph with current statuses, and what the loss of a selected part would do."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class MapPage:
         """The dependency map, and what is lost without `?part=`. Its list takes `?q=` and `?page=`."""
         snap, selected = self._snapshot(), request.query.get("part", "")
         now = risk.risk_of(snap.state, snap.settings)
-        # In a thread: the first call for a configuration grows with the square of the map.
+        # This runs in a thread, because the first call for a configuration is quadratic in the map's size.
         graph, reach = now.graph, await asyncio.to_thread(_reach, now.graph)
         if selected and selected not in reach:
             return self._templates.not_found(request, "Part not found in the configuration of this peer.")

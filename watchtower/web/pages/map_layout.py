@@ -1,4 +1,4 @@
-"""Where the map page draws its parts: in columns, each part to the right of what it needs. Pure."""
+"""The layout of the map page. Parts are in columns, each to the right of what it needs."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from watchtower.core.dependencies.dependency_map import DependencyMap
 from watchtower.core.schema.parts import Need
 
 PARTS_MAX: Final = 40
-"""Of a larger map only the surroundings of the selected part are drawn."""
+"""On a larger map, only the surroundings of the selected part are drawn."""
 _NEIGHBOURS_MAX: Final = 10
 _BOX_WIDTH_PX: Final = 190
 _BOX_HEIGHT_PX: Final = 46
@@ -29,7 +29,7 @@ class Line(Struct, frozen=True):
 
 
 class Drawing(Struct, frozen=True, kw_only=True):
-    """`boxes`: the top left corner of each part, column by column."""
+    """A finished layout. `boxes` has the top left corner of each part, column by column."""
 
     boxes: dict[str, tuple[int, int]]
     lines: list[Line]
@@ -40,7 +40,7 @@ class Drawing(Struct, frozen=True, kw_only=True):
 
 
 def surroundings(graph: DependencyMap, name: str, rank: Mapping[str, int]) -> list[str]:
-    """`name`, what it needs, and two steps of dependents; of each step those with the lowest `rank`."""
+    """`name`, what it needs, and two tiers of dependents, each limited to those of lowest `rank`."""
 
     def first(names: set[str]) -> list[str]:
         return sorted(names, key=rank.__getitem__)[:_NEIGHBOURS_MAX]
@@ -79,7 +79,7 @@ def draw(graph: DependencyMap, names: Sequence[str]) -> Drawing:
 
 
 def _needs(graph: DependencyMap, name: str) -> list[Need]:
-    """The strictest last, so that it is the one drawn if a part is needed twice."""
+    """The needs of a part. The strictest is last, so that it is drawn if a part is needed twice."""
     part = graph.parts.get(name)
     needs = (*part.needs, *(Need(names=group) for group in part.cause_groups)) if part else ()
     return sorted(needs, key=lambda need: (not need.degraded, need.at_least - len(need.names)))

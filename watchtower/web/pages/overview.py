@@ -1,6 +1,6 @@
 """The content of the overview page, derived from the status document.
 
-Problems come first. A lost quorum comes before everything else, because it makes the rest stale.
+Problems come first. A lost majority comes before everything else, because it makes the rest stale.
 """
 
 from __future__ import annotations
@@ -41,7 +41,10 @@ _MUTED: Final = {
 
 
 class Headline(Struct, frozen=True, kw_only=True):
-    """`tone` is a CSS class: up, empty, blind (no quorum) or the worst level. `brief` is for the title."""
+    """The headline of the overview.
+
+    `tone` is a CSS class: up, empty, blind (no majority) or the worst status. `brief` is for the title.
+    """
 
     tone: str
     text: str
@@ -62,7 +65,7 @@ class Problem(Struct, frozen=True, kw_only=True):
 
     @property
     def affects(self) -> str:
-        """`shop, login and 3 more`."""
+        """The affected services as text, such as `shop, login and 3 more`."""
         return listed([doc.title for doc in self.affected], AFFECTED_MAX)
 
     @property
@@ -80,9 +83,9 @@ class PeerCard(Struct, frozen=True, kw_only=True):
 
     @property
     def why(self) -> str:
-        """What is wrong with the peer, or "". Without a quorum this peer knows of the links alone."""
+        """What is wrong with the peer, or "". Without a majority, only the state of the links is known."""
         if not self.has_quorum:
-            return "no quorum" if self.peer.is_me or self.peer.link else ""
+            return "no majority" if self.peer.is_me or self.peer.link else ""
         if self.service and self.service.reason and self.service.verdict is not Level.UP:
             return self.service.reason
         if self.peer.eligible:
@@ -95,7 +98,7 @@ class PeerCard(Struct, frozen=True, kw_only=True):
 
     @property
     def level(self) -> str:
-        """The level to colour the card by: the verdict, but never up without a vote or a link."""
+        """The status that colours the card. A peer without a vote or a link is never shown as up."""
         level = self.service.verdict if self.service else Level.UP
         if level is Level.UP and (not self.peer.eligible or self.peer.link is False):
             return Level.UNKNOWN if self.peer.reason == "not joined" else Level.DEGRADED
@@ -103,7 +106,7 @@ class PeerCard(Struct, frozen=True, kw_only=True):
 
     @property
     def trouble(self) -> str:
-        """The trouble that the peer reports, unless its verdict says so already."""
+        """The problem that the peer reports, unless the reason for its status already includes it."""
         is_said = self.service and self.peer.doubt in self.service.reason
         return "" if is_said else trouble_text(self.peer.doubt)
 
@@ -117,7 +120,7 @@ class PeerCard(Struct, frozen=True, kw_only=True):
 
 
 class Overview(Struct, frozen=True, kw_only=True):
-    """What the page shows. `incidents` belong to no service or peer. `more`: problems without a card."""
+    """The page's content. `incidents` belong to no service or peer; `more` problems have no card."""
 
     headline: Headline
     notices: list[str]
@@ -137,7 +140,7 @@ class Overview(Struct, frozen=True, kw_only=True):
 
     @property
     def names(self) -> list[str]:
-        """Of every service on the page."""
+        """The names of all services on the page."""
         return [*_names(self.problems), *(doc.name for one in self.services.groups for doc in one.services)]
 
 
@@ -164,7 +167,7 @@ def overview(status: StatusDoc, knowledge_age_s: float, graph: Graph, wanted: Fi
 
 
 def peer_cards(status: StatusDoc) -> list[PeerCard]:
-    """In the order of the configuration."""
+    """A card for each peer, in the order of the configuration."""
     by_name = {doc.name: doc for doc in status.services if doc.name.startswith(PEER_PREFIX)}
     return [
         PeerCard(peer=peer, service=by_name.get(PEER_PREFIX + peer.name), has_quorum=status.quorum)
@@ -187,23 +190,25 @@ def headline(status: StatusDoc, knowledge_age_s: float) -> Headline:
     """The status in one sentence."""
     if not status.quorum:
         is_linked = 2 * (1 + sum(bool(one.link) for one in status.peers if not one.is_me)) > len(status.peers)
-        lack = "is linked to a majority, but there is no leader"
+        lack = "is connected to a majority, but there is no leader"
         lack = lack if is_linked else "cannot reach a majority of the peers"
         detail = (
             f"Peer {status.peer} {lack}. The status below is "
             f"{duration(knowledge_age_s)} old. Incidents cannot be opened, acknowledged or silenced now."
         )
         if status.stall:
-            detail = f"Peer {status.peer} is linked to a majority, but {status.stall}. The status may be old."
-        return Headline(tone="blind", text="Status unknown: no quorum", detail=detail, brief="NO QUORUM")
+            detail = (
+                f"Peer {status.peer} is connected to a majority, but {status.stall}. The status may be stale."
+            )
+        return Headline(tone="blind", text="Status unknown: no majority", detail=detail, brief="NO MAJORITY")
     services = [doc for doc in status.services if not doc.name.startswith(PEER_PREFIX)]
-    # Peers have the headline where every service is up.
+    # Problems of peers make the headline only if every service is up.
     for docs, noun in ((services, "services"), (status.services, "peers")):
         counts = [(level, sum(doc.verdict is level for doc in docs)) for level in _WORST_FIRST]
         troubled = [(level, count) for level, count in counts if count]
         if troubled:
-            return _trouble(status, docs, noun, troubled)
-    # Not those without a route: some alerts always fire, to show that Prometheus works.
+            return _trouble_headline(status, docs, noun, troubled)
+    # Alerts without a route are ignored, because some alerts always fire to show that Prometheus works.
     routed = (
         one for one in status.incidents if not one.withheld or one.withheld.why is not MuteReason.UNROUTED
     )
@@ -215,11 +220,11 @@ def headline(status: StatusDoc, knowledge_age_s: float) -> Headline:
         return Headline(
             tone="empty",
             text="No services yet",
-            detail="Add a first service to the configuration.",
+            detail="Add your first service to the configuration.",
             brief="empty",
         )
     count = status.summary.services
-    text = "The one service is up" if count == 1 else f"All {count} services are up"
+    text = "The only service is up" if count == 1 else f"All {count} services are up"
     dissent = sum(map(_is_troubled, services))
     detail = f"{len(status.peers)} peers agree." if len(status.peers) > 1 else "Seen from one peer."
     if dissent:
@@ -239,10 +244,10 @@ def notices(status: StatusDoc) -> list[str]:
     if status.disk_warning:
         texts.append(f"On this peer {status.disk_warning}.")
     if status.config.reload_error:
-        texts.append(f"Reload refused, the previous configuration stays in use: {status.config.reload_error}")
+        texts.append(f"Reload refused; the previous configuration stays in use: {status.config.reload_error}")
     texts += status.config.revision_warnings
     if status.quorum and status.alerter is None:
-        texts.append("No peer is the alerter now; another one takes over within seconds.")
+        texts.append("No peer is the alerter now; one will take over within seconds.")
     if status.cluster_verdict not in (Level.UP, Level.UNKNOWN):
         texts.append(f"Monitoring itself is {status.cluster_verdict}: {status.cluster_reason}.")
     in_force = status.config.in_force
@@ -269,7 +274,10 @@ def muted_summary(status: StatusDoc) -> str:
 def root_causes(
     services: list[ServiceDoc], incidents: dict[int, IncidentDoc], graph: Graph
 ) -> dict[str, tuple[str, ...]]:
-    """Of each troubled service. By verdicts, which come before the incidents and do not depend on muting."""
+    """The root causes of each troubled service.
+
+    They are based on statuses, which change before incidents do and do not depend on muting.
+    """
     troubled = [doc for doc in services if doc.incident or _is_troubled(doc)]
     failing = {one.service: Level.DOWN if one.flapping else one.level for one in incidents.values()}
     failing = {
@@ -281,7 +289,7 @@ def root_causes(
 
 
 def _problems(services: list[ServiceDoc], incidents: dict[int, IncidentDoc], graph: Graph) -> list[Problem]:
-    """Worst first."""
+    """The root problems with the services that they affect, worst first."""
     roots = root_causes(services, incidents, graph)
     troubled = [doc for doc in services if doc.name in roots]
     problems = {doc.name: Problem(service=doc, affected=[]) for doc in troubled if not roots[doc.name]}
@@ -301,10 +309,10 @@ def _names(problems: list[Problem]) -> list[str]:
     return [doc.name for problem in problems for doc in (problem.service, *problem.shown)]
 
 
-def _trouble(
+def _trouble_headline(
     status: StatusDoc, docs: list[ServiceDoc], noun: str, troubled: list[tuple[Level, int]]
 ) -> Headline:
-    """`2 services are down, 1 partial`, and which one when it is alone."""
+    """A headline like `2 services are down, 1 partial`. A single service is named."""
     (worst, count), *rest = troubled
     only = [doc for doc in docs if doc.verdict is worst]
     what = _subject(only[0]) if count == 1 else f"{count} {noun}"

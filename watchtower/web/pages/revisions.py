@@ -26,7 +26,7 @@ _SERVICE_BYTES_MAX: Final = 1_048_576
 _SWITCHES: Final[dict[str, ServiceKeys]] = {"pause": {"enabled": "false"}, "resume": {"enabled": ""}}
 _APPLYING: Final = ("save", "pause", "resume", "remove")
 _STALE: Final = (
-    "Somebody has changed the configuration meanwhile. Check that these changes do not undo theirs"
+    "Somebody else has changed the configuration meanwhile. Check that your changes do not undo theirs"
 )
 
 
@@ -156,14 +156,14 @@ class ConfigPages:
         name = form.get("name", "").strip()
         with self._api.editor() as editor:
             if await editor.service(name) is not None:
-                raise BadBody("there is a service of that name already")
+                raise BadBody("a service with that name already exists")
         return name
 
     def _service_page(
         self, request: web.Request, form: ServiceForm, sent: Mapping[str, str]
     ) -> Callable[..., web.Response]:
         name = request.query.get("name", "")
-        # Once a field is changed, the warning is the plan's.
+        # Once a field is changed, the warning comes from the plan.
         running = None if form.is_edited else self._snapshot().settings.services.get(name)
         return partial(
             self._templates.page,
@@ -184,7 +184,7 @@ def _existing_name(request: web.Request, *, exists: bool) -> str:
     """The name in `?name=`, or "" for a new service. Raises NotFound."""
     name = request.query.get("name", "")
     if name and not exists:
-        raise NotFound("the configuration has no service of that name")
+        raise NotFound("the configuration has no service with that name")
     return name
 
 

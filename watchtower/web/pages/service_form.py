@@ -1,7 +1,7 @@
 """The form of one service: the fields of its kind, and the keys that a submitted form changes.
 
-Each field is sent with its original text in `was-KEY`. Only a field that differs from it is written, so the
-rest of the entry keeps its spelling, and what others did to it meanwhile.
+Each field is sent with its original text in `was-KEY`. Only a field that differs from that text is written,
+so the rest of the entry keeps its spelling and any changes that others made in the meantime.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from watchtower.core.settings import Settings
 from watchtower.web.routes import BadBody
 
 BOXES_MAX: Final = 24
-"""So many names are offered as check boxes. Any other can be typed."""
+"""At most this many names are offered as check boxes. Any other name can be typed."""
 SUGGESTIONS_MAX: Final = 1_000
 NOBODY: Final = "[]"
 _NAMED_MAX: Final = 8
@@ -35,9 +35,10 @@ _SECTIONS: Final = {
 
 
 class Field(Struct, frozen=True, kw_only=True):
-    """`widget`: line, document, lines, select, boxes, or locked for a value that a field would distort.
+    """One field of the form.
 
-    `others`: names without a box. `kept`: the items of a list that stay as they are.
+    `widget` is line, document, lines, select, boxes, or locked for a value that a field would distort.
+    `others` are the names without a check box. `kept` are the items of a list that stay as they are.
     """
 
     key: FormKey
@@ -50,7 +51,7 @@ class Field(Struct, frozen=True, kw_only=True):
 
 
 class ServiceForm:
-    """The form for the service `name` ("": a new one) with the keys `written`, as far as it was `sent`."""
+    """The form for the service `name`, or "" for a new one, from its `written` keys and `sent` fields."""
 
     def __init__(
         self,
@@ -61,7 +62,7 @@ class ServiceForm:
         sent: Mapping[str, str],
     ) -> None:
         self._settings, self._name, self._written, self._sent = settings, name, written, sent
-        # Of a kind with two forms the later one is offered, which has all of its keys.
+        # If a kind has two forms, the later one is offered, because it has all of the kind's keys.
         self.kinds = {one.kind: one for one in forms}
         running = settings.services.get(name) or settings.paused_services.get(name)
         fitting = [one for one in forms if one.selector in written] or forms
@@ -150,7 +151,7 @@ class ServiceForm:
         return [value] if key.shape == "list" and value and not isinstance(value, list) else value
 
     def _kept(self, key: FormKey) -> list[Any]:
-        """Needs with `any_of` or `degraded`."""
+        """The needs with `any_of` or `degraded`, which the form cannot edit."""
         return [one for one in self._value(key) if isinstance(one, dict)] if key.name == "needs" else []
 
     def _original(self, key: FormKey) -> str | None:
@@ -176,7 +177,7 @@ class ServiceForm:
         if key.name in _PICKED:
             return self._boxes(key, text, was)
         if key.choices:
-            # The file may have another case, or a variable.
+            # The file may use different capitalization, or a variable.
             choices = [one for one in dict.fromkeys((*key.choices, was, text)) if one]
             return Field(key=key, widget="select", text=text, was=was, choices=choices)
         widget = "document" if key.name in _DOCUMENTS else "line" if key.shape == "value" else "lines"
@@ -235,7 +236,7 @@ def _lines(text: str) -> list[str]:
 
 
 def _pairs(key: str, lines: list[str]) -> dict[str, str]:
-    """Errors name the line and not its text, which may be a secret."""
+    """Parse `name=value` lines. Errors give the line number but not the text, which may be a secret."""
     pairs: dict[str, str] = {}
     for number, line in enumerate(lines, 1):
         pair = _PAIR.fullmatch(line)

@@ -21,13 +21,13 @@ from watchtower.web.routes import whole_number
 
 ROWS_MAX: Final = 100
 CHOICES_MAX: Final = 200
-"""Of a menu. The search finds the labels and groups that it leaves out."""
+"""The maximum number of choices in a menu. The search finds the other labels and groups."""
 FAILING: Final = (Level.DOWN, Level.PARTIAL, Level.DEGRADED)
-"""Worst first."""
+"""The failing statuses, worst first."""
 
 
 class Filter(Struct, frozen=True, kw_only=True):
-    """The query of the overview. `q`: words to search for; `state`: a level or `failing`; `label`: `a=b`."""
+    """The overview's query. `q` has search words, `state` is a status or `failing`, `label` is `a=b`."""
 
     q: str = ""
     state: str = ""
@@ -87,7 +87,7 @@ class ServiceListPage(Struct, frozen=True, kw_only=True):
 
 
 def service_page(services: list[ServiceDoc], wanted: Filter, above: Collection[str] = ()) -> ServiceListPage:
-    """By group, in the order of the configuration. Only a search repeats the services shown `above`."""
+    """A page of services, grouped in configuration order. Only a search repeats those shown `above`."""
     names = list(dict.fromkeys(doc.group for doc in services if doc.group))
     position = {name: at for at, name in enumerate((*names, ""))}
     matching = list(filter(wanted.matches, services)) if wanted.is_set else services

@@ -60,7 +60,7 @@ class PostForms:
     @route("GET", _POST + "/edit", Scope.WRITE, HTML)
     @route("GET", _POST + "/delete", Scope.WRITE, HTML)
     async def ask(self, request: web.Request) -> web.Response:
-        """The form that corrects a post, or the question whether to delete it."""
+        """The form that corrects a post, or the confirmation before it is deleted."""
         return await self._single(request, {})
 
     @route("POST", _POST + "/edit", Scope.WRITE, REDIRECT)
@@ -85,7 +85,7 @@ class PostForms:
     async def _list(
         self, request: web.Request, drafts: dict[str, dict[str, Any]], about: int | None = None, **values: Any
     ) -> web.Response:
-        """`drafts` has, by page, what one of its forms is filled with. Those pages come first."""
+        """Render the list. `drafts` prefills one form of each page that it names; those pages come first."""
         listing = await self._posts.list_status_pages(request)
         threads: dict[str, list[PostDoc]] = {}
         for post in listing.posts:

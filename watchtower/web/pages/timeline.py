@@ -17,7 +17,7 @@ _ACTIONS: Final = ("acknowledged by ", "acknowledgement withdrawn by ", "muted: 
 
 
 class Entry(Struct, frozen=True, kw_only=True):
-    """One line. `kind` is first, status, action, notification or note. `level`: of a status."""
+    """One line. `kind` is first, status, action, notification or note. `level` is set for a status."""
 
     at: datetime | None
     kind: str
@@ -28,7 +28,7 @@ class Entry(Struct, frozen=True, kw_only=True):
 
 
 def timeline(incident: IncidentDetail) -> list[Entry]:
-    """Oldest first. The steps of the incident keep the order of the log, whatever the peers' clocks said."""
+    """The entries, oldest first. The incident's steps keep the log's order, whatever the clocks said."""
     others = [
         *(
             Entry(at=one.settled_at or one.created_at, kind="notification", notification=one)

@@ -25,7 +25,7 @@ _ASKED_FOR_AGE: Final = 50
 
 
 class Window(Struct, frozen=True):
-    """A time that a page can show, and the length of one cell of its bar."""
+    """A period that a page can show, and the length of one cell of its bar."""
 
     name: str
     text: str
@@ -46,7 +46,7 @@ WINDOWS: Final = {
 
 
 class Trend(Struct, frozen=True, kw_only=True):
-    """What stands beside a service in a list."""
+    """The history that is shown next to a service in a list."""
 
     bar: Markup
     uptime: str
@@ -70,7 +70,7 @@ def fitting_window(uptime: Uptime, names: Iterable[str]) -> Window:
 
 
 def trend(snap: Snapshot, name: str, window: Window) -> Trend:
-    """Bar and uptime by the verdicts of the cluster, and the latency of this peer's latest probes."""
+    """The bar and uptime by the cluster's statuses, and the latency of this peer's latest probes."""
     line = snap.latency.line(name)
     return Trend(
         bar=uptime_bar(snap.uptime, name, window),

@@ -276,7 +276,7 @@ class Pages:
         )
 
     def _overview_fragment(self, request: web.Request) -> str:
-        """Rendered once for each status, query, scope and second, however many clients ask."""
+        """The overview's HTML, rendered once per status, query, scope and second, for all clients."""
         snap = self._templates.cache.refresh()
         doc, wanted = self._templates.cache.doc, Filter.of(request.query)
         second = int(snap.now.boot)
@@ -425,7 +425,7 @@ class ActionLinks:
     async def show(self, request: web.Request) -> web.Response:
         """The incident, with forms to acknowledge it and to silence its service.
 
-        Changes nothing, because mail scanners follow links.
+        This changes nothing, because mail scanners follow links.
         """
         incident = self._incident(request)
         if incident is None:
@@ -436,7 +436,8 @@ class ActionLinks:
     async def act(self, request: web.Request) -> web.Response:
         """Submit one of the forms, or the same as JSON.
 
-        `{"act": "acknowledge", "by": "Jane", "note": "on it"}` or `{"act": "silence", "for": "4h"}`.
+        The JSON is `{"act": "acknowledge", "by": "Jane", "note": "on it"}` or `{"act": "silence", "for":
+        "4h"}`.
         """
         incident, is_form = self._incident(request), request.content_type != "application/json"
         if incident is None:
@@ -473,7 +474,7 @@ class ActionLinks:
         elif body.act == "acknowledge":
             incident = await self._incidents.acknowledge(incident.number, by, body.note, by_link=True)
         else:
-            raise BadBody("act is acknowledge (the default) or silence")
+            raise BadBody("act must be acknowledge (the default) or silence")
         return json_response({"done": body.act, "incident": incident.number, "by": by})
 
     async def _silence(self, incident: Incident, by: str, body: SilenceBody) -> None:
@@ -483,7 +484,7 @@ class ActionLinks:
         only = (Matcher(label="service", patterns=(incident.service,)),)
         silence = timed_silence(body, only, SilenceKind.SILENCE, by, snap)
         if silence.ends_wall - silence.starts_wall > LINK_SILENCE_MAX_S:
-            raise BadBody("a silence set by a link lasts at most 7 days: log in for more")
+            raise BadBody("a silence set by a link lasts at most 7 days: log in to set a longer one")
         # A link always replaces its own silence, so that its holder cannot fill the ledger.
         await self._silences.save(replace(silence, id=f"link-{incident.number}"))
 
@@ -630,7 +631,7 @@ def _html(text: str, status: int = 200) -> web.Response:
 
 
 def _other_peers(snap: Snapshot) -> dict[str, str]:
-    """Their addresses by name, without the base path."""
+    """The URLs of the other peers by name, without the base path."""
     peers = snap.settings.cluster.peers
     return {
         one.name: one.http_url.rstrip("/") for one in peers if one.http_url and one.name != snap.settings.me

@@ -19,7 +19,7 @@ COLOURS: Final = {
     PublicStatus.MAINTENANCE: "1d63d1",
     PublicStatus.NO_DATA: "6b7280",
 }
-"""Dark enough for white text."""
+"""These colours are dark enough for white text."""
 _UPTIMES: Final = (
     (0.999, PublicStatus.OPERATIONAL),
     (0.99, PublicStatus.DEGRADED),
@@ -47,19 +47,19 @@ class Badge(Struct, frozen=True):
 
 
 def of_status(label: str, status: PublicStatus) -> Badge:
-    """`Checkout | operational`."""
+    """A status badge, such as `Checkout | operational`."""
     return Badge(label, status.text, COLOURS[status])
 
 
 def of_uptime(label: str, ratio: float | None, text: str) -> Badge:
-    """`uptime 30d | 99.98 %`."""
+    """An uptime badge, such as `uptime 30d | 99.98 %`."""
     if ratio is None:
         return of_status(label, PublicStatus.NO_DATA)
     return Badge(label, text, next(COLOURS[status] for least, status in _UPTIMES if ratio >= least))
 
 
 def of_latency(label: str, latency_ms: float | None) -> Badge:
-    """`latency 24h | 81 ms`, in blue: what is slow depends on the service."""
+    """A badge like `latency 24h | 81 ms`. It is always blue, since what is slow depends on the service."""
     if latency_ms is None:
         return of_status(label, PublicStatus.NO_DATA)
     return Badge(label, milliseconds(latency_ms / 1000), COLOURS[PublicStatus.MAINTENANCE])

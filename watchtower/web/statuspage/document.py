@@ -37,7 +37,7 @@ class PublicStatus(StrEnum):
 
     @property
     def text(self) -> str:
-        """`partial outage`."""
+        """The status as text, such as `partial outage`."""
         return self.replace("_", " ")
 
     @property
@@ -56,11 +56,11 @@ STATUSES: Final[dict[str, PublicStatus]] = {
     Status.UNKNOWN: PublicStatus.NO_DATA,
     Status.NO_DATA: PublicStatus.NO_DATA,
 }
-"""Also by Level, whose values are among these."""
+"""A Level also works as a key, because its values are among these."""
 
 
 def public_time(wall: float) -> datetime:
-    """In whole seconds."""
+    """The time, rounded down to whole seconds."""
     return datetime.fromtimestamp(max(0, int(wall)), UTC)
 
 
@@ -82,9 +82,10 @@ class PublicDay(Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 class PublicComponent(Struct, frozen=True, kw_only=True):
-    """One row. `uptime` is a share of 1 over `days`, of which the last is today.
+    """One row. `uptime` is a ratio from 0 to 1 over `days`, the last of which is today.
 
-    `id` is made from its first `name`. Its badges also answer at `former_ids`, of rows merged into it.
+    `id` is derived from its first `name`. Its badges are also served under `former_ids`, the ids of rows that
+    were merged into it.
     """
 
     id: _Slug
@@ -183,5 +184,8 @@ class PublicPage(Struct, frozen=True, kw_only=True):
 
     @property
     def is_partly_down(self) -> bool:
-        """For programs this `status` is `partial_outage`. People read that word only for a row's status."""
+        """True if only some rows are down. `status` is then `partial_outage`.
+
+        The page itself uses those words only for the status of a row.
+        """
         return is_partly_down({one.status for one in self.components})

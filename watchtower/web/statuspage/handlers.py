@@ -86,7 +86,7 @@ class _Site(Struct, kw_only=True):
 
 
 class StatusPages:
-    """Handlers below `/status/`. They need neither a token nor a quorum."""
+    """Handlers below `/status/`. They need neither a token nor a majority."""
 
     def __init__(self, snapshot: Callable[[], Snapshot]) -> None:
         self._snapshot = snapshot
@@ -152,7 +152,7 @@ class StatusPages:
             self._settings, self._sites = snap.settings, {}
         page, site = snap.settings.status_pages.get(name), self._sites.get(name)
         if page is None or name in snap.settings.http.hidden_pages:
-            # No suggestion: the names of the other pages may be meant for other customers.
+            # No name is suggested, because the other pages may be meant for other customers.
             raise NotFound("there is no such status page")
         posts, record = snap.state.posts, (snap.state.page_records or {}).get(name)
         if (

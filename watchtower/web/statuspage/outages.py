@@ -21,7 +21,7 @@ def outages_of(
     incidents: Sequence[Incident],
     in_maintenance: Collection[str],
 ) -> Iterator[PublicOutage]:
-    """`status` is the row's at present, and `incidents` are the known ones of its services."""
+    """The row's outages. `status` is its current status; `incidents` are those known for its services."""
     opened = {one.service: one for one in incidents if one.is_open and one.service not in in_maintenance}
     began_wall = since_wall = min((one.since_wall for one in opened.values()), default=math.inf)
     for one in history:
@@ -40,7 +40,10 @@ def outages_of(
 
 
 def _as_announced(outage: MergedOutage, incidents: Sequence[Incident]) -> tuple[PublicStatus, float]:
-    """Its status and start by the incidents, which begin earlier than the history. They make its feed id."""
+    """The outage's status and start according to its incidents, which determine its feed id.
+
+    Incidents begin earlier than the history does.
+    """
     during = [
         one
         for one in incidents

@@ -46,9 +46,9 @@ from watchtower.web.statuspage.outages import outages_of
 NOTICE_S: Final = 7 * DAY_S
 """How long a notice stays at the top of the page."""
 COVERED_S: Final = DAY_S
-"""A post covers the outages until the next one, at most for this long: incidents get forgotten."""
+"""A post covers outages until the next post, but at most this long, as people forget to resolve."""
 RESOLVED_EARLY_S: Final = 300
-"""An outage that outlasts a posted incident by more than this needs its own word that it has ended."""
+"""An outage that outlasts a posted incident by more than this gets its own entry when it ends."""
 OUTAGES_MAX: Final = 50
 _HEADLINES: Final = {
     PublicStatus.OUTAGE: "Major outage",
@@ -141,7 +141,7 @@ class Publisher:
         )
 
     def _marks(self, snap: Snapshot) -> dict[str, PublicStatus]:
-        """By row, what open incidents say of it. A peer that is cut off cannot know that they still are."""
+        """Each row's status according to open posts. An isolated peer cannot know which are still open."""
         marks: dict[str, PublicStatus] = {}
         for post in latest_posts(snap, self._page.name) if is_current(snap.view, snap.now) else ():
             if post.status.is_open and post.impact:
@@ -176,7 +176,7 @@ class Publisher:
             )
 
     def _announcements(self, record: PageRecord, now_wall: float) -> Iterator[PublicAnnouncement]:
-        """Once there is a record, only what it has: nothing is announced that could not be withdrawn."""
+        """The announcements. If a record exists, only recorded ones appear, so each can be withdrawn."""
         known = record.announcements
         if not record.basis:
             known = maintenance.announcements(record, self._plans, self._rows, now_wall)
@@ -207,7 +207,7 @@ def service_status(snap: Snapshot, name: str) -> PublicStatus:
 
 
 def _status(snap: Snapshot, name: str, *, is_in_maintenance: bool) -> PublicStatus:
-    """An open incident wins over the verdict, so that missing votes do not hide an outage."""
+    """A service's public status. An open incident takes priority, so missing votes hide no outage."""
     if not is_current(snap.view, snap.now) or name not in snap.settings.services:
         return PublicStatus.NO_DATA
     if is_in_maintenance:
@@ -219,7 +219,7 @@ def _status(snap: Snapshot, name: str, *, is_in_maintenance: bool) -> PublicStat
 def _summary(
     components: Sequence[PublicComponent], incidents: Iterable[PublicIncident]
 ) -> tuple[PublicStatus, str]:
-    """The page never claims that all is well while a row has no data, or people report an incident."""
+    """The overall status and headline. A row without data or an open post rules out "all operational"."""
     statuses = {one.status for one in components}
     if is_partly_down(statuses):
         return PublicStatus.PARTIAL, "Some systems are down"
@@ -270,7 +270,7 @@ def _with_today(days: tuple[PublicDay, ...], status: PublicStatus) -> tuple[Publ
 
 @lru_cache(maxsize=8_192)
 def _day(period: Period) -> PublicDay:
-    # In the order in which they decide the status.
+    # These are in the order in which they decide the status.
     lasted_s = period.down_s or period.degraded_s or period.partial_s or period.maintenance_s
     return PublicDay(STATUSES[period.status], lasted_s)
 

@@ -286,7 +286,7 @@ def _of_maintenance(one: PublicAnnouncement) -> _Entry:
 
 
 def _announced_before(page: PublicPage) -> Iterator[PublicAnnouncement]:
-    """For an export from a peer of an earlier release, whose document has no announcements."""
+    """Derive announcements for an export from a peer of an earlier release, whose document has none."""
     for work in page.maintenance:
         name = planned_name(work.components, work.starts_at.timestamp(), work.ends_at.timestamp())
         yield PublicAnnouncement(
@@ -313,7 +313,7 @@ def _source(name: str) -> str:
 
 @cache
 def _jinja() -> jinja2.Environment:
-    """Not the environment of the internal pages, whose globals must not be within reach."""
+    """A separate environment, so that public pages cannot reach the globals of the internal pages."""
     jinja = jinja2.Environment(
         loader=jinja2.FunctionLoader(_source),
         autoescape=True,

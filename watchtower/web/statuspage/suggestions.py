@@ -18,13 +18,13 @@ _WORST_FIRST: Final = tuple(Impact)
 
 
 def suggested_posts(snap: Snapshot, incident: Incident) -> dict[str, PostBody]:
-    """By status page, for those that show its service, or one that needs it and has failed with it."""
+    """A draft for each status page that shows the incident's service, or a dependent that failed too."""
     impacts, drafts = _impacts(snap, incident), {}
     for page in snap.settings.status_pages:
         rows = page_rows(snap, page)
         if hit := [row for row in rows if any(name in impacts for name in row.services)]:
             found = (impacts[name] for row in hit for name in row.services if name in impacts)
-            # The mildest, since it holds for all of these rows, and the probes show what is worse.
+            # Use the mildest impact, since it applies to all these rows. The probes show anything worse.
             impact = max(found, key=_WORST_FIRST.index)
             drafts[page] = _draft(snap, page, by_key(rows), hit, impact, is_open=incident.is_open)
     return drafts
@@ -56,7 +56,7 @@ def _impacts(snap: Snapshot, incident: Incident) -> dict[str, Impact]:
 def _draft(
     snap: Snapshot, page: str, known: Mapping[str, Row], hit: Sequence[Row], impact: Impact, *, is_open: bool
 ) -> PostBody:
-    """It updates the open incident of the page that marks one of these rows, if there is one."""
+    """A draft that updates the page's open incident about one of these rows, or starts a new one."""
     ids, titles = {row.id for row in hit}, [row.title for row in hit]
     names = listed(titles, 4) if titles[4:] else joined(titles)
     posts = (one for one in latest_posts(snap, page) if one.status.is_open)

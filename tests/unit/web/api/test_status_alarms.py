@@ -76,7 +76,7 @@ def test_an_undelivered_alert_is_an_alarm_while_its_incident_is_open() -> None:
     _state(made, notifications=many)
     said_of_many = _said(made)
     assert len(said_of_many) == SHOWN_MAX + 1
-    assert said_of_many[-1][1] == "4 more could not be delivered, see the notifications."
+    assert said_of_many[-1][1] == "4 more could not be delivered; see the notifications."
     made.close(17)
     assert _said(made) == []
 
@@ -124,7 +124,7 @@ def test_a_late_notification_is_an_alarm() -> None:
     made.notify(17, Stage.PENDING, "mail", created_wall=NOW - 9000, kind=NoticeKind.TEST)
     ((kind, text),) = _said(made)
     assert kind == "waiting"
-    assert text == "2 notifications wait for chat, the oldest for 6 min 8 s: Shop."
+    assert text == "2 notifications are waiting for chat, the oldest for 6 min 8 s: Shop."
 
 
 def test_a_failing_critical_alert_without_fallback_is_an_alarm_after_a_minute() -> None:
@@ -134,7 +134,7 @@ def test_a_failing_critical_alert_without_fallback_is_an_alarm_after_a_minute() 
     made.snap = replace(made.snap, now=replace(made.snap.now, wall=NOW))
     assert _said(made) == []
     made.snap = replace(made.snap, now=replace(made.snap.now, wall=NOW + 2))
-    assert _said(made) == [("waiting", "1 notification waits for chat, the oldest for 56 s: Shop.")]
+    assert _said(made) == [("waiting", "1 notification is waiting for chat, the oldest for 56 s: Shop.")]
     assert 'watchtower_notifications_undelivered{channel="chat"} 1' in exposition(ALERTS, made.snap)
     (item,) = made.snap.state.notifications.values()
     mild = replace(item, notice=replace(item.notice, severity=Severity.WARNING))

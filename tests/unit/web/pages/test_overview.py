@@ -30,7 +30,7 @@ def _say(made: World) -> tuple[str, str, str]:
 def test_all_up_and_nothing_watched() -> None:
     """One line if all is up; an empty configuration says what to do."""
     assert _say(world()) == ("up", "All systems operational", "All 3 services are up. 3 peers agree.")
-    assert _say(world(http_service("shop", title="Shop")))[2] == "The one service is up. 3 peers agree."
+    assert _say(world(http_service("shop", title="Shop")))[2] == "The only service is up. 3 peers agree."
     assert _say(World(settings()))[:2] == ("empty", "No services yet")
 
 
@@ -57,7 +57,7 @@ def test_without_quorum_nothing_else_comes_first() -> None:
     made.judge("shop", Level.DOWN, "2 of 3 peers see it down", down=2)
     made.lose_quorum(age_s=134)
     tone, text, detail = _say(made)
-    assert (tone, text) == ("blind", "Status unknown: no quorum")
+    assert (tone, text) == ("blind", "Status unknown: no majority")
     assert "2 min 14 s old" in detail
 
 
@@ -65,8 +65,8 @@ def test_without_quorum_nothing_else_comes_first() -> None:
     ("is_linked", "stall", "why"),
     [
         (False, None, "cannot reach a majority"),
-        (True, None, "is linked to a majority, but there is no leader"),
-        (True, Stall(reason="no reports arrive", for_s=20.0), "is linked to a majority, but no reports"),
+        (True, None, "is connected to a majority, but there is no leader"),
+        (True, Stall(reason="no reports arrive", for_s=20.0), "is connected to a majority, but no reports"),
     ],
 )
 def test_the_headline_blames_the_links_only_if_they_fail(

@@ -32,7 +32,7 @@ log = logging.getLogger("watchtower.web.api.alertmanager")
 REQUEST_BYTES_MAX: Final = 4 * 2**20
 REQUEST_ALERTS_MAX: Final = 2 * ledger.ALERTS_MAX
 _OWN_KEY: Final = secrets.token_bytes(32)
-"""Hashes the labels of a single peer that has no secret."""
+"""The key for hashing labels on a single peer that has no cluster secret."""
 
 
 class PostedAlert(Struct, frozen=True, rename="camel"):
@@ -92,10 +92,10 @@ class AlertmanagerApi(Resource):
         try:
             written = await self._write(sent)
         except HttpError as error:
-            # Prometheus does not try again. A wrong clock would take alerts for their ends.
+            # Prometheus does not retry. With a wrong clock, firing alerts would be mistaken for resolved.
             is_unwritten = error.status == 503 and not is_clock_off(snap.view.me, snap.view)
             if is_unwritten and not self._control.keep_alerts(sent):
-                raise HttpError(503, "no majority", f"not all alerts are sent: {ledger.FULL}") from None
+                raise HttpError(503, "no majority", f"some alerts will not be sent: {ledger.FULL}") from None
             raise
         if invalid:
             raise BadBody(f"{plural(len(invalid), 'invalid alert')}, the first is {invalid[0]}")
@@ -127,19 +127,19 @@ async def _posted_alerts(request: web.Request) -> list[PostedAlert]:
     try:
         posted = msgspec.json.decode(await request.read(), type=list[PostedAlert])
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise BadBody(f"the body is a JSON list of alerts: {clean(str(error))}") from None
+        raise BadBody(f"the body must be a JSON list of alerts: {clean(str(error))}") from None
     if len(posted) > REQUEST_ALERTS_MAX:
-        raise BadBody(f"a request has at most {REQUEST_ALERTS_MAX} alerts")
+        raise BadBody(f"a request may have at most {REQUEST_ALERTS_MAX} alerts")
     return posted
 
 
 def _parse_alert(
     posted: PostedAlert, reception: Reception, now_wall: float, timeout_s: float
 ) -> tuple[str, Alert]:
-    """Its subject and what is stored. Text is cut rather than the alert refused. Raises BadBody."""
+    """The alert's subject and its stored form. Long text is truncated, not refused. Raises BadBody."""
     labels = {name: value for name, value in posted.labels.items() if value}
     if not 1 <= len(labels) <= LABELS_MAX or "" in labels:
-        raise BadBody(f"an alert has 1 to {LABELS_MAX} labels with a name and a value")
+        raise BadBody(f"an alert must have 1 to {LABELS_MAX} labels with a name and a value")
     starts_wall, ends_wall = wall_of(posted.starts_at), wall_of(posted.ends_at)
     if 0 < ends_wall < starts_wall:
         raise BadBody("endsAt is before startsAt")
@@ -159,5 +159,5 @@ def _parse_alert(
 
 
 def wall_of(at: datetime | None) -> float:
-    """0.0 for none, which Go writes as the year 1."""
+    """The time in Unix seconds, or 0.0 for a missing time, which Go writes as the year 1."""
     return max(0.0, at.replace(tzinfo=at.tzinfo or UTC).timestamp()) if at else 0.0

@@ -52,7 +52,7 @@ from watchtower.web.routes import (
 API_VERSION: Final = "0.34.0"
 """The release of Alertmanager whose API this is. Clients choose their requests by it."""
 NO_RECEIVER: Final = "null"
-"""Of the group of alerts that notify nobody. karma shows only what is in a group."""
+"""The receiver of the group of alerts that notify nobody. karma shows only grouped alerts."""
 _NO_CONFIG: Final = "route: {receiver: not-shown}\nreceivers: [{name: not-shown}]\n"
 """Grafana parses the configuration in the status, and fails on one without a route."""
 _RECEIVER_MATCHERS: Final = Param(
@@ -60,10 +60,10 @@ _RECEIVER_MATCHERS: Final = Param(
 )
 _QUERY: Final = (
     FILTER,
-    Param("active", "`false` leaves out those that are not muted.", bool),
-    Param("silenced", "`false` leaves out those in a silence or in maintenance.", bool),
-    Param("inhibited", "`false` leaves out those that are inhibited.", bool),
-    Param("receiver", "Only those with a receiver that matches this regular expression."),
+    Param("active", "`false` excludes alerts that are not muted.", bool),
+    Param("silenced", "`false` excludes alerts in a silence or in maintenance.", bool),
+    Param("inhibited", "`false` excludes alerts that are inhibited.", bool),
+    Param("receiver", "Only alerts with a receiver that matches this regular expression."),
     _RECEIVER_MATCHERS,
 )
 _TURN_S: Final = 0.02
@@ -137,7 +137,7 @@ class AlertmanagerStatus(Struct, frozen=True, rename="camel"):
 
 
 class _Row(Struct, frozen=True):
-    """`groups`: by receiver and key, the labels of each group that was asked for."""
+    """A listed alert. `groups` holds the labels of each requested group, by receiver and key."""
 
     alert: FiringAlert
     groups: dict[tuple[str, str], dict[str, str]]
@@ -164,10 +164,10 @@ class AlertmanagerListings(Resource):
         "/api/v2/alerts/groups",
         Scope.READ,
         list[AlertGroup],
-        query=(*_QUERY, Param("muted", "`false` leaves out those with `mutedBy`.", bool)),
+        query=(*_QUERY, Param("muted", "`false` excludes alerts with `mutedBy`.", bool)),
     )
     async def list_alert_groups(self, request: web.Request) -> web.Response:
-        """The same alerts by receiver and group, for karma and Grafana."""
+        """The firing alerts by receiver and group, for karma and Grafana."""
         with_muted, found = flag(request, "muted"), dict[tuple[str, str], AlertGroup]()
         for row in await _Listing(request, self._snapshot()).rows():
             for key, labels in row.groups.items() if with_muted or not row.alert.status.muted_by else ():
@@ -190,7 +190,7 @@ class AlertmanagerListings(Resource):
         """The peers and the version, for `amtool cluster` and Grafana's test of a data source."""
         snap = self._snapshot()
         me, cluster = snap.settings.me, snap.settings.cluster
-        # karma takes all that share the name of a peer for one cluster.
+        # karma treats all instances that share a peer name as one cluster.
         peers = [
             AlertmanagerPeer(f"{cluster.name}/{one.name}", endpoint_text(one.raft_host, one.raft_port))
             for one in cluster.peers
@@ -227,7 +227,7 @@ class _Listing:
         self._sources = Sources(settings, {})
 
     async def rows(self) -> list[_Row]:
-        """In the order of their subjects."""
+        """The requested alerts, ordered by subject."""
         snap, settings = self._snap, self._snap.settings
         alerts, firing = overlaid(snap.kept_alerts, snap.state, snap.now.wall), dict[str, matching.Facts]()
         state = replace(snap.state, alerts=alerts)
@@ -280,17 +280,17 @@ class _Listing:
         return _Row(doc, asked)
 
     def _status(self, subject: str, facts: matching.Facts, *, is_routed: bool) -> AlertStatus | None:
-        """None if the request leaves out such alerts."""
+        """The status of an alert, or None if the request excludes alerts with that status."""
         ids = [self._silences[place].id for place in self._silenced.fitting(facts)]
         windows = [self._windows[place].reason or "maintenance" for place in self._maintained.fitting(facts)]
         sources = list(dict.fromkeys(map(api_fingerprint, self._sources.inhibiting(subject, facts))))
         holds = {"active": not (ids or windows or sources), "silenced": ids or windows, "inhibited": sources}
         if any(holds[one] for one in self._left_out):
             return None
-        muted_by = windows if is_routed else [*windows, *self._resting_routes(facts)]
+        muted_by = windows if is_routed else [*windows, *self._routes_outside_hours(facts)]
         return AlertStatus("active" if holds["active"] else "suppressed", ids, sources, muted_by)
 
-    def _resting_routes(self, facts: matching.Facts) -> Iterator[str]:
+    def _routes_outside_hours(self, facts: matching.Facts) -> Iterator[str]:
         for place in self._routes.fitting(facts):
             one = self._snap.settings.routes[place]
             if not routing.is_fit(one, facts, self._snap.now.wall):

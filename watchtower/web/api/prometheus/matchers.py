@@ -1,4 +1,4 @@
-"""Alertmanager's API v2: its matchers as ours and back, and the parameters that its listings share."""
+"""Alertmanager's API v2: conversion of matchers, and the parameters that its listings share."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from watchtower.core.schema.globs import WILDCARDS, NoGlobsError, globs_of
 from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.web.routes import BadBody, BadQuery, Param
 
-FILTER: Final = Param("filter", "Matchers that must all hold.", list[str], ['team="web"'])
+FILTER: Final = Param("filter", "Matchers that must all match.", list[str], ['team="web"'])
 _SPECIAL: Final = frozenset("\\.*+?()[]{}^$|")
 
 
@@ -36,7 +36,7 @@ def flag(request: web.Request, name: str) -> bool:
     """A parameter that is true by default. Raises BadQuery."""
     text = (request.query.get(name) or "true").lower()
     if text not in ("true", "false", "1", "0"):
-        raise BadQuery(f"{name} is true or false")
+        raise BadQuery(f"{name} must be true or false")
     return text in ("true", "1")
 
 
@@ -49,17 +49,17 @@ def filters(request: web.Request, name: str, key: bytes = b"") -> tuple[Matcher,
         except NoMatcher as error:
             raise BadQuery(f"{name}: {error}") from None
         if len(found) > POSTED_MATCHERS_MAX:
-            raise BadQuery(f"{name} has at most {POSTED_MATCHERS_MAX} matchers")
+            raise BadQuery(f"{name} may have at most {POSTED_MATCHERS_MAX} matchers")
     return tuple(found)
 
 
-def to_matcher(one: LabelMatcher, key: bytes = b"") -> Matcher:
-    """`key` hashes a text that holds a password. Raises BadBody."""
-    operator = (("!=", "="), ("!~", "=~"))[one.is_regex][one.is_equal]
+def to_matcher(matcher: LabelMatcher, key: bytes = b"") -> Matcher:
+    """Convert an Alertmanager matcher. `key` hashes a value that contains a password. Raises BadBody."""
+    operator = (("!=", "="), ("!~", "=~"))[matcher.is_regex][matcher.is_equal]
     try:
-        return _of_subject(label_matchers.make(one.name, operator, one.value, key))
+        return _of_subject(label_matchers.make(matcher.name, operator, matcher.value, key))
     except NoMatcher as error:
-        raise BadBody(f"matcher `{shown_key(one.name)}`: {error}") from None
+        raise BadBody(f"matcher `{shown_key(matcher.name)}`: {error}") from None
 
 
 def _of_subject(matcher: Matcher) -> Matcher:
@@ -71,7 +71,7 @@ def _of_subject(matcher: Matcher) -> Matcher:
 
 
 def as_globs(matchers: Iterable[Matcher]) -> tuple[Matcher, ...]:
-    """For peers of an older release. `=~".*"` always holds, and is left out. Raises BadBody."""
+    """Convert to globs for peers of an older release, omitting the no-op `=~".*"`. Raises BadBody."""
     needed = (one for one in matchers if from_matcher(one) != LabelMatcher(one.label, ".*", is_regex=True))
     try:
         return tuple(_matcher(from_matcher(one)) if one.syntax else one for one in needed)
@@ -79,27 +79,29 @@ def as_globs(matchers: Iterable[Matcher]) -> tuple[Matcher, ...]:
         raise BadBody(f"until every peer runs this release, {error.detail}") from None
 
 
-def _matcher(one: LabelMatcher) -> Matcher:
-    if not one.name or not is_line(one.name + one.value):
-        raise BadBody("a matcher has a name, and no control characters")
-    if not one.value:  # an empty label is a missing one
-        return Matcher(label=one.name, patterns=("*",), is_not=one.is_equal)
-    if not one.is_regex and "*" in one.value.replace(HIDDEN, ""):
-        raise BadBody(f"{shown_key(one.name)}: a literal * cannot be matched; for any text write =~ and .*")
-    patterns = _globs(one) if one.is_regex else (one.value,)
+def _matcher(matcher: LabelMatcher) -> Matcher:
+    if not matcher.name or not is_line(matcher.name + matcher.value):
+        raise BadBody("a matcher must have a name and no control characters")
+    if not matcher.value:  # an empty label is a missing one
+        return Matcher(label=matcher.name, patterns=("*",), is_not=matcher.is_equal)
+    if not matcher.is_regex and "*" in matcher.value.replace(HIDDEN, ""):
+        raise BadBody(
+            f"{shown_key(matcher.name)}: a literal * cannot be matched; for any text write =~ and .*"
+        )
+    patterns = _globs(matcher) if matcher.is_regex else (matcher.value,)
     if max(map(len, patterns)) > PATTERN_MAX:
-        raise BadBody(f"{shown_key(one.name)}: a value has at most {PATTERN_MAX} characters")
-    return Matcher(label=one.name, patterns=patterns, is_not=not one.is_equal)
+        raise BadBody(f"{shown_key(matcher.name)}: a value may have at most {PATTERN_MAX} characters")
+    return Matcher(label=matcher.name, patterns=patterns, is_not=not matcher.is_equal)
 
 
-def _globs(one: LabelMatcher) -> tuple[str, ...]:
+def _globs(matcher: LabelMatcher) -> tuple[str, ...]:
     try:
-        globs = globs_of(one.value, PATTERNS_MAX)
+        globs = globs_of(matcher.value, PATTERNS_MAX)
     except NoGlobsError:
         works = f"text, (a|b), [1-3], a?, ., .* and .+ work here, with up to {PATTERNS_MAX} alternatives"
-        raise BadBody(f"{shown_key(one.name)}: of regular expressions only {works}") from None
+        raise BadBody(f"{shown_key(matcher.name)}: in regular expressions, only {works}") from None
     if not all(glob.strip("*") for glob in globs):
-        raise BadBody(f'{shown_key(one.name)}: it also matches a missing label; use ="" for that')
+        raise BadBody(f'{shown_key(matcher.name)}: it also matches a missing label; use ="" for that')
     return globs
 
 

@@ -1,4 +1,4 @@
-"""Alertmanager's API v2: silences. They are those of `/api/v1`."""
+"""Alertmanager's API v2: silences, which are the same silences as in `/api/v1`."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ _STATES: Final = ("active", "pending", "expired")
 _ROUNDING_S: Final = 0.001
 """A start that is rounded up would make a new silence pending."""
 _ONLY_ALERTS: Final = Matcher(label="service", patterns=(f"{ALERT_PREFIX}*",))
-"""Joins matchers that only exclude, like `env!="prod"`. They would mute every service and peer as well."""
+"""This is added to negative-only matchers like `env!="prod"`, which would also mute services and peers."""
 
 
 class PostedSilence(Struct, frozen=True, rename="camel"):
@@ -95,14 +95,14 @@ class AlertmanagerSilences(SilencesApi):
         "/api/v2/silences",
         Scope.READ,
         list[ListedSilence],
-        query=(FILTER, *(Param(one, f"`false` leaves out those that are {one}.", bool) for one in _STATES)),
+        query=(FILTER, *(Param(one, f"`false` excludes {one} silences.", bool) for one in _STATES)),
     )
     async def query_silences(self, request: web.Request) -> web.Response:
         """Silences and manual maintenance that have the matchers in `filter`, for `amtool silence`."""
         snap, states = self._snapshot(), [one for one in _STATES if flag(request, one)]
         wanted = set(map(from_matcher, filters(request, "filter")))
         silences = sorted(snap.state.silences.values(), key=lambda one: _order(one, snap.now.wall))
-        docs = (_listed(one, snap.now.wall) for one in silences)
+        docs = (_listed_silence(one, snap.now.wall) for one in silences)
         return json_response(
             [one for one in docs if one.status.state in states and wanted <= set(one.matchers)]
         )
@@ -113,7 +113,7 @@ class AlertmanagerSilences(SilencesApi):
         posted = await json_body(request, PostedSilence)
         await self._require_writable()
         snap, known = self._snapshot(), self._silence(posted.id) if posted.id else None
-        # Nothing is muted in hindsight, and an imported silence may have begun years ago.
+        # Nothing is muted retroactively, and an imported silence may have begun years ago.
         is_running = known is not None and is_active(known, snap.now.wall)
         starts_wall = wall_of(posted.starts_at)
         if starts_wall <= snap.now.wall < wall_of(posted.ends_at):
@@ -144,7 +144,7 @@ class AlertmanagerSilences(SilencesApi):
     @route("GET", "/api/v2/silence/{id}", Scope.READ)
     async def show_silence(self, request: web.Request) -> ListedSilence:
         """One silence, for `amtool silence update`."""
-        return _listed(self._silence(request.match_info["id"]), self._snapshot().now.wall)
+        return _listed_silence(self._silence(request.match_info["id"]), self._snapshot().now.wall)
 
     @route("DELETE", "/api/v2/silence/{id}", Scope.WRITE, errors=(409,))
     async def expire_silence(self, request: web.Request) -> SilenceId:
@@ -162,7 +162,7 @@ class AlertmanagerSilences(SilencesApi):
 
 
 def _matchers(posted: PostedSilence, known: Silence | None, snap: Snapshot) -> tuple[Matcher, ...]:
-    """One that comes back as it was listed stays a glob, or keeps its hash. Raises BadBody."""
+    """The posted matchers. One that is sent back unchanged keeps its glob or hash. Raises BadBody."""
     kept = {from_matcher(one): one for one in known.matchers} if known else {}
     matchers = tuple(kept.get(one) or to_matcher(one, label_key(snap.settings)) for one in posted.matchers)
     if not any(one.is_not or not matching.fits((one,), {}) for one in matchers):
@@ -183,7 +183,7 @@ def _order(silence: Silence, now_wall: float) -> tuple[int, float]:
     return place, (silence.ends_wall, silence.starts_wall, -silence.ends_wall)[place]
 
 
-def _listed(silence: Silence, now_wall: float) -> ListedSilence:
+def _listed_silence(silence: Silence, now_wall: float) -> ListedSilence:
     details = silence.details or SilenceDetails(
         comment=silence.reason, annotations={}, updated_wall=silence.created_wall
     )

@@ -9,7 +9,7 @@
   let lines = area.value.split("\n");
   let isDirty = false;
 
-  // Each line by itself: a wrong guess inside a block of text costs a colour, never a character.
+  // Each line is coloured separately. A wrong guess inside a text block affects only its colour.
   const COLOURED_CHARS_MAX = 500;
   const TOKEN = new RegExp([
     /(?<comment>(?:^|\s)#.*)/,
@@ -32,7 +32,7 @@
     return line;
   }
 
-  // Only the visible lines, because a file may have a hundred thousand.
+  // Only the visible lines are drawn, because a file may have a hundred thousand.
   function draw() {
     const first = Math.floor(area.scrollTop / height);
     const visible = lines.slice(first, first + Math.ceil(area.clientHeight / height) + 1);

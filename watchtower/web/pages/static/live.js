@@ -58,7 +58,7 @@
   live.addEventListener("click", ({ target }) => {
     if (!target.dataset.copy) return;
     getSelection().selectAllChildren(byId(target.dataset.copy));
-    // Not navigator.clipboard, which a page without TLS does not have.
+    // navigator.clipboard is not available on a page without TLS.
     if (document.execCommand("copy")) target.textContent = "Copied";
   });
 
@@ -166,7 +166,7 @@
     }, GRACE_MS);
   }
 
-  // False if the update would take away a preview, an error, or a form that is being filled in.
+  // Returns false if the update would take away a preview, an error, or a form that is being filled in.
   function adopt(text) {
     const page = new DOMParser().parseFromString(text, "text/html");
     const fresh = page.getElementById("live");
@@ -193,7 +193,7 @@
     isBusy = true;
     try {
       const source = live.dataset.source;
-      // Against the origin: fetch refuses an address that has a login in it.
+      // Resolve against the origin, because fetch refuses a URL that contains credentials.
       const answer = await fetch(new URL(source, location.origin), {
         headers: { Accept: "text/html" }, cache: "no-store", signal: AbortSignal.timeout(8000),
       });
@@ -264,7 +264,7 @@
   });
 
   reopen(live);
-  // Not earlier: the first update would compete with drawing the page.
+  // Wait for the load event, or the first update would compete with drawing the page.
   addEventListener("load", () => setTimeout(() => {
     listen();
     new Image().src = `${live.dataset.static}blind.svg`;  // it is needed when the peer no longer answers
