@@ -40,8 +40,6 @@ def _scenes(count: int) -> list[tuple[World, list[str]]]:
     ],
 )
 def test_axe_finds_nothing(count: int, screens: list[tuple[int, str]]) -> None:
-    """Of any impact; logged in, so that the forms are there."""
-
     async def main() -> None:
         found = []
         async with chromium() as tab:

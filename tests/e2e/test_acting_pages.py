@@ -48,8 +48,6 @@ async def _submit(tab: Tab, form: str, **values: str) -> None:
 
 
 def test_an_undeliverable_alert_is_shown_on_every_page() -> None:
-    """Whatever page somebody has open, also without logging in, or with a link that is too old."""
-
     async def main() -> None:
         made = _broken()
         made.turn(settings=replace(made.snap.settings, channels={}))
@@ -67,8 +65,6 @@ def test_an_undeliverable_alert_is_shown_on_every_page() -> None:
 
 
 def test_an_incident_is_acknowledged_and_silenced_from_its_page() -> None:
-    """Log in, acknowledge, preview a silence, and confirm it."""
-
     async def main() -> None:
         made = _broken()
         async with serving(made) as (server, _), chromium() as tab:
@@ -98,8 +94,6 @@ def test_an_incident_is_acknowledged_and_silenced_from_its_page() -> None:
 
 
 def test_the_link_of_a_message_acts_without_logging_in() -> None:
-    """On a phone: open it, which changes nothing; acknowledge; silence for four hours."""
-
     async def main() -> None:
         made = _broken()
         made.turn(
@@ -154,8 +148,6 @@ def test_a_live_update_does_not_discard_input() -> None:
 
 
 def test_times_are_shown_and_entered_in_the_zone_of_the_browser() -> None:
-    """A note appears in the timeline at its local time, and a silence ends at the local time typed."""
-
     async def main() -> None:
         made = break_redis(fleet(3))
         async with serving(made) as (server, _), chromium() as tab:
@@ -178,8 +170,6 @@ def test_times_are_shown_and_entered_in_the_zone_of_the_browser() -> None:
 
 
 def test_a_filter_and_a_refusal_outlive_events() -> None:
-    """What was asked for in the address, and what was wrong with a form together with what was typed."""
-
     async def main() -> None:
         made = _broken()
         async with serving(made) as (server, _), chromium() as tab:
@@ -205,8 +195,6 @@ def test_a_filter_and_a_refusal_outlive_events() -> None:
 
 
 def test_a_failing_channel_shows_on_every_page_without_a_reload() -> None:
-    """The banner comes by an event, and goes when the channel takes something again."""
-
     async def main() -> None:
         made = _broken()
         async with serving(made) as (server, _), chromium() as tab:
@@ -227,8 +215,6 @@ def test_a_failing_channel_shows_on_every_page_without_a_reload() -> None:
 
 
 def test_pages_with_forms_need_no_sideways_scrolling_on_a_phone() -> None:
-    """With long texts, a large digest and every mute reason, at 360 pixels."""
-
     async def main() -> None:
         made = _broken()
         state = made.snap.state
@@ -251,8 +237,6 @@ def test_pages_with_forms_need_no_sideways_scrolling_on_a_phone() -> None:
 
 
 def test_a_visitor_acknowledges_on_the_card() -> None:
-    """On a phone, under a base path: through the login, back to the same filter, and across an update."""
-
     async def main() -> None:
         made = world(applies=True, base_path="/watch")
         fail(made, "orders-db", "refused")
@@ -280,8 +264,6 @@ def test_a_visitor_acknowledges_on_the_card() -> None:
 
 @pytest.mark.parametrize(("has_script", "zone", "hour"), [(True, "Europe/Berlin", 21), (False, "UTC", 22)])
 def test_maintenance_starts_in_the_zone_that_is_shown(has_script: bool, zone: str, hour: int) -> None:
-    """Also after the clocks have changed, and after a step back from the preview."""
-
     async def main() -> None:
         made = world(applies=True)
         async with serving(made) as (server, _), chromium() as tab:

@@ -95,8 +95,6 @@ def test_a_plain_proxy_pass_is_enough(tmp_path: Path) -> None:
 
 
 def test_the_lines_of_the_manual_work(tmp_path: Path) -> None:
-    """With TLS and a login of nginx's own, whose name stands beside what was done."""
-
     async def main() -> None:
         made = broken()
         async with serving(made) as (server, http), chromium() as tab:

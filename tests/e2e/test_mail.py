@@ -23,8 +23,6 @@ HEADER_PX = 200
 
 
 def test_a_mail_fits_the_screen_and_has_its_button_on_the_first(tmp_path: Path) -> None:
-    """Also where the client drops the style element."""
-
     async def main() -> None:
         async with chromium() as tab:
             for name, sample in SAMPLES.items():
@@ -43,8 +41,6 @@ def test_a_mail_fits_the_screen_and_has_its_button_on_the_first(tmp_path: Path) 
 
 
 def test_a_mail_is_readable_in_light_and_dark(tmp_path: Path) -> None:
-    """One of each tone under axe. The landmarks of the page are those of the mail client."""
-
     async def main() -> None:
         names = ("repeat", "degraded", "digest_of_recoveries", "test", "post")
         async with chromium() as tab:

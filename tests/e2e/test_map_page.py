@@ -16,8 +16,6 @@ pytestmark = [pytest.mark.skipif(chromium_path() is None, reason="needs chromium
 
 @pytest.mark.parametrize("more", [0, pytest.param(1_000, marks=pytest.mark.full)])
 def test_a_click_shows_what_is_lost_and_the_page_stays_live(tmp_path: Path, more: int) -> None:
-    """The selection survives a search and an update; axe finds nothing."""
-
     async def main() -> None:
         made = shop(tmp_path, more)
         async with chromium() as tab, serving(made) as (server, _):

@@ -41,8 +41,6 @@ def _apply(server: WebServer, made: World) -> None:
 
 
 def test_the_page_turns_red_and_green_again_without_a_reload() -> None:
-    """A service goes down and comes back; the page, never reloaded, says so, also in its title and icon."""
-
     async def main() -> None:
         made = world()
         async with serving(made) as (server, _), chromium() as tab:
@@ -89,8 +87,6 @@ def test_the_page_says_when_its_peer_is_gone() -> None:
 
 
 def test_behind_a_proxy_the_page_goes_on_with_another_peer(tmp_path: Path) -> None:
-    """It is not reloaded, and names the peer that answers now."""
-
     async def main() -> None:
         first, second = world(), world()
         second.turn(settings=replace(second.snap.settings, me="b"))
@@ -115,8 +111,6 @@ def test_behind_a_proxy_the_page_goes_on_with_another_peer(tmp_path: Path) -> No
 
 
 def test_search_focus_and_a_collapsed_group_outlive_updates() -> None:
-    """The search is reached and typed by keyboard, and finds a service of a later page."""
-
     async def main() -> None:
         made = fleet(1_000)
         async with serving(made) as (server, _), chromium() as tab:
@@ -139,7 +133,7 @@ def test_search_focus_and_a_collapsed_group_outlive_updates() -> None:
 
 
 def test_the_overview_of_1000_services_is_light(record_property: Callable[[str, object], None]) -> None:
-    """Under 300 KB with style, script and icons, even without compression. The time is only recorded."""
+    """The page must be under 300 KB with its assets, uncompressed. The time is only recorded."""
 
     async def main() -> None:
         async with serving(break_redis(fleet(1_000))) as (server, _), chromium() as tab:
@@ -167,8 +161,6 @@ def test_the_overview_of_1000_services_is_light(record_property: Callable[[str, 
 
 
 def test_hostile_evidence_runs_nothing_when_put_in_place_by_the_script() -> None:
-    """What a service sent is text in the page, also after an update."""
-
     async def main() -> None:
         made = world()
         async with serving(made) as (server, _), chromium() as tab:
@@ -185,8 +177,6 @@ def test_hostile_evidence_runs_nothing_when_put_in_place_by_the_script() -> None
 
 
 def test_logging_in_with_the_form_shows_the_page() -> None:
-    """Wrong token, the form again; right token, the overview, live."""
-
     async def main() -> None:
         async with serving(world(anonymous_read=False)) as (server, _), chromium() as tab:
             await tab.open(f"http://127.0.0.1:{server.port}/")
@@ -202,8 +192,6 @@ def test_logging_in_with_the_form_shows_the_page() -> None:
 
 
 def test_a_phone_needs_no_sideways_scrolling() -> None:
-    """Failing, without a quorum and healthy, at 360 pixels."""
-
     async def main() -> None:
         broken, blind = world(), world()
         _break(broken, "x" * 160)

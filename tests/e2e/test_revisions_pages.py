@@ -73,8 +73,6 @@ async def _check_page(tab: Tab) -> None:
 
 
 def test_a_service_is_added_paused_and_taken_back(cluster: Cluster, target: Target) -> None:
-    """Afterwards the text is as before, with its comments."""
-
     async def browse() -> None:
         async with chromium() as tab:
             url = await _log_in(tab, cluster)
@@ -119,8 +117,6 @@ def test_a_service_is_added_paused_and_taken_back(cluster: Cluster, target: Targ
 
 
 def test_the_form_has_the_fields_of_the_chosen_kind(cluster: Cluster, target: Target) -> None:
-    """What was typed survives the choice. A service that is needed cannot be removed."""
-
     async def browse() -> None:
         async with chromium() as tab:
             url = await _log_in(tab, cluster)
@@ -141,7 +137,6 @@ def test_the_form_has_the_fields_of_the_chosen_kind(cluster: Cluster, target: Ta
 
 
 def test_the_form_says_when_the_status_is_unchecked(cluster: Cluster, target: Target) -> None:
-    """Of what is typed and of what is in force, once, and not of other services."""
     count = "document.body.innerText.split('leave the status unchecked').length - 1"
 
     async def browse() -> None:

@@ -36,8 +36,6 @@ async def _grows_old(tab: Tab) -> None:
 
 
 def test_it_updates_and_says_when_it_cannot(tmp_path: Path) -> None:
-    """Served, exported, and without JavaScript."""
-
     async def main() -> None:
         made = published(30, accent="#ffdd00")
         async with chromium() as tab:
@@ -82,8 +80,6 @@ def test_it_updates_and_says_when_it_cannot(tmp_path: Path) -> None:
 
 
 def test_an_operator_posts_with_the_form() -> None:
-    """After the login, which returns to the form."""
-
     async def main() -> None:
         made = published()
         async with chromium() as tab, serving(made) as (server, http):

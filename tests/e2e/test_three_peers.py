@@ -84,7 +84,6 @@ async def follow_outage(tab: Tab, sandbox: Sandbox, url: str) -> str:
 
 @pytest.mark.parametrize("proxy", ["nginx", "haproxy", pytest.param("demo", marks=pytest.mark.full)])
 def test_the_page_outlives_its_peer(sandbox: Sandbox, proxy: str, measured: Callable[[str], None]) -> None:
-    """A failure appears by itself, is acknowledged, and is shown as resolved by another peer."""
     sandbox.wait_until_ready()
 
     async def main(url: str) -> str:

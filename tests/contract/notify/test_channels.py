@@ -101,10 +101,9 @@ KINDS = ("webhook", "bot", "json")
         ("refuse", (Outcome.NOT_SENT, False, 0.0), 0),
     ],
 )
-def test_http_endings(
+def test_http_responses_map_to_outcomes(
     http: HttpSink, kind: str, mode: str, expected: tuple[Outcome, bool, float], arrived: int
 ) -> None:
-    """Accepted, refused for now or for good, asked to wait, lost after the request, never connected."""
     http.set_mode(mode)
     ending = send(http_urls(http)[kind])
     assert (ending.outcome, ending.is_permanent, ending.retry_after_s) == expected
@@ -147,7 +146,6 @@ def test_a_hanging_server_is_ambiguous_after_the_read_timeout(http: HttpSink, ki
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_refusing_fence_lets_no_byte_out(http: HttpSink, kind: str) -> None:
-    """The connection is made, the fence asked, and nothing arrives."""
     ending = send(http_urls(http)[kind], may_send=False)
     assert (ending.outcome, ending.is_fenced) == (Outcome.NOT_SENT, True)
     assert http.received == []
@@ -198,7 +196,7 @@ def test_a_server_that_drips_for_ever_is_abandoned(http: HttpSink) -> None:
 
 @pytest.mark.parametrize("kind", ["webhook", "bot"])
 def test_refused_blocks_are_sent_once_more_as_bare_text(http: HttpSink, kind: str) -> None:
-    """An alert must not die of its form."""
+    """An alert must not be lost because of its format."""
     http.set_mode("form")
     assert send(http_urls(http)[kind]).outcome is Outcome.ACCEPTED
     first, second = http.received
@@ -208,7 +206,6 @@ def test_refused_blocks_are_sent_once_more_as_bare_text(http: HttpSink, kind: st
 
 
 def test_what_a_slack_webhook_and_a_bot_receive(http: HttpSink) -> None:
-    """Preview text and blocks; a bot also sends channel, token and the delivery id, and gets a receipt."""
     assert send(http_urls(http)["webhook"]).receipt == ""
     assert send(http_urls(http)["bot"]).receipt == f"C0123ABCDEF/{http.memory.messages[0]['ts']}"
     webhook, bot = http.received
@@ -221,7 +218,6 @@ def test_what_a_slack_webhook_and_a_bot_receive(http: HttpSink) -> None:
 
 
 def test_what_a_webhook_receives(http: HttpSink) -> None:
-    """Version 1 of the body, the delivery id and a growing attempt as headers, own headers and fields."""
     send(f"{http_urls(http)['json']}&:team=ops&:message=&:title=headline&-q=1")
     (received,) = http.received
     assert received.path == "/hook?q=1"
@@ -237,7 +233,6 @@ def test_what_a_webhook_receives(http: HttpSink) -> None:
 
 
 def test_a_generic_service_gets_title_and_plain_text(http: HttpSink) -> None:
-    """Any other of apprise's services goes through unchanged, under the same recorder."""
     ending = send(f"form://127.0.0.1:{http.port}/in")
     assert ending.outcome is Outcome.ACCEPTED
     assert "Checkout+is+down" in http.received[0].body
@@ -262,7 +257,7 @@ def test_a_generic_service_gets_title_and_plain_text(http: HttpSink) -> None:
         ("dingtalk", (200, '{"errcode": 0, "errmsg": "ok"}'), Outcome.ACCEPTED),
     ],
 )
-def test_what_an_answer_says_counts(
+def test_a_rejection_in_the_response_body_counts(
     http: HttpSink, monkeypatch: pytest.MonkeyPatch, kind: str, answer: tuple[int, str], outcome: Outcome
 ) -> None:
     """A rejection in the body counts despite a 2xx status; a gateway error proves nothing.
@@ -283,7 +278,7 @@ def test_what_an_answer_says_counts(
 def test_a_plugin_that_sent_nothing_has_not_delivered(
     http: HttpSink, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It may say what it likes."""
+    """The plugin's own report of success is not trusted."""
     monkeypatch.setattr(NotifyGotify, "send", lambda *_, **__: True)
     ending = send(f"gotify://127.0.0.1:{http.port}/{TOKEN}")
     assert (ending.outcome, ending.detail) == (Outcome.NOT_SENT, "the plugin sent nothing")
@@ -325,7 +320,6 @@ def test_a_login_is_utf8(http: HttpSink) -> None:
 
 
 def test_redirects_are_not_followed(http: HttpSink) -> None:
-    """Tokens and alerts go where the configuration says, and nowhere else."""
     with HttpSink() as other:
         http.redirect_to = f"{other.url}/elsewhere"
         assert send(http_urls(http)["json"]).outcome is Outcome.REJECTED
@@ -374,7 +368,6 @@ def test_endings_of_a_plugin_that_speaks_no_http(
 
 
 def test_a_plugin_that_speaks_no_http_asks_the_fence(smtp: MailSink) -> None:
-    """Once, before it begins: what came too late is sent by nobody."""
     url = f"deltachat://127.0.0.1:{smtp.port}/ops@example.com?from=a@example.com&mode=insecure"
     assert send(url, may_send=False).is_fenced
     assert smtp.received == []
@@ -395,7 +388,6 @@ def test_a_refusing_fence_leaves_half_a_dialogue_and_no_mail(smtp: MailSink) -> 
 
 
 def test_a_mail_server_that_is_too_slow_is_named(smtp: MailSink, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With what helps: the claim ran out because of it. One that greets late has that time by default."""
     monkeypatch.setattr("watchtower.notify.mail.smtp.SLOW_S", 0.0)
     assert send(mail_url(smtp), may_send=False).detail == recorder.SLOW
     greeting_s = 5.0
@@ -404,7 +396,6 @@ def test_a_mail_server_that_is_too_slow_is_named(smtp: MailSink, monkeypatch: py
 
 
 def test_what_a_mailbox_receives(smtp: MailSink) -> None:
-    """One deterministic Message-ID, an incident's root to thread by, automatic marks, both parts."""
     ending = send(f"{mail_url(smtp)}&+X-Team=platform&name=Alerts")
     (received,) = smtp.mails
     assert received.get_all("Message-ID") == ["<ab12@prod.watchtower.invalid>"]
@@ -436,7 +427,7 @@ def test_lines_that_begin_with_a_dot_arrive_as_they_are(
 # ---- beside the sends
 
 
-def test_nobody_else_in_the_process_is_witnessed(http: HttpSink) -> None:
+def test_requests_outside_a_recorder_are_unaffected(http: HttpSink) -> None:
     """The hooks touch only calls under a recorder: other users of requests see what they always saw."""
     http.set_mode("404")
     response = requests.get(http.url, timeout=30)
@@ -445,7 +436,6 @@ def test_nobody_else_in_the_process_is_witnessed(http: HttpSink) -> None:
 
 
 def test_no_secret_reaches_a_log_at_any_level(http: HttpSink, caplog: pytest.LogCaptureFixture) -> None:
-    """Every ending of every kind, with everything at DEBUG: no token in any record or detail."""
     caplog.set_level(logging.DEBUG)
     restrict_library_logs(Redactor([channel(url) for url in http_urls(http).values()]))
     details = []

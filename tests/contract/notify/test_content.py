@@ -72,7 +72,6 @@ def send(url: str, message: Message) -> Ending:
 @example(PIECES[1])
 @example("Lager Süd meldet: Kühlung 3 läuft seit 14 Minuten über Soll, bitte prüfen, ob in Köln zu ist")
 def test_text_stays_text_in_a_mail(text: str) -> None:
-    """Wherever it stands: the same headers, lines that every server takes, and the subject as written."""
     texts = dict.fromkeys(("subject", "summary", "footer", "root", "delivery_id"), text)
     message = replace(MESSAGE, **texts, cluster=text[:64], links=(Link(label="Runbook", url=text),))
     raw = compose(message, channels.build(channel(mailbox(25))))
@@ -91,7 +90,6 @@ def test_text_stays_text_in_a_mail(text: str) -> None:
 
 
 def test_a_mail_that_a_filter_refuses_arrives_in_its_plain_form(smtp: MailSink) -> None:
-    """In the same attempt, with the same ids, and the channel does not count as misconfigured."""
     smtp.spam = b"casino"
     ending = send(mailbox(smtp.port), replace(SHOP, subject="[DOWN] shop (casino)", summary="casino"))
     assert (ending.outcome, ending.is_permanent) == (Outcome.ACCEPTED, False)
@@ -102,7 +100,6 @@ def test_a_mail_that_a_filter_refuses_arrives_in_its_plain_form(smtp: MailSink) 
 
 
 def test_a_filter_that_refuses_everything_is_reported(smtp: MailSink) -> None:
-    """The plain form hides no broken channel."""
     smtp.spam = b"Subject"
     ending = send(mailbox(smtp.port), SHOP)
     assert (ending.outcome, ending.is_permanent) == (Outcome.REJECTED, True)
@@ -110,8 +107,9 @@ def test_a_filter_that_refuses_everything_is_reported(smtp: MailSink) -> None:
 
 
 @pytest.mark.parametrize("kind", ["mail", "webhook"])
-def test_a_time_that_cannot_be_formatted(smtp: MailSink, http: HttpSink, kind: str) -> None:
-    """The channel's own formatting raises, and one message arrives."""
+def test_a_time_that_cannot_be_formatted_does_not_stop_the_message(
+    smtp: MailSink, http: HttpSink, kind: str
+) -> None:
     url, sink = (mailbox(smtp.port), smtp) if kind == "mail" else (f"json://127.0.0.1:{http.port}/", http)
     assert send(url, replace(SHOP, at_wall=1e18)).outcome is Outcome.ACCEPTED
     (received,) = sink.received

@@ -155,8 +155,6 @@ def test_the_end_of_an_incident_is_a_reply_to_its_first_message() -> None:
 
 
 def test_down_and_recovered_arrive_once_and_in_order() -> None:
-    """An incident opens and closes: two messages, both delivered in the ledger with their attempts."""
-
     async def scenario(http: HttpSink) -> None:
         settings = made.settings(channels(http))
         log = Log(settings)
@@ -200,8 +198,6 @@ def test_a_hanging_slack_does_not_delay_mail() -> None:
 
 
 def test_a_sender_that_dies_before_settling_is_taken_over_and_the_repeat_says_so() -> None:
-    """Accepted, then gone: after the wait another peer sends the same id, marked as a possible repeat."""
-
     async def scenario(http: HttpSink) -> None:
         settings = made.settings(channels(http))
         log = Log(settings)
@@ -255,8 +251,6 @@ def test_a_delivery_whose_answer_was_lost_is_found_and_not_repeated(name: str) -
 
 
 def test_a_delivery_that_is_not_in_the_channel_is_sent_without_a_mark() -> None:
-    """Refused for an unknown reason, the claim ran out: the receiver never took it, so nothing repeats."""
-
     async def scenario(http: HttpSink) -> None:
         settings = made.settings(channels(http), searched=("hook",))
         log = Log(settings)
@@ -284,7 +278,6 @@ def test_a_delivery_that_is_not_in_the_channel_is_sent_without_a_mark() -> None:
 
 
 def test_a_search_that_hangs_is_given_up_and_the_repeat_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without an answer in time it is sent, marked, and the thread of the search ends."""
     monkeypatch.setattr(sender_module, "SEARCH_S", 0.5)
 
     async def scenario(http: HttpSink) -> None:
@@ -342,8 +335,6 @@ def test_a_claim_that_never_applies_sends_nothing() -> None:
 
 
 def test_a_refused_channel_recovers_by_backoff() -> None:
-    """Not sent is retried; when the channel is back the alert arrives, once, and without a repeat's mark."""
-
     async def scenario(http: HttpSink) -> None:
         settings = made.settings(channels(http))
         log = Log(settings)
@@ -384,7 +375,7 @@ def test_a_send_over_its_budget_is_abandoned_and_its_thread_ends(monkeypatch: py
 
 
 def test_a_mail_server_may_greet_late_and_scan_long() -> None:
-    """Five seconds to the greeting, eight from the final dot to the answer: one mail, accepted at once."""
+    """The greeting takes five seconds, and the reply after the final dot takes eight."""
 
     async def scenario(smtp: MailSink) -> None:
         async def late(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -435,7 +426,7 @@ def test_draining_waits_for_what_is_in_progress_and_starts_nothing_new() -> None
         asyncio.run(scenario(http))
 
 
-def test_a_notice_past_the_ledger() -> None:
+def test_a_notice_is_sent_without_the_ledger() -> None:
     """`send_notice` needs no log. It returns "" or the reason, also for an unknown channel."""
 
     async def scenario(http: HttpSink) -> None:
@@ -462,8 +453,6 @@ def test_a_notice_past_the_ledger() -> None:
 
 
 def test_a_reload_takes_new_channels_and_says_which_cannot_work(caplog: pytest.LogCaptureFixture) -> None:
-    """The new URL is used from the next attempt on; a bad one is named without its secrets."""
-
     async def scenario(http: HttpSink, other: HttpSink) -> None:
         log = Log(made.settings())
         dispatcher = log.dispatcher(made.settings(channels(http)), "a")
@@ -481,8 +470,6 @@ def test_a_reload_takes_new_channels_and_says_which_cannot_work(caplog: pytest.L
 
 
 def test_a_storm_goes_out_one_by_one_in_the_order_of_the_outbox() -> None:
-    """Thirty alerts on one channel: all delivered, in order, never two at a time."""
-
     async def scenario(http: HttpSink) -> None:
         settings = made.settings(channels(http))
         hook = settings.channels["hook"]

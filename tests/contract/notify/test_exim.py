@@ -41,7 +41,6 @@ def setup(tmp_path):
 
 
 def test_an_outage_arrives_with_the_headers_that_we_wrote(setup):
-    """Exim finds their syntax valid, and adds only its trace."""
     path, target, delivered = setup
     with subprocess.Popen([WATCHTOWER, "run", "--config", path]) as process:
         try:
@@ -80,7 +79,6 @@ def test_an_outage_arrives_with_the_headers_that_we_wrote(setup):
     ],
 )
 def test_what_check_says(setup, old, new, words):
-    """After one change to the configuration."""
     path, _, delivered = setup
     path.write_text(path.read_text().replace(old, new))
     command = [WATCHTOWER, "check", "--config", path, "--send"]

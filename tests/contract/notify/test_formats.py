@@ -135,7 +135,6 @@ def send(http: HttpSink, way: str, message: Message, template: ChannelTemplate |
 @pytest.mark.parametrize("template", [None, TEMPLATE], ids=["standard", "template"])
 @pytest.mark.parametrize("way", WAYS)
 def test_hostile_text_arrives_inert(http: HttpSink, way: str, template: ChannelTemplate | None) -> None:
-    """Mentions, markup, header lines, floods: what a plugin makes of them on the wire is still only text."""
     for text in HOSTILE.values():
         message = replace(hostile_message(text), opened=None)
         assert send(http, way, message, template) is Outcome.ACCEPTED, text[:40]
@@ -147,7 +146,6 @@ def test_hostile_text_arrives_inert(http: HttpSink, way: str, template: ChannelT
 
 @pytest.mark.parametrize("template", [None, TEMPLATE], ids=["standard", "template"])
 def test_hostile_text_arrives_inert_by_mail(smtp: MailSink, template: ChannelTemplate | None) -> None:
-    """No injected header, one text and one HTML part, and no other recipient."""
     url = f"mailto://127.0.0.1:{smtp.port}?from=watchtower@example.com&to=ops@example.com"
     messages = [message for text in HOSTILE.values() for message in hostile_messages(text)[:3]]
     for message in messages:
@@ -188,7 +186,6 @@ def test_a_storm_of_500_fits_every_channel(http: HttpSink, way: str) -> None:
 
 
 def test_discord_gets_markdown_that_reads(http: HttpSink) -> None:
-    """Bold where we mean it, links with a label, everything else as it was said."""
     assert send(http, "discord", storms.cause_with_dependents()) is Outcome.ACCEPTED
     content = http.received[0].json["content"]
     assert content.startswith(r"**\[DOWN\] Orders DB (connection refused) 3/3 peers - prod**")
@@ -198,7 +195,6 @@ def test_discord_gets_markdown_that_reads(http: HttpSink) -> None:
 
 @pytest.mark.parametrize("way", ["discord", "mattermost"])
 def test_markdown_that_is_refused_is_sent_once_more_as_text(http: HttpSink, way: str) -> None:
-    """An alert must not die of its form; what is bare is as inert."""
     http.refused_form = "**"
     message = hostile_message(HOSTILE["markdown link"])
     assert send(http, way, message) is Outcome.ACCEPTED

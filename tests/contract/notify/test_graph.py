@@ -64,8 +64,7 @@ def send(url: str = URL, message=MESSAGE) -> recorder.Ending:
     return transport.attempt(channel, message, recorder.Recorder(lambda: True))
 
 
-def test_the_mail_is_that_of_smtp(microsoft):
-    """With its ids and its addresses."""
+def test_graph_sends_the_same_mail_as_smtp(microsoft):
     assert send(f"{URL}?reply_to=Jörg <a+b@x.test>").outcome is Outcome.ACCEPTED
     ((_, mail),) = microsoft.mails
     assert mail["subject"] == MESSAGE.subject
@@ -90,13 +89,12 @@ def test_the_mail_is_that_of_smtp(microsoft):
     ],
 )
 def test_each_kind_of_account(microsoft, account, path):
-    """None needs a lookup, and so none the permission to read users."""
+    """No account needs a lookup, so none needs the permission to read users."""
     assert send(f"{account}/client/secret/ops@x.test").outcome is Outcome.ACCEPTED
     assert [asked for asked, _ in microsoft.mails] == [f"/v1.0/{path}/sendMail"]
 
 
 def test_refused_ids_do_not_stop_the_alert(microsoft):
-    """The whole mail follows without them."""
     refusal = 400, {"error": {"code": "InvalidInternetMessageHeader"}}
     microsoft.answer = lambda mail: refusal if "internetMessageHeaders" in mail else (202, None)
     assert send().outcome is Outcome.ACCEPTED
@@ -118,7 +116,6 @@ def test_refused_ids_do_not_stop_the_alert(microsoft):
     ],
 )
 def test_refusals_of_graph(microsoft, status, code, kind, remedy):
-    """In its own words, without the token."""
     microsoft.answer = lambda _: (status, {"error": {"code": code, "message": "No to CANARY. " * 30}})
     ending = send()
     assert ending.detail.startswith(f"HTTP {status}: {code}: No to ***.")
@@ -138,7 +135,6 @@ def test_refusals_of_graph(microsoft, status, code, kind, remedy):
     ],
 )
 def test_a_failed_login_has_delivered_nothing(microsoft, status, answer, is_permanent, words):
-    """Nor is it blamed on the message."""
     microsoft.login = status, answer
     ending = send()
     assert ending.outcome is (Outcome.NOT_SENT if status == 504 else Outcome.REJECTED)
@@ -147,13 +143,11 @@ def test_a_failed_login_has_delivered_nothing(microsoft, status, answer, is_perm
 
 
 def test_a_lost_answer_to_the_mail_is_ambiguous(microsoft):
-    """And the attempt sends no second one."""
     microsoft.answer = lambda _: (504, None)
     assert (send().outcome, len(microsoft.mails)) == (Outcome.AMBIGUOUS, 1)
 
 
 def test_a_post_has_the_name_and_the_logo_of_its_page(microsoft):
-    """As by SMTP."""
     post = samples.post("Slow", "Slow", page=replace(samples.PAGE, logo=Logo("logo.png", b"image")))
     send(message=post)
     ((_, mail),) = microsoft.mails

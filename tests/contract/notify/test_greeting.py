@@ -28,7 +28,7 @@ HOSTS = "127.0.0.1 localhost # box\n\n127.0.1.1\tbox.example.test box\n10.0.0.7 
     ],
 )
 def test_the_greeting(tmp_path, monkeypatch, hostname, greeting):
-    """A full name where the machine knows one, else its address. A lookup would fail any test."""
+    """EHLO sends the machine's full name if it has one, or else its address."""
     (tmp_path / "hosts").write_text(HOSTS)
     monkeypatch.setattr(smtp, "HOSTS", tmp_path / "hosts")
     monkeypatch.setattr(socket, "gethostname", lambda: hostname)

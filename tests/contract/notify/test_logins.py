@@ -94,7 +94,6 @@ def send(url, seen=None):
 
 @pytest.mark.parametrize("name", URLS)
 def test_only_the_request_with_the_message_may_have_delivered_it(provider, key, name):
-    """Whatever fails before it, the channel is tried again."""
     for provider.login, provider.message, outcome, words in (
         ("504", "200", Outcome.NOT_SENT, "the login or lookup failed: HTTP 504"),
         ("reset", "200", Outcome.NOT_SENT, "the login or lookup failed"),
@@ -108,21 +107,18 @@ def test_only_the_request_with_the_message_may_have_delivered_it(provider, key, 
 
 
 def test_a_refused_login_is_permanent(provider):
-    """A wrong password does not get right by itself."""
     provider.login = "401"
     assert send(URLS["rocket"]).is_permanent
 
 
 @pytest.mark.parametrize(("message", "outcome"), [("200", Outcome.ACCEPTED), ("403", Outcome.REJECTED)])
 def test_a_lost_logout_changes_nothing(provider, message, outcome):
-    """The answer to the message decides."""
     provider.message, provider.logout = message, "504"
     assert send(URLS["rocket"]).outcome is outcome
 
 
 @pytest.mark.parametrize("url", ["jsons://chat.test/oauth2/token", "forms://chat.test/login?method=get"])
 def test_neither_path_nor_method_makes_a_login(provider, url):
-    """A webhook may have any of them."""
     provider.message = "504"
     assert send(url).outcome is Outcome.AMBIGUOUS
 
@@ -131,8 +127,7 @@ def test_neither_path_nor_method_makes_a_login(provider, url):
     ("step", "count", "outcome"),
     [("login", 1, Outcome.NOT_SENT), ("message", 2, Outcome.AMBIGUOUS), ("logout", 3, Outcome.AMBIGUOUS)],
 )
-def test_giving_up_while_a_request_hangs(provider, step, count, outcome):
-    """Nothing more leaves afterwards."""
+def test_nothing_is_sent_after_a_hanging_request_is_abandoned(provider, step, count, outcome):
     setattr(provider, step, "hang")
     seen = Recorder(lambda: True)
     with ThreadPoolExecutor() as pool:

@@ -122,8 +122,8 @@ KINDS = {"json": False, "jsons": True, "insecure": False, "starttls": True, "ssl
 
 
 @pytest.mark.parametrize(("kind", "has_tls"), KINDS.items())
-def test_the_last_address_serves(dns, ca, kind, has_tls):
-    """While the resolver fails or hangs; after a day only with TLS; never after NXDOMAIN."""
+def test_the_last_known_address_is_used(dns, ca, kind, has_tls):
+    """It is used while the resolver fails or hangs, after a day only with TLS, and never after NXDOMAIN."""
     with receiver(kind, ca) as url:
         assert reach(url) == ""
         dns.is_failing = True
@@ -278,7 +278,6 @@ def tried(url):
 
 
 def test_a_channel_is_tried_without_a_message(ca, caplog):
-    """The certificate is checked, no request or mail arrives, and a protocol without a fence is not tried."""
     with HttpSink(tls=ca.context) as hook, MailSink() as relay:
         for scheme in ("jsons", "ntfys", "gotifys", "mmosts"):
             assert tried(f"{scheme}://hook.test:{hook.port}/{HEX}") == ""
@@ -390,7 +389,6 @@ def test_all_addresses_are_tried_side_by_side(dns, ca, kind):
 
 
 def test_a_plugin_that_tries_addresses_in_turn_is_given_one_that_answers(dns):
-    """As IRC does, with one timeout for all."""
     dns.zone["hook.test"] = ("127.0.0.2", *HERE)
     record, port = Recorder(lambda: True), free_port()
     record.dialler.is_direct = True
@@ -440,7 +438,7 @@ def test_the_error_that_says_most_is_named(dns):
 
 @pytest.mark.parametrize("is_closed", [False, True])
 def test_a_late_connection_serves_the_next_attempt(ca, monkeypatch, is_closed):
-    """Behind a proxy that is slower than the fence allows. One that was closed meanwhile is not used."""
+    """The proxy is slower than the fence allows. A connection that was closed meanwhile is not used."""
     monkeypatch.setattr(channels, "CONNECT_TIMEOUT_S", 1.0)
     tunnels = []
 
@@ -475,7 +473,6 @@ def test_a_late_connection_serves_the_next_attempt(ca, monkeypatch, is_closed):
 @pytest.mark.parametrize("scheme", ["socks5h", "socks5"])
 @pytest.mark.parametrize("tls", ["", "s"])
 def test_a_ping_goes_through_a_socks_proxy(dns, ca, monkeypatch, scheme, tls):
-    """Also at its last address, and never around it."""
     goals = []
 
     async def socks(reader, writer):
@@ -572,7 +569,6 @@ def test_a_bad_entry_of_a_ca_folder_is_skipped(ca, folder, monkeypatch, fault):
 def test_an_authority_that_leaves_its_folder_is_not_trusted(
     ca, folder, monkeypatch, *, kind, variable, has_file
 ):
-    """With a CA file beside the folder, and without."""
     monkeypatch.setenv(variable, str(folder))
     monkeypatch.setenv("SSL_CERT_FILE", requests.certs.where() if has_file else str(folder / "missing"))
     with receiver(kind, ca) as url:
@@ -624,8 +620,7 @@ def test_a_ca_file_that_was_never_there_is_named(tmp_path, monkeypatch):
     assert send("jsons://hook.test/") == "the CA file cannot be read"
 
 
-def test_a_netrc_that_hangs(tmp_path, monkeypatch):
-    """Its last login serves."""
+def test_a_hanging_netrc_falls_back_to_its_last_login(tmp_path, monkeypatch):
     file = tmp_path / "netrc"
     file.write_text("machine hook.test login a password b")
     monkeypatch.setenv("NETRC", str(file))

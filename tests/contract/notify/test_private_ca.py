@@ -70,7 +70,7 @@ def _ping(port, path):
 
 
 @pytest.mark.parametrize("reaches", [_post, _search, _mail, _ping])
-def test_it_is_added_only_where_it_is_named(ca, public, reaches):
+def test_a_private_ca_is_trusted_only_by_its_channel(ca, public, reaches):
     """Public servers stay trusted, and other channels do not gain the authority."""
     sink = MailSink if reaches is _mail else HttpSink
     with sink(tls=ca.context) as inside, sink(tls=public.context) as outside:
@@ -80,7 +80,6 @@ def test_it_is_added_only_where_it_is_named(ca, public, reaches):
 
 
 def test_a_changed_file_counts_and_a_damaged_one_does_not(ca, public, tmp_path, caplog):
-    """A chain that is cut off is damaged too."""
     path, pem = tmp_path / "corp.pem", ca.ca_file.read_text()
     with HttpSink(tls=ca.context) as sink:
         assert not _post(sink.port, path)
@@ -98,8 +97,7 @@ def _chain(pem, encoding):
     return pkcs7.serialize_certificates(x509.load_pem_x509_certificates(pem.encode()), encoding)
 
 
-def test_files_as_people_save_them(ca, public, tmp_path):
-    """Each is enough for a handshake."""
+def test_ca_files_in_common_formats_are_accepted(ca, public, tmp_path):
     pem = ca.ca_file.read_text()
     both = public.ca_file.read_text().strip() + pem
     forms = {
@@ -134,7 +132,6 @@ def test_files_as_people_save_them(ca, public, tmp_path):
     ],
 )
 def test_an_unusable_file_is_refused_with_the_cause(tmp_path, make, cause):
-    """A pipe does not block."""
     make(tmp_path / "file")
     with pytest.raises(CaFileError, match=cause):
         private_ca.read(str(tmp_path / "file"))
@@ -142,7 +139,6 @@ def test_an_unusable_file_is_refused_with_the_cause(tmp_path, make, cause):
 
 @pytest.mark.parametrize("name", VARIABLES)
 def test_a_variable_is_named_unless_it_includes_the_public_roots(ca, tmp_path, name):
-    """The warning has the remedy."""
     file = ca.ca_file.rename(tmp_path / "0123abcd.0")
     environ = {name: str(tmp_path if name.endswith("DIR") else file)}
     (warning,) = public_roots.warnings(environ)

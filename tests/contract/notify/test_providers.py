@@ -209,7 +209,6 @@ def _lifecycle(providers: Providers, name: str) -> tuple[str, list[Received]]:
 
 @pytest.mark.parametrize("name", ON_CALL)
 def test_an_incident_is_one_alert_that_its_end_closes(providers: Providers, name: str) -> None:
-    """Opened, repeated and closed under one key, which is the incident's."""
     thread, received = _lifecycle(providers, name)
     read = ON_CALL[name][1]
     assert [read(item) for item in received] == [
@@ -220,7 +219,6 @@ def test_an_incident_is_one_alert_that_its_end_closes(providers: Providers, name
 
 @pytest.mark.parametrize("name", CHATS)
 def test_a_chat_shows_the_beginning_and_the_end(providers: Providers, name: str) -> None:
-    """One request for each message, of which the last says that it is resolved."""
     _, received = _lifecycle(providers, name)
     assert len(received) == 4
     said = [unquote(item.body.replace("+", " ")).replace("\\\\", "") for item in received]
@@ -230,7 +228,6 @@ def test_a_chat_shows_the_beginning_and_the_end(providers: Providers, name: str)
 
 @pytest.mark.parametrize("name", TAKES_NOTHING)
 def test_a_message_that_nobody_gets_is_refused(providers: Providers, name: str) -> None:
-    """With the provider's reason. A login before it or a logout after it is not the message."""
     url, answers, words = TAKES_NOTHING[name]
     sink, (channel,) = (
         providers.sink,
@@ -250,7 +247,6 @@ def test_a_message_that_nobody_gets_is_refused(providers: Providers, name: str) 
 
 
 def test_a_mailbox_gets_the_beginning_and_the_end() -> None:
-    """The same by SMTP, in one thread."""
     with MailSink() as sink:
         url = f"mailto://127.0.0.1:{sink.port}?from=watchtower@example.com&to=ops@example.com"
         (channel,) = settings({"mail": url}).channels.values()
@@ -289,5 +285,5 @@ def test_a_digest_closes_every_alert_that_is_resolved(providers: Providers, name
 
 
 def test_the_core_knows_the_same_on_call_services() -> None:
-    """An open on-call alert is closed even if the quorum was lost in between."""
+    """An open on-call alert is closed even if the majority was lost in between."""
     assert set(PAGERS) == set(pagers.KEYS) == set(ON_CALL) | {"goalerts", "opsimates"}

@@ -66,14 +66,12 @@ def test_what_is_loopback(host, expected):
 
 @pytest.mark.parametrize("password", ["CANARY", "CAN@ARY", "12/CANARY", "CANARY#x", "a://CANARY"])
 def test_the_name_of_a_proxy_has_no_password(password):
-    """Also when it is not escaped."""
     assert proxy_name(f"http://jane:{password}@proxy.test:3128/") == "the proxy proxy.test:3128"
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
 @pytest.mark.parametrize("scheme", ["http://", "socks5://", ""])
 def test_messages_and_pings_to_loopback_go_past_the_proxy(use_proxy, host, scheme):
-    """The receiver does not get the proxy's login either."""
     target = Target()
     with HttpSink() as sink, in_thread(Proxy(status=502)) as proxy:
         use_proxy(f"{scheme}{LOGIN}127.0.0.1:{proxy.port}")
@@ -85,7 +83,6 @@ def test_messages_and_pings_to_loopback_go_past_the_proxy(use_proxy, host, schem
 
 
 def test_a_stand_in_for_aws_on_loopback_is_asked_directly(use_proxy, monkeypatch):
-    """As people run LocalStack."""
     with stand_in() as account, in_thread(Proxy(status=502)) as proxy:
         for name, value in account.environ.items():
             monkeypatch.setenv(name, value)
@@ -121,7 +118,6 @@ def test_other_hosts_go_through_the_proxy(use_proxy, scheme):
     ],
 )
 def test_a_proxy_that_cannot_be_used_is_the_cause(use_proxy, url, text, detail):
-    """The message is not sent, and will be tried again."""
     address = f"127.0.0.1:{free_port()}"
     use_proxy(text.format(login=LOGIN, address=address))
     ending = send(url)
@@ -156,7 +152,6 @@ def test_a_silent_proxy_is_named_when_the_attempt_is_given_up(use_proxy):
 
 
 def test_a_ping_logs_in_by_netrc(use_proxy, tmp_path, monkeypatch):
-    """At the switch and at the proxy."""
     (tmp_path / "netrc").write_text(
         "machine switch.test login a password b\nmachine localhost login c password d"
     )

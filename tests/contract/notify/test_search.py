@@ -74,7 +74,6 @@ def search_for(where: Channel, delivery_id: str = ID, since_wall: float = 0.0) -
 
 @pytest.mark.parametrize("target", ["+C0123ABCDEF", "#ops", "ops"])
 def test_a_bot_finds_its_message_in_the_history_of_its_channel(http: HttpSink, target: str) -> None:
-    """By id or by name, by the delivery id in the metadata, with a receipt; another id is absent."""
     assert send(bot(http, target), replace(MESSAGE, footer="")) is Outcome.ACCEPTED
     found = search_for(bot(http, target))
     assert (found.trace, found.receipt) == (
@@ -86,7 +85,6 @@ def test_a_bot_finds_its_message_in_the_history_of_its_channel(http: HttpSink, t
 
 
 def test_a_message_whose_answer_was_lost_is_found(http: HttpSink) -> None:
-    """The very case the search is for."""
     http.set_mode("reset")
     assert send(bot(http)) is Outcome.AMBIGUOUS
     assert send(hook(http)) is Outcome.AMBIGUOUS
@@ -96,7 +94,6 @@ def test_a_message_whose_answer_was_lost_is_found(http: HttpSink) -> None:
 
 
 def test_bare_text_is_found_like_blocks(http: HttpSink) -> None:
-    """What is sent after refused blocks carries the metadata; without them the footer names the delivery."""
     http.set_mode("form")
     assert send(bot(http), replace(MESSAGE, footer="")) is Outcome.ACCEPTED
     assert search_for(bot(http)).trace is Trace.PRESENT
@@ -107,7 +104,6 @@ def test_bare_text_is_found_like_blocks(http: HttpSink) -> None:
 
 
 def test_a_full_channel_is_read_page_by_page_and_not_for_ever(http: HttpSink) -> None:
-    """Found on a later page; but what was not read to its end is not absent."""
     assert send(bot(http)) is Outcome.ACCEPTED
     talk = [{"type": "message", "ts": f"{time.time():.6f}", "text": "x"} for _ in range(250)]
     http.memory.messages[:0] = talk
@@ -119,20 +115,18 @@ def test_a_full_channel_is_read_page_by_page_and_not_for_ever(http: HttpSink) ->
 
 @pytest.mark.parametrize("skew_s", [-3_600.0, 3_600.0])
 def test_a_wrong_clock_of_the_announcing_peer_hides_nothing(http: HttpSink, skew_s: float) -> None:
-    """An hour ahead or behind: Slack's own time decides, with two hours of room."""
+    """The search uses Slack's own time, with a margin of two hours."""
     assert send(bot(http)) is Outcome.ACCEPTED
     assert search_for(bot(http), since_wall=time.time() + skew_s).trace is Trace.PRESENT
 
 
 @pytest.mark.parametrize("target", ["+C9999999999", "#nowhere", "@someone", "U0123ABCDEF"])
 def test_what_a_bot_cannot_search_is_unknown(http: HttpSink, target: str) -> None:
-    """A channel it does not see, or a person."""
     assert search_for(bot(http, target)).trace is Trace.UNKNOWN
 
 
 @pytest.mark.parametrize("mode", ["500", "reset"])
 def test_a_search_that_fails_is_unknown(http: HttpSink, mode: str) -> None:
-    """No answer, or an answer that is none, never says "absent"."""
     http.set_search_mode(mode)
     for where in (bot(http), hook(http)):
         assert search_for(where).trace is Trace.UNKNOWN
@@ -142,7 +136,6 @@ def test_a_search_that_fails_is_unknown(http: HttpSink, mode: str) -> None:
 
 
 def test_a_webhook_is_asked_with_the_headers_and_parameters_of_its_posts(http: HttpSink) -> None:
-    """The same URL with the id added, the same headers; 404 is absent, 200 with the id is present."""
     where = hook(http, "?+X-Key=secret-key&-team=ops")
     assert search_for(where).trace is Trace.ABSENT
     assert send(where) is Outcome.ACCEPTED
@@ -162,7 +155,6 @@ def test_a_page_that_says_yes_to_everybody_is_unknown(
 
 
 def test_channels_that_cannot_be_asked(http: HttpSink) -> None:
-    """A webhook without `search`, a Slack webhook, a service of apprise: unknown, and no request is made."""
     slack = f"slack://T1JJ3T3L2/A1BRTD4JD/CANARYCANARYCANARYCANARY/?server={http.url}"
     for url in (f"json://127.0.0.1:{http.port}/hook", slack, f"form://127.0.0.1:{http.port}/in"):
         assert search_for(channel(url)).trace is Trace.UNKNOWN
@@ -196,7 +188,6 @@ def pager() -> Iterator[HttpSink]:
 def test_pagerduty_gets_one_key_for_the_whole_incident(
     pager: HttpSink, monkeypatch: pytest.MonkeyPatch, second: str
 ) -> None:
-    """A repeat joins the incident there, and its end resolves it; the integration key is all it takes."""
     lookup = dict.fromkeys(pagerduty.PAGERDUTY_API_LOOKUP, f"{pager.url}/v2/enqueue")
     monkeypatch.setattr(pagerduty, "PAGERDUTY_API_LOOKUP", lookup)
     where = channel(f"pagerduty://0123456789abcdef0123456789abcdef{second}")

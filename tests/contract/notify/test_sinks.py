@@ -14,7 +14,6 @@ from support.sinks.http import HttpSink
 
 
 def test_the_sinks_run_as_a_process_and_change_their_mode_on_request() -> None:
-    """One line of ports, modes by POST, everything that arrived by GET, a clean end on SIGTERM."""
     tests = Path(__file__).parents[2]
     with subprocess.Popen(
         [sys.executable, "-m", "support.sinks.http"], cwd=tests, stdout=subprocess.PIPE, text=True
@@ -57,7 +56,6 @@ def test_the_sinks_run_as_a_process_and_change_their_mode_on_request() -> None:
 
 
 def test_what_a_sink_took_and_what_it_refused() -> None:
-    """Taken late or without an answer is taken; a refusal is not, and a search of refusals finds nothing."""
     with HttpSink() as sink:
         sink.late_s = 0.3
         marked = {"X-Watchtower-Delivery-Id": "ab12"}

@@ -67,7 +67,6 @@ def send(channel: Channel, message: Message = MESSAGE) -> Ending:
 def test_a_recipient_is_used_as_written_or_named(
     http: HttpSink, written: str, sent: str, caution: str
 ) -> None:
-    """No form that loads is refused."""
     channel = slack(http, f"{BOT}/{written}")
     channels.validate(channel)
     assert send(channel).outcome is Outcome.ACCEPTED
@@ -80,7 +79,6 @@ def test_a_recipient_is_used_as_written_or_named(
 def test_it_is_searched_where_it_was_posted(
     http: HttpSink, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    """Also in the thread that the URL names."""
     monkeypatch.setitem(SLACK_CHANNEL, "name", name.partition(":")[0])
     channel = slack(http, f"Night%20Watch@{BOT}/#{name}")
     receipt = send(channel).receipt
@@ -90,7 +88,6 @@ def test_it_is_searched_where_it_was_posted(
 
 
 def test_what_only_check_refuses_is_delivered(http: HttpSink, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Several recipients, and a workflow."""
     monkeypatch.setattr(Slack, "workflow_trigger_url", f"{http.url}/triggers")
     for rest in (f"{BOT}/#dev/#ops", f"{HOOK}?mode=trigger"):
         assert send(slack(http, rest)).outcome is Outcome.ACCEPTED
@@ -102,7 +99,6 @@ def test_what_only_check_refuses_is_delivered(http: HttpSink, monkeypatch: pytes
 
 
 def test_a_webhook_may_refuse_in_json(http: HttpSink) -> None:
-    """It does so at its rate limit."""
     http.refusal = 429, '{"retry_after":1,"ok":false,"error":"rate_limited"}'
     ending = send(slack(http, HOOK))
     assert (ending.outcome, ending.is_permanent, ending.retry_after_s) == (Outcome.REJECTED, False, 1.0)
@@ -139,7 +135,6 @@ def test_a_govslack_webhook_with_options_stays_one() -> None:
     ],
 )
 def test_an_error_has_its_class(http: HttpSink, token: str, status: int, code: str, expected: str) -> None:
-    """Only what concerns the message is tried in other forms."""
     http.refusal = status, json.dumps({"ok": False, "error": code}) if token == BOT else code
     ending = send(slack(http, f"{token}/#ops"))
     assert (
@@ -152,7 +147,6 @@ def test_an_error_has_its_class(http: HttpSink, token: str, status: int, code: s
 @pytest.mark.parametrize("target", ["#ops", f"#ops:{TS}"])
 @pytest.mark.parametrize("code", ["restricted_action_thread_locked", "restricted_action", "never_heard_of"])
 def test_a_refused_reply_is_posted_outside(http: HttpSink, target: str, code: str) -> None:
-    """Once, and whole."""
     http.lost_thread = code
     reply = replace(MESSAGE, opened=Opened(delivery_id="aaaa", receipt=f"C0123ABCDEF/{TS}"))
     assert send(slack(http, f"{BOT}/{target}"), reply).outcome is Outcome.ACCEPTED

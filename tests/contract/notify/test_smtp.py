@@ -32,7 +32,6 @@ def send(port: int, options: str = "", to: str = "ops@x.test", **more: object) -
 @pytest.mark.parametrize("code", [421, 450, 554])
 @pytest.mark.parametrize("step", ["", "EHLO", "STARTTLS", "AUTH", "MAIL", "RCPT", "DATA", "."])
 def test_a_refusal_is_shown_at_every_step(step, code, end):
-    """With all its lines. Only after the message can it concern the message."""
     with scripted({step: f"{code}-its own\n{code} words{end}"}) as (port, _):
         ending = send(port, "&mode=starttls" if step == "STARTTLS" else LOGIN)
     assert ending.detail.partition(";")[0] == f"SMTP {code}: its own words"
@@ -63,7 +62,6 @@ def test_a_refusal_is_shown_at_every_step(step, code, end):
     ],
 )
 def test_trouble_of_the_channel_has_its_remedy(step, reply, remedy):
-    """Also behind the longest reply."""
     with scripted({step: reply + " and more" * 50}) as (port, _):
         ending = send(port, LOGIN)
     assert reply[4:] in ending.detail
@@ -85,7 +83,6 @@ def test_trouble_of_the_channel_has_its_remedy(step, reply, remedy):
     ],
 )
 def test_what_a_refusal_after_the_message_concerns(reply, is_about_content):
-    """Another message would get the same reply, or not."""
     with scripted({".": reply}) as (port, _):
         ending = send(port)
     assert (ending.is_about_content, ending.is_permanent) == (is_about_content, reply[0] == "5")
@@ -120,8 +117,7 @@ def test_what_a_refusal_after_the_message_concerns(reply, is_about_content):
         ({".": "what"}, "", Outcome.AMBIGUOUS, "not SMTP"),
     ],
 )
-def test_odd_dialogues(replies, options, outcome, words):
-    """Nothing that is tried after a refusal hides its reason."""
+def test_a_retry_in_the_dialogue_does_not_hide_the_refusal(replies, options, outcome, words):
     with scripted(replies) as (port, _):
         ending = send(port, options)
     assert ending.outcome is outcome
@@ -133,7 +129,6 @@ def test_odd_dialogues(replies, options, outcome, words):
     [("Pat.O'Neill@x.test", ""), ('"a b"@x.test', ""), ("jörg@x.test", " SMTPUTF8 BODY=8BITMIME")],
 )
 def test_the_envelope_is_as_written(to, options):
-    """And so is the EHLO name."""
     with scripted({}) as (port, heard):
         assert send(port, "&ehlo=mon.x.test", to).outcome is Outcome.ACCEPTED
     assert heard[:3] == ["ehlo mon.x.test", f"MAIL FROM:<wt@x.test>{options}", f"RCPT TO:<{to}>"]
@@ -141,7 +136,6 @@ def test_the_envelope_is_as_written(to, options):
 
 
 def test_a_server_without_smtputf8():
-    """It takes any domain, but not any name before the at sign."""
     with scripted({"EHLO": "250 hi"}) as (port, _):
         assert send(port, to="Jörg <j@bücher.test>").outcome is Outcome.ACCEPTED
         ending = send(port, to="jörg@x.test")
@@ -152,7 +146,6 @@ def test_a_server_without_smtputf8():
 
 
 def test_a_port_with_tls_from_the_start(tmp_path, monkeypatch):
-    """Each mistake names the next step, up to the mail."""
     ca = make_ca(tmp_path)
     with MailSink(tls=ca.context, implicit=True) as sink:
         assert "mode=ssl if this port" in send(sink.port, timeout_s=0.3).detail
@@ -172,6 +165,5 @@ def test_a_late_refusal_of_recipient_or_account_concerns_the_channel(text):
 
 
 def test_a_busy_server_is_no_reason_to_change_the_ehlo_name():
-    """Although it says so at that step."""
     with scripted({"EHLO": "421 4.7.0 Too many connections"}) as (port, _):
         assert send(port).detail == "SMTP 421: 4.7.0 Too many connections"

@@ -97,7 +97,6 @@ def amend(where: Channel, message: Message, *, may_exist: bool = False) -> Endin
 
 
 def test_an_edit_is_made_once_and_keeps_the_delivery_id(http: HttpSink) -> None:
-    """Two peers take over, one after the other."""
     first = send(bot(http), FIRST)
     ts = first.receipt.partition("/")[2]
     end = replace(later(first), delivery_id="aaaa", footer=FIRST.footer)
@@ -114,7 +113,6 @@ def test_an_edit_is_made_once_and_keeps_the_delivery_id(http: HttpSink) -> None:
 
 
 def test_an_acknowledgement_whose_answer_was_lost_is_not_repeated(http: HttpSink) -> None:
-    """Nor while the thread cannot be read."""
     first = send(bot(http), FIRST)
     ack = replace(later(first), kind="acknowledged")
     http.set_mode("reset")
@@ -134,7 +132,6 @@ def test_an_acknowledgement_whose_answer_was_lost_is_not_repeated(http: HttpSink
 def test_an_edit_that_fails_says_when_to_try_again(
     http: HttpSink, mode: str, expected: tuple[bool, float]
 ) -> None:
-    """Whether it is lasting, and the Retry-After."""
     http.update_mode = mode
     ending = amend(bot(http), later(send(bot(http), FIRST)))
     assert ending.outcome is not Outcome.ACCEPTED

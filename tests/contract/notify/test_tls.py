@@ -76,7 +76,6 @@ def slack(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Slack]:
 
 @pytest.mark.parametrize("url", [WEBHOOK_URL, NATIVE_URL], ids=["slack", "https"])
 def test_a_webhook_of_slack(slack: Slack, url: str) -> None:
-    """Both spellings of a webhook ask hooks.slack.com, with the secret path inside the tunnel alone."""
     assert send(url).outcome is Outcome.ACCEPTED
     (received,) = slack.sink.received
     assert received.headers["Host"] == "hooks.slack.com"
@@ -88,7 +87,6 @@ def test_a_webhook_of_slack(slack: Slack, url: str) -> None:
 
 
 def test_a_bot_of_slack(slack: Slack) -> None:
-    """It posts and searches at slack.com, with the token inside the tunnel alone."""
     ending = send(BOT_URL)
     assert (ending.outcome, ending.receipt) == (
         Outcome.ACCEPTED,
@@ -120,7 +118,6 @@ def test_a_bot_of_slack(slack: Slack) -> None:
 def test_endings_through_a_tunnel(
     slack: Slack, url: str, mode: str, expected: tuple[Outcome, bool, float], arrived: int
 ) -> None:
-    """What Slack answers is seen through proxy and TLS too, and a tunnel to nowhere sends nothing."""
     slack.sink.set_mode(mode)
     ending = send(url)
     assert (ending.outcome, ending.is_permanent, ending.retry_after_s) == expected
@@ -129,7 +126,6 @@ def test_endings_through_a_tunnel(
 
 
 def test_the_fence_stands_behind_proxy_and_handshake(slack: Slack) -> None:
-    """The tunnel and TLS stand when it is asked, and a refusal lets nothing through."""
     tunnels: list[int] = []
 
     def refuses() -> bool:
@@ -144,7 +140,6 @@ def test_the_fence_stands_behind_proxy_and_handshake(slack: Slack) -> None:
 def test_somebody_else_in_the_place_of_slack_gets_nothing(
     slack: Slack, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A certificate of an unknown authority, or of another host: neither token nor alert leaves."""
     (tmp_path / "other").mkdir()
     strange = make_ca(tmp_path / "other")
     monkeypatch.setenv("REQUESTS_CA_BUNDLE", str(strange.ca_file))
@@ -195,7 +190,6 @@ MODES = pytest.mark.parametrize("mode", ["starttls", "ssl"])
 
 @MODES
 def test_mail_with_tls_and_a_login(ca: TestCa, mode: str) -> None:
-    """STARTTLS and TLS from the first byte: the user logs in once, and the mail arrives whole."""
     with MailSink(tls=ca.context, implicit=mode == "ssl", login=(USER, PASSWORD)) as sink:
         ending = send(mailbox(sink, mode))
         assert (ending.outcome, ending.detail) == (Outcome.ACCEPTED, "accepted")
@@ -206,7 +200,7 @@ def test_mail_with_tls_and_a_login(ca: TestCa, mode: str) -> None:
 
 @MODES
 def test_mail_with_a_wrong_password(ca: TestCa, mode: str) -> None:
-    """The server's 535 is for good: trying the same again only locks the mailbox."""
+    """A 535 reply is permanent, because retrying would only lock the mailbox."""
     with MailSink(tls=ca.context, implicit=mode == "ssl", login=(USER, "another")) as sink:
         ending = send(mailbox(sink, mode))
         assert (ending.outcome, ending.is_permanent) == (Outcome.REJECTED, True)
@@ -219,7 +213,6 @@ def test_mail_with_a_wrong_password(ca: TestCa, mode: str) -> None:
 def test_mail_to_a_server_that_nobody_vouches_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mode: str
 ) -> None:
-    """A refused certificate: neither the password nor the mail leaves, and it is tried again later."""
     monkeypatch.delenv("SSL_CERT_FILE", raising=False)
     tls = make_ca(tmp_path).context
     with MailSink(tls=tls, implicit=mode == "ssl", login=(USER, PASSWORD)) as sink:
@@ -244,7 +237,6 @@ def test_mail_never_falls_back_to_clear_text(ca: TestCa) -> None:
 
 
 def test_a_real_peer_notifies_slack_and_mail_over_tls(slack: Slack, tmp_path: Path) -> None:
-    """A separate process with proxy and CA configured as an operator would: webhook, bot and mail."""
     target, port = Target(), free_port()
     with MailSink(tls=slack.ca.context, login=(USER, PASSWORD)) as post:
         path = tmp_path / "watchtower.yaml"

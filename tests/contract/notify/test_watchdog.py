@@ -111,8 +111,6 @@ class Bench:
 
 
 def test_the_cluster_and_the_peer_ping_once_each() -> None:
-    """Both URLs are asked at the start, and not again before their time."""
-
     async def scene() -> None:
         async with switch() as outside:
             bench = Bench(well(outside.port))
@@ -141,7 +139,6 @@ def test_a_ping_is_held_while_alerts_cannot_be_delivered() -> None:
 
 
 def test_that_nobody_is_reached_holds_the_ping_and_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
-    """One line when it begins and one when it ends, however often it is checked, with or without a ping."""
     caplog.set_level(logging.WARNING)
 
     async def scene() -> None:
@@ -191,8 +188,6 @@ def test_a_failing_switch_is_logged_without_its_url(caplog: pytest.LogCaptureFix
 
 @pytest.mark.parametrize(("is_holder", "asked"), [(True, [f"/{SECRET}"]), (False, [])])
 def test_another_peer_pings_for_an_alerter_without_a_way_out(is_holder: bool, asked: list[str]) -> None:
-    """Only the cluster's ping, and only for the peer that its own ledger shows as the alerter."""
-
     async def scene() -> None:
         async with switch() as outside:
             async with switch() as gone:
@@ -211,8 +206,6 @@ def test_another_peer_pings_for_an_alerter_without_a_way_out(is_holder: bool, as
 
 
 def test_a_switch_that_is_not_there_is_no_crash() -> None:
-    """Nobody listens: named by the kind of error, and tried again."""
-
     async def scene() -> None:
         async with switch() as outside:
             port = outside.port

@@ -59,7 +59,6 @@ def test_get_and_head_need_no_login_and_change_nothing() -> None:
 
 
 def test_the_form_acknowledges_and_silences_this_service_only() -> None:
-    """What somebody adds to the form changes nothing about what is silenced."""
     made = shop_down()
     status, _ = call(made, "POST", link(made), data={"act": "acknowledge", "by": "Jane", "note": "on it"})
     assert status == 303
@@ -88,7 +87,6 @@ def test_the_form_acknowledges_and_silences_this_service_only() -> None:
 
 
 def test_a_webhook_receiver_posts_json() -> None:
-    """An empty object acknowledges; a machine gets JSON back, also when it is refused."""
     made = shop_down()
     assert call(made, "POST", link(made), json={})[0] == 200
     assert call(made, "POST", link(made), json={"act": "silence", "for": "1h", "by": "bot"})[0] == 200
@@ -108,7 +106,6 @@ def test_a_webhook_receiver_posts_json() -> None:
 
 
 def test_a_link_fits_one_incident_and_no_other() -> None:
-    """A wrong number, a wrong code and a malformed number get the same answer; nothing is proposed."""
     made = shop_down()
     word = action_links.code(made.snap.settings, 17, "")
     for path in (
@@ -125,7 +122,6 @@ def test_a_link_fits_one_incident_and_no_other() -> None:
 
 
 def test_a_link_outlives_its_incident_by_a_day() -> None:
-    """Long enough to silence what keeps coming back; there is nothing to acknowledge any more."""
     made = shop_down()
     made.close(17)
     assert "This incident is resolved" in call(made, "GET", link(made))[1]
@@ -141,7 +137,6 @@ def test_a_link_outlives_its_incident_by_a_day() -> None:
 
 
 def test_a_link_works_after_its_incident_has_left_the_ledger() -> None:
-    """Also after a rescue, which gives new incidents other codes."""
     made, archive = shop_down(), Archive()
     made.notify(17)
     made.close(17)
@@ -152,7 +147,6 @@ def test_a_link_works_after_its_incident_has_left_the_ledger() -> None:
 
 
 def test_another_secret_voids_the_link_and_a_rotation_does_not() -> None:
-    """Every secret of the ring is good."""
     made = shop_down()
     path = link(made)
     cluster = made.snap.settings.cluster
@@ -165,7 +159,6 @@ def test_another_secret_voids_the_link_and_a_rotation_does_not() -> None:
 
 @pytest.mark.parametrize("origin", ["https://evil.example.com", "null", "http://127.0.0.1:1"])
 def test_the_form_of_another_site_is_refused(origin: str) -> None:
-    """A valid link does not lift the check of the origin."""
     made = shop_down()
     assert call(made, "POST", link(made), data={"act": "acknowledge"}, headers={"Origin": origin})[0] == 403
     assert call(made, "POST", link(made), json={}, headers={"Origin": origin})[0] == 403
@@ -173,7 +166,6 @@ def test_the_form_of_another_site_is_refused(origin: str) -> None:
 
 
 def test_a_drill_is_confirmed_and_cannot_be_silenced() -> None:
-    """Its button is the proof that it has arrived."""
     made = shop_down()
     made.open("drill/chat", 19)
     text = call(made, "GET", link(made, 19))[1]

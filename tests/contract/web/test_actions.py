@@ -86,7 +86,6 @@ def call(made: World, method: str, path: str, token: str = WRITE, **more: Any) -
 
 @pytest.mark.parametrize(("method", "path", "body"), ACTS)
 def test_acting_needs_scope_write(method: str, path: str, body: dict[str, Any]) -> None:
-    """A reader is refused with what it would take, an unknown token too, and nothing is proposed."""
     made = shop_down()
     assert call(made, method, path, READ, json=body)[0] == 403
     assert call(made, method, path, "no-such-token", json=body)[0] == 401
@@ -124,7 +123,6 @@ def test_a_write_waits_for_the_command_version_of_a_new_cluster(version_of_b: in
 def test_each_reason_for_a_failed_write_has_its_own_error(
     method: str, path: str, body: dict[str, Any]
 ) -> None:
-    """Refused by the ledger, not known, a wrong clock, no majority, a body of another kind: all differ."""
     made = shop_down()
     ack = Acknowledgement(by="x", note="", at_wall=NOW)
     made.turn(state=replace(made.snap.state, incidents={17: replace(made.snap.state.incidents[17], ack=ack)}))
@@ -166,7 +164,6 @@ def test_the_same_acknowledgement_again_is_answered_and_not_written() -> None:
 
 
 def test_an_acknowledgement_names_the_token_and_the_person() -> None:
-    """Whoever types a name is still known by the token; what cannot be seen in a name is gone."""
     made, strange = shop_down(), {"by": "Ja\u202ene\n", "note": "on\x07 it"}
     assert call(made, "POST", "/api/v1/incidents/17/ack", json={})[0] == 200
     assert call(made, "POST", "/api/v1/incidents/17/ack", json=strange)[0] == 200
@@ -182,7 +179,6 @@ def test_an_acknowledgement_names_the_token_and_the_person() -> None:
 
 
 def test_a_missing_incident_is_answered_with_the_open_ones() -> None:
-    """Unknown, resolved, not acknowledged, not a number: each error says what to do."""
     made = shop_down()
     status, doc = call(made, "POST", "/api/v1/incidents/18/ack", json={})
     assert (status, doc["detail"]) == (404, "incident 18 not found; open incidents: 17")
@@ -196,7 +192,6 @@ def test_a_missing_incident_is_answered_with_the_open_ones() -> None:
 
 
 def test_a_silence_is_set_as_it_was_asked_for() -> None:
-    """With what it hits in the answer, so that a wrong glob is seen at once."""
     made = shop_down()
     body = {
         "matchers": ["team=shop", "severity!=info,warning"],
@@ -218,7 +213,6 @@ def test_a_silence_is_set_as_it_was_asked_for() -> None:
 
 
 def test_a_replaced_silence_keeps_its_creation_time() -> None:
-    """An unknown id is an error."""
     made = shop_down()
     body = {"matchers": ["team=shop"], "until": "2026-09-22T00:00:00+02:00", "id": "s1"}
     assert call(made, "POST", "/api/v1/silences", json=body)[0] == 200
@@ -254,7 +248,6 @@ def test_a_replaced_silence_keeps_its_creation_time() -> None:
     ],
 )
 def test_an_invalid_silence_is_refused_with_a_hint(body: dict[str, Any], says: str) -> None:
-    """And nothing is proposed."""
     made = shop_down()
     status, doc = call(made, "POST", "/api/v1/silences", json=body)
     assert (status, says in doc["detail"]) == (400, True), doc
@@ -262,7 +255,6 @@ def test_an_invalid_silence_is_refused_with_a_hint(body: dict[str, Any], says: s
 
 
 def test_a_preview_needs_no_scope_write_and_changes_nothing() -> None:
-    """Globs, labels and negations as they will be understood."""
     made = shop_down()
     status, doc = call(made, "POST", "/api/v1/silences/preview", READ, json={"matchers": ["service=sh*"]})
     assert (status, doc["text"], doc["services"], doc["count"]) == (200, "service=sh*", ["shop"], 2)
@@ -274,7 +266,6 @@ def test_a_preview_needs_no_scope_write_and_changes_nothing() -> None:
 
 
 def test_what_a_milder_level_would_hit_is_in_the_preview() -> None:
-    """`severity=warning` covers what is critical when it is down, once it is merely degraded."""
     made = world(http_service("shop"), http_service("wiki", severity=Severity.INFO))
     doc = call(made, "POST", "/api/v1/silences/preview", json={"matchers": ["severity=warning"]})[1]
     assert "shop" in doc["services"]
@@ -282,7 +273,6 @@ def test_what_a_milder_level_would_hit_is_in_the_preview() -> None:
 
 
 def test_silences_and_maintenance_are_listed_and_ended_apart() -> None:
-    """Each under its own path; the wrong path says which one it is."""
     over = active_silence("s0", ends_wall=NOW - 1)
     later = active_silence("s2", starts_wall=NOW + 60)
     made = shop_down(active_silence(), over, later, active_silence("m1", SilenceKind.MAINTENANCE))
@@ -305,7 +295,6 @@ def test_silences_and_maintenance_are_listed_and_ended_apart() -> None:
 
 
 def test_planned_maintenance_shows_when_it_comes_next() -> None:
-    """Cron in its own zone, what is on now, and what never comes again."""
     made = shop_down()
     windows = (
         Window(match=read_text("team=shop"), cron="0 2 * * sun", for_s=7200, timezone="Europe/Berlin"),
@@ -323,7 +312,6 @@ def test_planned_maintenance_shows_when_it_comes_next() -> None:
 
 
 def test_a_channel_shows_its_health_but_not_its_url() -> None:
-    """Pause, trouble, messages this hour, queue, and the peers that cannot reach it."""
     made = shop_down()
     made.notify(17, Stage.PENDING, "chat")
     row = ChannelRow(
@@ -374,7 +362,6 @@ def test_a_test_names_every_message_that_it_makes() -> None:
 
 
 def test_a_drill_is_started_once_and_followed_at_the_same_path() -> None:
-    """The command names the previous drill; only one runs at a time."""
     made = shop_down()
     assert call(made, "GET", "/api/v1/drills", READ)[1]["state"] == "never"
     before = Drill(channel="mail", started_wall=NOW - 9000, arrived_wall=NOW - 8000)
@@ -395,7 +382,6 @@ def test_a_drill_is_started_once_and_followed_at_the_same_path() -> None:
 
 
 def test_the_mute_reason_is_in_the_incident_and_the_summary() -> None:
-    """With its end and its cause; the cause lists the incidents grouped under it."""
     made = shop_down()
     made.open("orders-db", 18)
     state = made.snap.state

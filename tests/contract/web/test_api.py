@@ -15,8 +15,6 @@ from watchtower.errors import ClusterError
 
 
 def test_the_status_is_complete() -> None:
-    """Cluster, peers with reasons, verdicts with votes, open incidents, and the headers of every answer."""
-
     async def main() -> None:
         made = world()
         made.vote("a", "shop", Opinion.DOWN, "timeout after 10 s")
@@ -72,8 +70,6 @@ def test_an_unchanged_status_is_304_and_a_changed_one_is_not() -> None:
 
 
 def test_without_quorum_the_status_still_answers_and_says_how_old_it_is() -> None:
-    """Status 200, quorum false, no leader, the age of the data, and the peers that are not reporting."""
-
     async def main() -> None:
         made = world()
         async with serving(made) as (_, http):
@@ -90,8 +86,6 @@ def test_without_quorum_the_status_still_answers_and_says_how_old_it_is() -> Non
 
 
 def test_match_narrows_by_labels() -> None:
-    """All pairs must hold; what is no pair is a 400 that says what would be one."""
-
     async def main() -> None:
         made = world(
             http_service("shop", labels=(("team", "shop"), ("tier", "1"))),
@@ -126,8 +120,6 @@ def test_match_narrows_by_labels() -> None:
     ],
 )
 def test_filters_use_the_grammar_of_silences(path: str, found: list[str], hint: str) -> None:
-    """An unknown name gives an empty list with a suggestion."""
-
     async def main() -> None:
         made = world(
             http_service("shop", title="Web shop", group="web", labels=(("team", "web"),)),
@@ -146,8 +138,6 @@ def test_filters_use_the_grammar_of_silences(path: str, found: list[str], hint: 
 
 
 def test_one_service_and_names_with_a_slash() -> None:
-    """`peer/b` is found with its slash and with %2F; a missing one is a JSON 404."""
-
     async def main() -> None:
         made = world()
         made.result("shop")
@@ -168,8 +158,6 @@ def test_one_service_and_names_with_a_slash() -> None:
 
 
 def test_incidents_and_the_delivery_ledger() -> None:
-    """Open first, pages by cursor, timeline, and who sent what by which channel with which answer."""
-
     async def main() -> None:
         made = world()
         for number, service in ((1, "shop"), (2, "orders-db"), (3, "nightly")):
@@ -205,8 +193,6 @@ def test_incidents_and_the_delivery_ledger() -> None:
 
 
 def test_peers_show_version_config_role_lease_clock_and_link() -> None:
-    """Everything an operator asks about a peer."""
-
     async def main() -> None:
         async with serving(world()) as (_, http), http.get("/api/v1/peers") as answer:
             peers = (await answer.json())["peers"]
@@ -220,8 +206,6 @@ def test_peers_show_version_config_role_lease_clock_and_link() -> None:
 
 
 def test_a_probe_can_be_requested() -> None:
-    """202; 404 for an unknown service, 409 if this peer does not probe it, 403 for a reader."""
-
     async def run() -> None:
         made = world(http_service("shop"), replace(http_service("theirs"), voters=("b", "c")))
         async with serving(made) as (_, http):
@@ -236,8 +220,6 @@ def test_a_probe_can_be_requested() -> None:
 
 
 def test_reload_takes_the_file_or_says_what_is_wrong() -> None:
-    """200 with the hash, or 422 with the text of every error."""
-
     async def main() -> None:
         made = world()
         async with serving(made) as (_, http):
@@ -253,8 +235,6 @@ def test_reload_takes_the_file_or_says_what_is_wrong() -> None:
 
 
 def test_an_internal_error_is_a_plain_500_and_is_counted(caplog: pytest.LogCaptureFixture) -> None:
-    """No stack trace leaves; the log has it."""
-
     async def main() -> None:
         made = world()
         async with serving(made) as (_, http):
@@ -273,8 +253,6 @@ def test_an_internal_error_is_a_plain_500_and_is_counted(caplog: pytest.LogCaptu
 
 
 def test_what_is_too_large_or_of_the_wrong_method_is_refused_in_json() -> None:
-    """413 and 405, both as {error, detail}."""
-
     async def main() -> None:
         made = world()
         async with serving(made) as (_, http):
@@ -307,8 +285,6 @@ def test_everything_stands_behind_the_base_path_and_health_also_without() -> Non
 
 
 def test_a_port_in_use_is_reported_with_host_and_port() -> None:
-    """And what to do about it."""
-
     async def main() -> None:
         with socket.create_server(("127.0.0.1", 0)) as held:
             port = held.getsockname()[1]
@@ -322,7 +298,6 @@ def test_a_port_in_use_is_reported_with_host_and_port() -> None:
 
 
 def test_stop_ends_open_streams_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A listener does not hold up a shutdown."""
     monkeypatch.setattr("watchtower.web.server.SHUTDOWN_S", 600.0)
 
     async def main() -> None:

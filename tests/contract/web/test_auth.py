@@ -33,12 +33,7 @@ async def _status(http: aiohttp.ClientSession, path: str, method: str = "GET", *
 
 
 @pytest.mark.parametrize("anonymous", [True, False])
-def test_reading(anonymous: bool) -> None:
-    """Any token reads; without one it depends on anonymous_read; a wrong one never does.
-
-    The login of a proxy before us is no token, right or wrong.
-    """
-
+def test_read_access_depends_on_the_token_and_anonymous_read(anonymous: bool) -> None:
     async def main() -> None:
         async with serving(world(anonymous_read=anonymous)) as (_, http):
             for caller, headers in CALLERS.items():
@@ -52,9 +47,7 @@ def test_reading(anonymous: bool) -> None:
 
 
 @pytest.mark.parametrize("anonymous", [True, False])
-def test_writing(anonymous: bool) -> None:
-    """A write needs scope write whoever may read; 401 for nobody, 403 for a token of too low a scope."""
-
+def test_a_write_needs_scope_write(anonymous: bool) -> None:
     async def main() -> None:
         made = world(anonymous_read=anonymous)
         async with serving(made) as (_, http):
@@ -75,8 +68,6 @@ def test_writing(anonymous: bool) -> None:
 
 
 def test_a_peer_without_tokens_lets_nobody_write() -> None:
-    """Not even with an empty token."""
-
     async def main() -> None:
         made = world(tokens=())
         async with serving(made) as (_, http):
@@ -88,8 +79,6 @@ def test_a_peer_without_tokens_lets_nobody_write() -> None:
 
 
 def test_a_refusal_says_what_to_do_and_challenges() -> None:
-    """API clients get JSON and a challenge; a browser gets the form, which reveals nothing of the cluster."""
-
     async def main() -> None:
         async with serving(world(anonymous_read=False)) as (_, http):
             async with http.get("/api/v1/status") as answer:
@@ -111,8 +100,6 @@ async def _log_in(http: aiohttp.ClientSession, token: str) -> aiohttp.ClientResp
 
 
 def test_logging_in_gives_a_cookie_that_reads_and_does_not_hold_the_token() -> None:
-    """HttpOnly, SameSite=Strict; wrong tokens get the form again; logging out takes it back."""
-
     async def main() -> None:
         async with serving(world(anonymous_read=False)) as (_, http):
             assert (await _log_in(http, "nope")).status == 401
@@ -132,8 +119,6 @@ def test_logging_in_gives_a_cookie_that_reads_and_does_not_hold_the_token() -> N
 
 
 def test_a_cookie_ends_with_its_time_its_token_and_its_name() -> None:
-    """Expiry, a changed token and every forged byte void it."""
-
     async def main() -> None:
         made = world(anonymous_read=False)
         async with serving(made) as (server, http):
@@ -182,7 +167,7 @@ def test_a_cookie_is_good_at_another_peer_of_the_cluster() -> None:
 
 
 def test_a_cross_site_write_is_refused_despite_the_cookie() -> None:
-    """The second defence after SameSite: Origin must be our own."""
+    """The check of Origin is the second defence, after SameSite."""
 
     async def main() -> None:
         made = world()
@@ -199,8 +184,6 @@ def test_a_cross_site_write_is_refused_despite_the_cookie() -> None:
 
 @pytest.mark.parametrize("origin", ["http://[", "http://[::1", "null", "//", "\xff"])
 def test_an_invalid_origin_is_cross_site(origin: str) -> None:
-    """Refused like any other, and no fault of the server."""
-
     async def main() -> None:
         async with serving(world()) as (_, http):
             await _log_in(http, WRITE)
@@ -210,8 +193,6 @@ def test_an_invalid_origin_is_cross_site(origin: str) -> None:
 
 
 def test_a_cookie_never_grants_less_than_anonymous_access() -> None:
-    """Not even an invalid one."""
-
     async def main() -> None:
         async with serving(world(anonymous_read=True)) as (_, http):
             assert await _status(http, "/", headers={"Cookie": f"{COOKIE}=gone.1.x"}) == 200
@@ -220,8 +201,6 @@ def test_a_cookie_never_grants_less_than_anonymous_access() -> None:
 
 
 def test_reload_swaps_tokens_and_anonymous_reading_while_serving() -> None:
-    """The old token stops working at once."""
-
     async def main() -> None:
         made = world()
         async with serving(made) as (server, http):
@@ -241,8 +220,6 @@ def test_reload_swaps_tokens_and_anonymous_reading_while_serving() -> None:
 
 
 def test_every_answer_carries_the_security_headers() -> None:
-    """Pages, JSON, errors and files alike."""
-
     async def main() -> None:
         async with serving(world()) as (_, http):
             for path in ("/", "/api/v1/status", "/nope", "/static/style.css", "/livez"):

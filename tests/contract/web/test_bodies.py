@@ -42,7 +42,6 @@ def broken(made: World) -> list[str]:
 def test_what_cannot_be_read_is_answered_by_400(
     kind: str, said: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """On every path, whether it takes forms or JSON; nothing is done."""
     made = world()
 
     async def main() -> None:
@@ -64,8 +63,6 @@ def test_what_cannot_be_read_is_answered_by_400(
 
 
 def test_a_disconnect_during_the_body_is_not_an_internal_error(caplog: pytest.LogCaptureFixture) -> None:
-    """It is neither counted nor logged."""
-
     async def main() -> None:
         made = world()
         async with serving(made) as (server, _):
@@ -84,7 +81,6 @@ def test_a_disconnect_during_the_body_is_not_an_internal_error(caplog: pytest.Lo
 
 
 def test_a_multipart_form_is_accepted() -> None:
-    """As `curl -F by=Jane` sends it."""
     made = world()
 
     async def main() -> None:

@@ -57,7 +57,6 @@ def test_only_an_admin_acts_on_the_cluster(method: str, path: str) -> None:
 
 
 def test_the_cluster_shows_members_configured_peers_and_raft_state() -> None:
-    """A peer of the file that is no member is there, and so is why this peer must not vote."""
     made = with_d(world())
     rows = {**made.snap.state.peers}
     rows["b"] = replace(rows["b"], members_gen=0, checkpoint=Checkpoint(entries=512, hash="5f0c"))
@@ -88,7 +87,6 @@ def test_a_member_that_the_file_does_not_name_is_shown() -> None:
 
 
 def test_a_transfer_needs_the_leader() -> None:
-    """Another peer says whom to ask; at the leader it is done, or refused with Raft's own reason."""
     made = world()
     status, doc = _call(made, "POST", "/api/v1/cluster/transfer")
     assert (status, doc["detail"]) == (409, "this peer is not the leader: send the request to b")
@@ -102,7 +100,6 @@ def test_a_transfer_needs_the_leader() -> None:
 
 @pytest.mark.parametrize("body", [b"[]", b'{"members": "abc"}', b'{"members": ["a"], "gen": 1}', b"{"])
 def test_an_invalid_body_is_refused(body: bytes) -> None:
-    """With the keys that are wanted, and without a proposal."""
     made = world()
     status, doc = _call(made, "POST", "/api/v1/cluster/resize", data=body)
     assert (status, doc["error"]) == (400, "bad body")
@@ -115,7 +112,6 @@ def _resize(made: World, *members: str) -> tuple[int, Any]:
 
 
 def test_a_resize_is_proposed_once_and_reports_its_outcome() -> None:
-    """Done, refused by the ledger, or not known: three answers that mean three different things."""
     made = with_d(world())
     status, doc = _resize(made, "d", "c", "b", "a")
     assert (status, doc) == (200, {"members": ["a", "b", "c", "d"], "members_gen": 2})
@@ -150,7 +146,6 @@ def test_a_peer_that_no_file_names_is_not_added() -> None:
 
 
 def test_a_backup_is_a_file() -> None:
-    """The bytes are unchanged, and the file name identifies the state."""
     made = world()
 
     async def main() -> None:
@@ -174,7 +169,6 @@ def test_a_peer_without_data_makes_no_backup() -> None:
 
 
 def test_draining_takes_a_duration() -> None:
-    """Undraining takes no parameter."""
     made = world()
     for path in ("/-/drain", "/-/drain?for=600", "/-/drain?for=soon"):
         status, doc = _call(made, "POST", path)
@@ -190,7 +184,6 @@ def test_draining_takes_a_duration() -> None:
 
 
 def test_readiness_names_disk_and_members() -> None:
-    """As checks of their own beside the one reason."""
     made = world()
     made.turn(mismatch="the file names others", cluster=replace(made.snap.cluster, trouble="no space"))
     checks = _call(made, "GET", "/readyz")[1]

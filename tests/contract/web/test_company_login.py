@@ -56,12 +56,10 @@ def _scopes(made: World, headers: Any) -> int:
     ],
 )
 def test_groups_give_scopes(headers: Any, scopes: int) -> None:
-    """Only whole names, in one header of exactly that name."""
     assert _scopes(_world(), headers) == scopes
 
 
 def test_only_a_trusted_connection_counts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """And only if the file says so, and the peer knows that it still does."""
     made = _world(trusted_proxies=("10.0.1.5/32",))
     assert _scopes(made, JANE | {"X-Forwarded-For": "10.0.1.5", "Forwarded": "for=10.0.1.5"}) == 0
     access = Access(made.snap.settings, float)
@@ -84,8 +82,6 @@ def test_the_user_is_the_author_and_learns_what_is_lacking() -> None:
     "sign", [{"Origin": DASH}, {"Origin": "null"}, {"Referer": f"{DASH}/x"}, {"Sec-Fetch-Site": "same-site"}]
 )
 def test_no_route_takes_a_change_from_another_site(sign: dict[str, str]) -> None:
-    """Not even from one that may read."""
-
     async def main() -> None:
         async with serving(_world()) as (server, http):
             for route in (one for one in server.routes() if one.scope and one.method != "GET"):
@@ -105,8 +101,6 @@ def test_no_route_takes_a_change_from_another_site(sign: dict[str, str]) -> None
     ],
 )
 def test_revoking_ends_streams(headers: dict[str, str], change: dict[str, Any]) -> None:
-    """As for a token."""
-
     async def main() -> None:
         made = _world()
         async with serving(made) as (server, http), http.get("/api/v1/events", headers=headers) as stream:
@@ -119,7 +113,6 @@ def test_revoking_ends_streams(headers: dict[str, str], change: dict[str, Any]) 
 
 
 def test_new_grants_are_named_and_not_recalled() -> None:
-    """A higher scope is one, and so is the same group from another proxy."""
     old = _world().snap.settings.http
     new = replace(old, groups=replace(GROUPS, scopes=(("staff", "admin"),)), cors_origins=("http://x",))
     assert list(new_grants(old, old)) == []
@@ -143,7 +136,6 @@ def test_new_grants_are_named_and_not_recalled() -> None:
     ],
 )
 def test_a_key_with_an_error_grants_nothing(tmp_path: Path, key: str) -> None:
-    """Nor do the older settings that the peer goes on with."""
     (file := tmp_path / "w.yaml").write_text(f"http:\n  trusted_proxies: 127.0.0.1\n  {key}\n")
     with pytest.raises(ConfigError):
         load(file, peer=None, environ={})
@@ -152,7 +144,6 @@ def test_a_key_with_an_error_grants_nothing(tmp_path: Path, key: str) -> None:
 
 
 def test_a_listed_origin_reads_the_api_and_nothing_else() -> None:
-    """With a token, but not with the login of whoever looks at its page."""
     made, sent = _world(), bearer(ADMIN) | {"Origin": DASH}
     for path in ("/api/v1/status", "/api/v1/health", "/api/v1/services/none", "/readyz"):
         headers = ask(made, path, headers=sent)[1]
@@ -169,7 +160,7 @@ def test_a_listed_origin_reads_the_api_and_nothing_else() -> None:
 
 
 def test_every_recipe_overwrites_both_headers() -> None:
-    """In each location: one `proxy_set_header` there discards all of the server's."""
+    """Every location must set both, because one `proxy_set_header` there discards those of the server."""
     text = "\n".join(file.read_text() for file in (ROOT / "README.md", *ROOT.glob("docs/**/*.md")))
     locations = re.findall(r"^ *location [^{\n]*\{.*?\}", text, re.DOTALL | re.MULTILINE)
     assert len(locations) == text.count("proxy_pass ")
@@ -179,8 +170,6 @@ def test_every_recipe_overwrites_both_headers() -> None:
 
 
 def test_headers_may_be_in_latin_1() -> None:
-    """As some proxies send them, and urllib."""
-
     async def main() -> None:
         made = _world()
         async with serving(made) as (server, _):

@@ -51,8 +51,6 @@ async def status(http: aiohttp.ClientSession, path: str) -> int:
 @pytest.mark.usefixtures("narrow")
 @pytest.mark.parametrize("said", [b"", b"GET / HTTP/1.1\r\nHost: ", UNFINISHED])
 def test_the_longest_idle_connections_are_closed(said: bytes, caplog: pytest.LogCaptureFixture) -> None:
-    """Everybody else is answered at once; the log says it once, however many there are."""
-
     async def main() -> None:
         async with serving(world()) as (server, http), crowd(server, said) as readers:
             for path in ("/livez", "/", "/api/v1/status", f"/ping/{PING_KEY}/nightly"):
@@ -95,7 +93,6 @@ def test_busy_connections_are_not_closed() -> None:
 
 
 def test_incomplete_requests_do_not_count_towards_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They time out."""
     monkeypatch.setattr("watchtower.web.server.REQUESTS_MAX", 3)
 
     async def main() -> None:
@@ -113,8 +110,6 @@ def test_incomplete_requests_do_not_count_towards_the_limit(monkeypatch: pytest.
 
 
 def test_a_slow_caller_is_answered() -> None:
-    """Byte by byte, head and body."""
-
     async def main() -> None:
         async with serving(world()) as (server, _):
             reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
@@ -130,8 +125,6 @@ def test_a_slow_caller_is_answered() -> None:
 
 
 def test_clients_that_disconnect_early_leak_nothing() -> None:
-    """They disconnect before their request is handled."""
-
     async def main() -> None:
         async with serving(world()) as (server, _):
             for _ in range(CROWD):
@@ -145,7 +138,7 @@ def test_clients_that_disconnect_early_leak_nothing() -> None:
 
 
 def test_a_client_that_reads_nothing_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
-    """By the kernel, through TCP_USER_TIMEOUT."""
+    """The kernel closes the connection, through TCP_USER_TIMEOUT."""
     monkeypatch.setattr("watchtower.web.server.SEND_TIMEOUT_S", 1.0)
 
     async def main() -> None:
@@ -164,8 +157,6 @@ def test_a_client_that_reads_nothing_is_disconnected(monkeypatch: pytest.MonkeyP
 
 
 def test_without_descriptors_callers_wait_and_the_log_stays_short(caplog: pytest.LogCaptureFixture) -> None:
-    """One line a minute, and everybody is answered as soon as there are some again."""
-
     async def main() -> None:
         async with serving(world()) as (server, _):
             soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -202,8 +193,6 @@ def test_without_descriptors_callers_wait_and_the_log_stays_short(caplog: pytest
     ],
 )
 def test_a_malformed_request_gets_a_json_error(said: bytes, caplog: pytest.LogCaptureFixture) -> None:
-    """It quotes nothing of the request and is not logged."""
-
     async def main() -> bytes:
         async with serving(world()) as (server, _):
             reader, writer = await asyncio.open_connection("127.0.0.1", server.port)

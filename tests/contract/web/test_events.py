@@ -51,8 +51,6 @@ async def _listening(server: WebServer) -> None:
 
 
 def test_what_is_applied_becomes_events_with_the_index_as_id() -> None:
-    """Incident, notification and verdict arrive in order, each with its complete state."""
-
     async def main() -> None:
         made = world()
         async with serving(made) as (server, http), http.get("/api/v1/events") as answer:
@@ -94,8 +92,6 @@ def test_entries_that_change_nothing_cause_no_event() -> None:
 
 
 def test_resuming_with_the_last_id_sends_the_missed_events() -> None:
-    """From that index on, that index included."""
-
     async def main() -> None:
         made = world()
         async with serving(made) as (server, http):
@@ -138,7 +134,6 @@ def test_an_idle_stream_is_kept_alive(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_listener_that_reads_nothing_is_cut_off_and_the_others_go_on(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Its bytes pile up in nobody's memory; a metric counts it."""
     monkeypatch.setattr("watchtower.web.api.events.WRITE_S", 0.2)
 
     async def main() -> None:
@@ -169,7 +164,6 @@ def test_a_listener_that_reads_nothing_is_cut_off_and_the_others_go_on(
 
 
 def test_too_many_listeners_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    """503 with the advice to try another peer."""
     monkeypatch.setattr("watchtower.web.api.events.LISTENERS_MAX", 1)
 
     async def main() -> None:
@@ -198,8 +192,6 @@ def test_a_lost_quorum_is_an_event_although_nothing_is_applied() -> None:
 
 
 def test_events_need_scope_read() -> None:
-    """Like all data about the cluster."""
-
     async def main() -> None:
         made = world(anonymous_read=False)
         async with serving(made) as (_, http), http.get("/api/v1/events") as answer:

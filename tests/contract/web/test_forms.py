@@ -49,7 +49,6 @@ def send(
 
 @pytest.mark.parametrize(("path", "form"), FORMS)
 def test_a_form_needs_scope_write_and_our_origin(path: str, form: dict[str, str]) -> None:
-    """Not from a reader, not without a login (which is offered), not when another site sent it."""
     made = shop_down()
     assert send(made, path, form, READ)[0] == 403
     status, page, _ = send(made, path, form, "")
@@ -91,7 +90,6 @@ def test_a_silence_shows_what_it_hits_before_it_is_set() -> None:
     ],
 )
 def test_an_invalid_form_is_returned_with_a_hint_and_its_input(form: dict[str, str], says: str) -> None:
-    """The user need not type it again."""
     made = shop_down()
     status, page, _ = send(made, "/silences", form)
     text = page.replace("&#39;", "'")
@@ -102,7 +100,6 @@ def test_an_invalid_form_is_returned_with_a_hint_and_its_input(form: dict[str, s
 
 
 def test_a_refusal_is_shown_on_the_page() -> None:
-    """Refused, not known, no majority, no such incident; and the page is still there."""
     made = shop_down()
     made.answer = Answer(ok=False, reason="the ledger says no")
     status, page, _ = send(made, "/incidents/17/ack", {"by": "Jane"})
@@ -122,7 +119,6 @@ def test_a_refusal_is_shown_on_the_page() -> None:
 
 @pytest.mark.parametrize("wanted", ["/incidents/17", "/silences", "/"])
 def test_login_returns_to_the_previous_page(wanted: str) -> None:
-    """And nowhere else."""
     assert send(shop_down(), "/login", {"token": WRITE, "next": wanted}, "")[::2] == (303, wanted)
 
 
@@ -138,12 +134,10 @@ def test_login_returns_to_the_previous_page(wanted: str) -> None:
     ],
 )
 def test_login_is_not_an_open_redirect(wanted: str) -> None:
-    """A link with `next` must not send anybody away."""
     assert send(shop_down(), "/login", {"token": WRITE, "next": wanted}, "")[::2] == (303, "/")
 
 
 def test_a_digest_lists_all_its_members() -> None:
-    """All five hundred, each with its incident."""
     made = shop_down()
     item = next(iter(made.snap.state.notifications.values()))
     members = {

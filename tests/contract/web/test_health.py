@@ -47,8 +47,8 @@ def _turned(**cluster: Any) -> World:
         ("/quorum", {"links": {"b": False, "c": False}}, 503),
     ],
 )
-def test_200_only_where_it_is_true(path: str, cluster: dict[str, Any], status: int) -> None:
-    """A lost quorum does not make a peer dead, and a leader without a majority leads nobody."""
+def test_health_checks_return_200_only_when_true(path: str, cluster: dict[str, Any], status: int) -> None:
+    """A lost majority does not make a peer dead, and a leader without a majority leads nobody."""
     found, doc = _ask(_turned(**cluster), path)
     assert found == status
     assert doc["status"] == ("pass" if status == 200 else "fail")
@@ -81,7 +81,6 @@ def test_the_alerter_is_where_the_lease_is_valid() -> None:
 
 
 def test_a_slow_loop_is_a_warning() -> None:
-    """The peer still counts as alive."""
     made = world()
     made.turn(loop_lag_s=0.9)
     status, doc = _ask(made, "/livez")

@@ -21,8 +21,6 @@ PATH = f"/ping/{PING_KEY}/nightly"
 
 @pytest.mark.parametrize("method", ["GET", "POST", "HEAD"])
 def test_a_ping_is_accepted_by_every_method(method: str) -> None:
-    """And proposed with the time of this peer."""
-
     async def main() -> None:
         made = world(anonymous_read=False)
         async with serving(made) as (_, http), http.request(method, PATH) as answer:
@@ -33,8 +31,6 @@ def test_a_ping_is_accepted_by_every_method(method: str) -> None:
 
 
 def test_200_comes_only_after_the_commit() -> None:
-    """The response waits for the log."""
-
     async def main() -> None:
         made = world()
         made.gate = asyncio.Event()
@@ -51,7 +47,7 @@ def test_200_comes_only_after_the_commit() -> None:
 
 @pytest.mark.parametrize("answer", [None, Answer(ok=False, reason="no majority")])
 def test_what_is_not_surely_in_the_log_is_503(answer: Answer | None) -> None:
-    """With Retry-After, so that curl --retry tries again."""
+    """The response has Retry-After, so that `curl --retry` tries again."""
 
     async def main() -> None:
         made = world()
@@ -66,8 +62,6 @@ def test_what_is_not_surely_in_the_log_is_503(answer: Answer | None) -> None:
 
 @pytest.mark.parametrize(("path", "again"), [("", 1), ("/fail", 1), ("?rid=7", 2), ("/start", 0)])
 def test_a_refused_ping_is_recorded_when_the_log_is_back(path: str, again: int) -> None:
-    """Once, with the time at which it came. It changes nothing if the job has reached another peer since."""
-
     async def main() -> None:
         made = world()
         made.turn(state=replace(made.snap.state, gate=LATE_PINGS_SINCE))
@@ -91,7 +85,6 @@ def test_a_refused_ping_is_recorded_when_the_log_is_back(path: str, again: int) 
 
 
 def test_a_ping_that_the_ledger_cannot_store_is_refused_permanently(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing is proposed, and there is no Retry-After."""
     monkeypatch.setattr(peers, "HEARTBEATS_MAX_AT_FIRST", 0)
 
     async def main() -> None:
@@ -107,8 +100,6 @@ def test_a_ping_that_the_ledger_cannot_store_is_refused_permanently(monkeypatch:
 
 
 def test_wrong_key_unknown_service_and_other_kinds_look_the_same() -> None:
-    """Same status, same body; nothing is proposed."""
-
     async def main() -> None:
         made = world()
         seen = set()
@@ -127,8 +118,6 @@ def test_wrong_key_unknown_service_and_other_kinds_look_the_same() -> None:
 
 
 def test_without_a_ping_key_there_are_no_heartbeats() -> None:
-    """An empty key is no key."""
-
     async def main() -> None:
         made = world(ping_key=None)
         async with serving(made) as (_, http):
@@ -140,8 +129,6 @@ def test_without_a_ping_key_there_are_no_heartbeats() -> None:
 
 
 def test_concurrent_pings_share_one_entry() -> None:
-    """Twenty calls, one proposal, twenty times 200."""
-
     async def main() -> None:
         made = world()
         made.gate = asyncio.Event()
@@ -176,8 +163,6 @@ def test_a_ping_repeated_within_a_second_counts_once() -> None:
 
 
 def test_a_body_is_taken_up_to_the_limit_and_refused_above() -> None:
-    """The limit is 1 MiB, however the body is sent."""
-
     async def main() -> None:
         made = world()
         async with serving(made) as (_, http):
@@ -205,8 +190,6 @@ def test_a_body_is_taken_up_to_the_limit_and_refused_above() -> None:
     ],
 )
 def test_the_last_path_segment_is_the_signal(word: str, signal: Signal, code: int) -> None:
-    """Start, failure, a message only, or an exit status."""
-
     async def main() -> None:
         made = world()
         async with serving(made) as (_, http), http.post(PATH + word, data="all\nwell") as answer:
@@ -221,8 +204,6 @@ def test_the_last_path_segment_is_the_signal(word: str, signal: Signal, code: in
 
 @pytest.mark.parametrize("word", ["stop", "256", "-1", "1000", "START", "start/now", "%00", "0x1", ""])
 def test_unknown_signals_are_not_found(word: str) -> None:
-    """They look like a wrong key, and nothing is proposed."""
-
     async def main() -> None:
         made = world()
         async with serving(made) as (_, http), http.get(f"{PATH}/{word}") as answer:
@@ -251,8 +232,6 @@ def test_the_end_of_a_long_body_is_kept_without_secrets() -> None:
 
 
 def test_an_end_right_after_a_start_counts() -> None:
-    """Only the same signal twice within a second is one; a quick job says both."""
-
     async def main() -> None:
         made = world()
         async with serving(made) as (_, http):
@@ -294,8 +273,6 @@ def test_a_disconnect_does_not_cancel_a_shared_proposal() -> None:
 
 
 def test_overlapping_runs_are_tracked_separately() -> None:
-    """Each has a row of its own while it goes on; its end is that of the service too."""
-
     async def main() -> None:
         made = world()
         made.turn(state=replace(made.snap.state, gate=3))
@@ -324,8 +301,6 @@ def test_overlapping_runs_are_tracked_separately() -> None:
     ],
 )
 def test_push_monitors_of_uptime_kuma_work(query: dict[str, str], signal: Signal, text: str) -> None:
-    """Only the address changes."""
-
     async def main() -> None:
         made = world()
         async with serving(made) as (_, http), http.get(PATH, params=query) as answer:

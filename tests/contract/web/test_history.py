@@ -61,7 +61,6 @@ def ask(made: World, history: HistoryReader, *paths: str) -> list[tuple[int, Any
 
 
 def test_uptime_separates_known_from_unwatched_time(tmp_path: Path) -> None:
-    """Share of the known time, counts, percentiles, and the rest of the window as not watched."""
     made = world()
     stepped = seen(tmp_path, made)
     ((status, doc), (_, usual)) = ask(
@@ -85,7 +84,6 @@ def test_uptime_separates_known_from_unwatched_time(tmp_path: Path) -> None:
 
 
 def test_results_come_in_pages_newest_first(tmp_path: Path) -> None:
-    """Every result appears once; the last page has no cursor."""
     made = world()
     stepped = seen(tmp_path, made)
 
@@ -111,7 +109,6 @@ def test_results_come_in_pages_newest_first(tmp_path: Path) -> None:
 
 
 def test_transitions_include_their_evidence(tmp_path: Path) -> None:
-    """Newest first; the first one has no previous state."""
     made = world()
     ((status, doc),) = ask(made, seen(tmp_path, made).history, "/api/v1/services/shop/transitions")
     assert status == 200
@@ -136,7 +133,6 @@ def test_transitions_include_their_evidence(tmp_path: Path) -> None:
     ],
 )
 def test_what_cannot_be_answered_says_why(tmp_path: Path, path: str, status: int, detail: str) -> None:
-    """400 and 404 with the reason, never a traceback."""
     made = world()
     ((found, doc),) = ask(made, seen(tmp_path, made).history, f"/api/v1/services/{path}")
     assert found == status
@@ -144,7 +140,6 @@ def test_what_cannot_be_answered_says_why(tmp_path: Path, path: str, status: int
 
 
 def test_disabled_history_is_404_and_the_page_works_without_it(tmp_path: Path) -> None:
-    """404 with the reason; the page of the service is there, without figures."""
     made = world()
     made.turn(history=HistoryStats(off=DISABLED))
     (uptime, results, page) = ask(
@@ -162,7 +157,6 @@ def test_disabled_history_is_404_and_the_page_works_without_it(tmp_path: Path) -
 
 
 def test_a_history_that_cannot_be_read_is_503_and_the_page_does_without(tmp_path: Path) -> None:
-    """No file where it should be: everything else is answered."""
     made = world()
     config = replace(made.snap.settings, storage_path=str(tmp_path))
     (uptime, page) = ask(made, Stepped(config).history, "/api/v1/services/shop/uptime", "/services/shop")

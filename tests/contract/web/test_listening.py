@@ -45,7 +45,7 @@ def test_only_the_wildcard_means_both(host, expected):
 
 
 def test_the_wildcard_works_without_ipv6(monkeypatch):
-    """As on a kernel that was booted with ipv6.disable=1."""
+    """A kernel may be booted with ipv6.disable=1."""
     usual = socket.socket.__init__
 
     def without_ipv6(self, family=-1, *arguments, **options):

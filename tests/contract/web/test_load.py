@@ -16,7 +16,6 @@ from watchtower.web.api import heartbeat
 
 
 def test_too_many_requests_at_once_are_refused_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    """503 with Retry-After instead of a queue without end; health and heartbeats are answered all along."""
     monkeypatch.setattr("watchtower.web.server.REQUESTS_MAX", 3)
 
     async def main() -> None:
@@ -41,7 +40,6 @@ def test_too_many_requests_at_once_are_refused_and_counted(monkeypatch: pytest.M
 
 
 def test_waiting_heartbeats_leave_room_for_everything_else(monkeypatch: pytest.MonkeyPatch) -> None:
-    """While the log does not answer, health and status still do."""
     monkeypatch.setattr(heartbeat, "WAITING_MAX", 2)
 
     async def main() -> None:
@@ -62,7 +60,6 @@ def test_waiting_heartbeats_leave_room_for_everything_else(monkeypatch: pytest.M
 def test_a_slow_ping_is_accepted_and_blocks_no_other(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A long log may take its time; meanwhile the other jobs call."""
     monkeypatch.setattr(heartbeat, "WAITING_MAX", 1)
 
     async def main() -> None:

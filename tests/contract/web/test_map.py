@@ -25,7 +25,6 @@ def _get(made: World, *paths: str, status: int = 200) -> list[str]:
 
 
 def test_lost_redundancy_is_shown_everywhere(tmp_path: Path) -> None:
-    """And nowhere before it is lost."""
     made = shop(tmp_path)
     paths = ("/", "/map", "/services/login", "/services/blog", "/metrics", "/api/v1/services/api")
     assert not any("one failure away" in text for text in _get(made, *paths))
@@ -40,7 +39,6 @@ def test_lost_redundancy_is_shown_everywhere(tmp_path: Path) -> None:
 
 
 def test_what_if_counts_what_is_down_now(tmp_path: Path) -> None:
-    """A part that is down itself still shows what it takes along."""
     made = shop(tmp_path)
     paths = ("/api/v1/risk/zone:eu-west-1a", "/api/v1/risk/redis")
     zone, redis = map(json.loads, _get(made, *paths))
@@ -53,8 +51,7 @@ def test_what_if_counts_what_is_down_now(tmp_path: Path) -> None:
     assert later == redis
 
 
-def test_odd_requests(tmp_path: Path) -> None:
-    """Unknown parts, no map at all, and markup in the file or the query."""
+def test_unknown_parts_an_empty_map_and_markup_are_handled(tmp_path: Path) -> None:
     made = shop(tmp_path)
     _get(made, "/map?part=nope", "/map?part=peer/a", "/api/v1/risk/nope", status=404)
     _get(made, "/map?page=-1", "/map?page=99", "/map?part=blog", "/map?part=person:ann", "/services/peer/b")
@@ -66,7 +63,6 @@ def test_odd_requests(tmp_path: Path) -> None:
 
 
 def test_a_large_map_is_drawn_around_one_part(tmp_path: Path) -> None:
-    """By default around the one that takes most along; the search finds any other."""
     page, found = _get(shop(tmp_path, 1_000), "/map", "/map?q=APP-999")
     assert "Without redis" in page
     assert page.count('class="box') == 21
@@ -75,7 +71,6 @@ def test_a_large_map_is_drawn_around_one_part(tmp_path: Path) -> None:
 
 
 def test_the_latest_experiment_is_shown(tmp_path: Path) -> None:
-    """With the part that it broke, as text."""
     made = World(replace(shop(tmp_path).snap.settings, chaos=shop_settings(tmp_path).chaos))
     made.apply(replace(made.snap.state, runs=(FAILED,)))
     for page in _get(made, "/map?part=redis", "/services/redis"):

@@ -69,7 +69,6 @@ def escalating(tmp_path: Path) -> World:
 
 
 def test_the_cause_comes_first_and_the_symptom_once() -> None:
-    """Dependencies have their status, in both directions."""
     made = break_redis(fleet(5))
     words = _words(made, "/services/login")
     assert re.search(r"Caused by redis.*HTTP 503.*connection refused.*Acknowledge.*Uptime.*redis down", words)
@@ -78,7 +77,6 @@ def test_the_cause_comes_first_and_the_symptom_once() -> None:
 
 
 def test_the_next_escalation_is_the_one_that_the_core_sends(escalating: World) -> None:
-    """At that time, and to who is on call then."""
     snap, due_wall = escalating.snap, NOW - 58 + 900
     assert f"to bob (on call in web), at {utc(due_wall, '%H:%M')}" in _words(escalating, "/incidents/1")
     for wall, wanted in ((due_wall - 1, []), (due_wall, ["bob"])):
@@ -96,7 +94,6 @@ def test_the_next_escalation_is_the_one_that_the_core_sends(escalating: World) -
     ],
 )
 def test_no_escalation_is_promised_that_will_not_come(escalating: World, change: dict[str, object]) -> None:
-    """The runbook and the post stay."""
     state = escalating.snap.state
     escalating.turn(state=replace(state, incidents={1: replace(state.incidents[1], **change)}))
     (page,) = _pages(escalating, "/incidents/1", WRITE)
@@ -106,7 +103,6 @@ def test_no_escalation_is_promised_that_will_not_come(escalating: World, change:
 
 
 def test_the_calendar_has_the_swaps(escalating: World) -> None:
-    """The last shift has no end."""
     assert re.findall(r"(\w+)</text>", _pages(escalating, "/oncall", "")[0]) == ["ann", "bob", "ann"]
 
 
@@ -121,7 +117,6 @@ def test_the_calendar_has_the_swaps(escalating: World) -> None:
     ],
 )
 def test_the_deadline_of_a_heartbeat(pings: dict[str, float], watched_s: int, in_s: int | None) -> None:
-    """On time, running, due while no peer ran, missed, and before the first ping."""
     made = world()
     heartbeats = {"nightly": replace(Heartbeat(at_wall=0.0), **pings)} if pings else {}
     watch = Watch(since_wall=NOW - watched_s, last_wall=NOW)
@@ -131,7 +126,6 @@ def test_the_deadline_of_a_heartbeat(pings: dict[str, float], watched_s: int, in
 
 
 def test_only_admins_see_the_ping_address() -> None:
-    """Also right after an admin has asked, and on no other page."""
     pages = _pages(world(), "/services/nightly", ADMIN, WRITE, READ, "")
     assert [PING_KEY in page for page in pages] == [True, False, False, False]
     for path in ("/", "/fragment/overview", "/api/v1/services/nightly"):
@@ -139,7 +133,6 @@ def test_only_admins_see_the_ping_address() -> None:
 
 
 def test_the_cached_overview_has_the_buttons_of_each_caller() -> None:
-    """Without a quorum nobody can acknowledge."""
     made = break_redis(fleet(3))
     pages = _pages(made, "/", ADMIN, "", WRITE)
     assert ['action="/incidents/1/ack"' in page for page in pages] == [True, False, True]
@@ -149,7 +142,6 @@ def test_the_cached_overview_has_the_buttons_of_each_caller() -> None:
 
 
 def test_raft_has_its_own_page() -> None:
-    """The overview says nothing of it."""
     for word in ("epoch", "log index", "leader"):
         assert word in _words(world(), "/cluster")
         assert word not in _words(world(), "/").lower()
@@ -182,7 +174,6 @@ def test_a_form_returns_only_to_an_own_page(wanted: str, path: str) -> None:
 
 @pytest.mark.parametrize(("hours_ago", "left_s"), [(1, [3600]), (9, [])])
 def test_maintenance_lasts_from_the_start_that_was_typed(hours_ago: int, left_s: list[int]) -> None:
-    """Today at 02:00, typed for tonight, mutes nothing now."""
     made, starts = world(applies=True), utc(NOW - hours_ago * 3600).removesuffix(" UTC")
     form = {
         "kind": "maintenance",

@@ -51,13 +51,11 @@ def test_a_resolved_incident_takes_a_note_once_and_is_not_resolved_again() -> No
     ids=["blank", "long", "no incident", "read only"],
 )
 def test_what_is_refused_is_not_proposed(text: str, number: int, token: str, status: int) -> None:
-    """Nothing is cut or dropped silently."""
     made = break_redis(fleet(3))
     assert (_post(made, text, number=number, token=token), made.submitted) == ([status], [])
 
 
 def test_an_incident_has_room_for_a_limited_number() -> None:
-    """The next one is refused."""
     assert _post(break_redis(fleet(3)), *map(str, range(NOTES_MAX + 1))) == [201] * NOTES_MAX + [409]
 
 

@@ -19,7 +19,6 @@ def _document(base_path: str = "", **http: object) -> dict[str, Any]:
 
 
 def test_it_follows_the_base_path_and_anonymous_read() -> None:
-    """An empty requirement makes the token optional."""
     closed, public = _document("/watch", anonymous_read=False), _document(anonymous_read=True)
     assert (closed["servers"], public["servers"]) == ([{"url": "/watch"}], [{"url": "/"}])
     assert closed["paths"]["/metrics"]["get"]["security"] == [{"token": ["read"]}]

@@ -75,7 +75,6 @@ def _troubled() -> World:
 
 
 def test_the_overview_shows_problems_evidence_and_notifications() -> None:
-    """Without JavaScript: headline, votes with what each peer saw, incident, notification, refresh."""
     page = _page(_troubled(), "/")
     for words in (
         "Shop is down",
@@ -91,7 +90,6 @@ def test_the_overview_shows_problems_evidence_and_notifications() -> None:
 
 
 def test_every_page_answers_in_every_state() -> None:
-    """Healthy, failing, without a quorum, and without services."""
     blind = _troubled()
     blind.lose_quorum()
     undecided = world()
@@ -106,7 +104,6 @@ def test_every_page_answers_in_every_state() -> None:
 
 
 def test_a_service_has_uptime_latency_certificate_and_recipients() -> None:
-    """Twenty minutes down, eight hours ago: in the figures, the budget, and at its place in the chart."""
     page = _page(break_redis(fleet(3)), "/services/shop")
     for words in ("98.61 %", "99.98 %", "53 % left", "in 39.9 days", "192.0.2.1", "the first channel"):
         assert words in page.words, words
@@ -116,7 +113,6 @@ def test_a_service_has_uptime_latency_certificate_and_recipients() -> None:
 
 
 def test_a_service_says_when_its_status_is_unchecked() -> None:
-    """Only the page of that service."""
     body, status = (parse_condition(text, "http") for text in ("body contains ok", "status == 200"))
     made = world(http_service("blog", expect=(body,)), http_service("shop", expect=(body, status)))
     warning = "The conditions leave the status unchecked: HTTP 503 can count as up. Add status < 400,"
@@ -135,7 +131,6 @@ def test_a_new_service_has_a_short_bar_and_no_percentage() -> None:
 
 
 def test_an_incident_has_one_timeline() -> None:
-    """Status, notifications and notes, in the order of time."""
     made = break_redis(fleet(3))
     state = made.snap.state
     steps = (*state.incidents[1].timeline, Step(at_wall=NOW, level=Level.UP, reason="up again"))
@@ -164,7 +159,6 @@ def test_a_tab_gets_at_most_one_event_a_second() -> None:
 
 
 def test_a_lost_quorum_is_shown_first() -> None:
-    """With the age of the data."""
     made = _troubled()
     made.lose_quorum(age_s=134)
     page = _page(made, "/")
@@ -203,7 +197,6 @@ def _poisoned() -> World:
     ],
 )
 def test_hostile_text_is_text(path: str) -> None:
-    """It is shown as it is, opens no tag, runs nothing, and no template looks inside it."""
     page = _page(_poisoned(), path)
     assert "<script>alert(1)</script>" in page.words
     assert "1337" not in page.words
@@ -216,7 +209,6 @@ def test_hostile_text_is_text(path: str) -> None:
 
 
 def test_nothing_comes_from_elsewhere() -> None:
-    """Every source and stylesheet is our own."""
     page = _page(_troubled(), "/")
     for tag, attributes in page.tags:
         source = attributes.get("src") or (attributes.get("href") if tag == "link" else None)
@@ -224,7 +216,6 @@ def test_nothing_comes_from_elsewhere() -> None:
 
 
 def test_no_secret_is_in_any_page() -> None:
-    """Neither of the URL nor of a channel nor a token."""
     made = _troubled()
     for path in ("/", "/services/shop", "/incidents/17"):
         page = _page(made, path)
@@ -234,8 +225,6 @@ def test_no_secret_is_in_any_page() -> None:
 
 
 def test_only_the_listed_files_are_served() -> None:
-    """No path traversal."""
-
     async def main() -> None:
         async with serving(world()) as (_, http):
             for path in ("/static/../server.py", "/static/%2e%2e%2fserver.py", "/static/nope", "/static/"):
@@ -248,7 +237,6 @@ def test_only_the_listed_files_are_served() -> None:
 
 
 def test_text_from_users_and_providers_is_escaped_on_every_page() -> None:
-    """Authors, reasons, notes, receipts, troubles: hostile in every place where they can stand."""
     made = _troubled()
     state = made.snap.state
     silence = Silence(
@@ -301,7 +289,6 @@ def test_text_from_users_and_providers_is_escaped_on_every_page() -> None:
 
 @pytest.mark.parametrize("subject", ["shop", "peer/b", "channel/chat", "drill/chat", "cluster"])
 def test_every_link_of_a_message_leads_somewhere(subject: str) -> None:
-    """A page that is there, and on it the part that is meant."""
     made = _troubled()
     made.open(subject, 18)
     wanted = [*message_links(subject, made.snap.settings, incident=18), *overview(made.snap.settings)]

@@ -45,8 +45,6 @@ def test_a_large_answer_is_reused_but_never_a_second_old(path: str) -> None:
     ],
 )
 def test_gzip_is_sent_to_clients_that_accept_it(accepted: str, used: str | None) -> None:
-    """The client unpacks it with zlib."""
-
     async def ask() -> None:
         async with serving(world()) as (_, http):
             answer = await http.get("/api/v1/status", headers={"Accept-Encoding": accepted})
@@ -60,7 +58,6 @@ def test_gzip_is_sent_to_clients_that_accept_it(accepted: str, used: str | None)
 
 
 def test_the_view_of_the_cluster_has_nothing_of_the_peer() -> None:
-    """It is part of the whole, and an unknown view is refused."""
     made = world()
 
     async def ask() -> None:

@@ -150,7 +150,6 @@ def test_older_peers_get_only_globs() -> None:
 
 
 def test_an_incident_shows_the_latest_annotations() -> None:
-    """With their line breaks, and without control characters."""
     made = _world({"n": "a\x1b"})
     ((subject, alert),) = made.snap.state.alerts.items()
     made.open(subject, 1)
@@ -166,7 +165,6 @@ def test_an_incident_shows_the_latest_annotations() -> None:
 
 
 def test_a_form_keeps_spaces_within_quotes() -> None:
-    """Elsewhere they separate matchers."""
     assert silence_from_form({"matchers": 'a=b c=~"d e" {f=g, h=i}'}).matchers == [
         "a=b",
         'c=~"d e"',
@@ -186,7 +184,6 @@ def test_a_form_keeps_spaces_within_quotes() -> None:
     ],
 )
 def test_a_token_as_the_password(call: str, password: str, origin: str, status: int) -> None:
-    """Only under /api/v2, and not from another site. Any other password is ignored."""
     headers = {"Authorization": "Basic " + base64.b64encode(f"any:{password}".encode()).decode()}
     headers |= {"Origin": origin} if origin else {}
     assert _call(_world(), *call.split(), headers=headers, json=[])[0] == status

@@ -66,7 +66,6 @@ def link(made: World) -> str:
     ],
 )
 def test_configured_urls_are_accepted_as_origins(origin: str, is_ours: bool) -> None:
-    """A form of these pages is taken whatever name the proxy has for us; it comes by link or by cookie."""
     for login in (True, False):
         made = shop_down()
         path, headers = "/incidents/17/ack" if login else link(made), {**BASIC, "Origin": origin}
@@ -96,7 +95,6 @@ def test_a_trusted_proxy_names_the_author() -> None:
     "http", [{}, {"user_header": HEADER}, {"user_header": HEADER, "trusted_proxies": ("10.0.0.0/8",)}]
 )
 def test_an_untrusted_address_cannot_name_the_author(http: dict[str, Any]) -> None:
-    """The header of an address that is not trusted counts for nothing."""
     made = shop_down(**http)
     assert post(made, link(made), data={"by": "Bob"}, headers={HEADER: "jane"})[0] == 303
     (said,) = made.submitted
@@ -105,7 +103,6 @@ def test_an_untrusted_address_cannot_name_the_author(http: dict[str, Any]) -> No
 
 
 def test_a_name_grants_nothing() -> None:
-    """Not even that of a token."""
     made = shop_down(**LOCAL)
     assert post(made, "/incidents/17/ack", headers={HEADER: "ops-lead", "Origin": PUBLIC})[0] == 401
     assert made.submitted == []
@@ -113,7 +110,6 @@ def test_a_name_grants_nothing() -> None:
 
 @pytest.mark.parametrize("name", ["<b>x</b>", "a\u202eb", "\udcff\udcfe", "x" * 300, "\x1b[2J*_~@here|"])
 def test_a_name_is_text(name: str) -> None:
-    """On the page, and in what is replicated; whatever bytes the proxy passes on."""
     made = shop_down(**LOCAL)
 
     async def main() -> str:

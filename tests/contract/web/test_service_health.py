@@ -86,7 +86,6 @@ def test_verdicts(name: str, level: Level | None, ups: int, codes: tuple[int, in
 
 
 def test_the_body_says_why() -> None:
-    """It is not to be cached."""
     _, headers, body = ask(_world(), HEALTH)
     reason = "2 of 3 peers see it down"
     assert headers["Cache-Control"] == "no-store"
@@ -118,7 +117,6 @@ def test_without_a_quorum_an_outage_stands_only_while_this_peer_sees_it() -> Non
 
 
 def test_renaming_a_dead_service_moves_no_traffic() -> None:
-    """Its outage stands until the new name has a verdict."""
     made = _world()
     made.open("store", 3)
     made.held_verdicts.pop("shop")
@@ -153,7 +151,6 @@ def test_a_mistyped_value_gets_a_hint_also_where_alerts_have_its_label() -> None
 def test_a_busy_or_starting_peer_reports_no_outage(
     knowledge: Knowledge, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Elsewhere it answers 503 or 401."""
     monkeypatch.setattr(auth, "RULES_WITHIN_S", 0.0)
     monkeypatch.setattr(server, "REQUESTS_MAX", 0)
     made = _world(anonymous_read=False)
@@ -167,7 +164,6 @@ def test_a_busy_or_starting_peer_reports_no_outage(
 
 @pytest.mark.parametrize("other", ["blog", "shp", "", "store", ",".join(f"s{n}" for n in range(30))])
 def test_another_name_in_a_list_hides_no_outage(other: str) -> None:
-    """Whether that service is paused, renamed or unknown."""
     doc = _doc(_world(), f"/api/v1/services?match=service=db,{other}&match=level=down")
     assert [one["name"] for one in doc["services"]] == ["db"]
     assert ("hint" in doc) is (other not in ("blog", "store"))
@@ -194,7 +190,6 @@ def test_a_filter_narrows_the_status(
     "loss", [{"links": {"b": False, "c": False}}, {"stall": Stall(reason="slow", for_s=20)}]
 )
 def test_no_answer_claims_a_lost_majority(loss: dict[str, Any]) -> None:
-    """From the first moment, while the last votes are still fresh."""
     made = _world()
     made.judge("cluster", Level.UP, "the cluster can judge every service")
     made.turn(cluster=replace(made.snap.cluster, **loss))
@@ -209,7 +204,6 @@ def test_no_answer_claims_a_lost_majority(loss: dict[str, Any]) -> None:
 
 
 def test_alerts_are_narrowed_by_their_labels() -> None:
-    """They are neither services nor about the monitoring."""
     made = _world()
     made.open("alert/Full/1", 3)
     alert = Alert(labels={"team": "sales"}, starts_wall=1.0, ends_wall=3.0, received_wall=2.0)
@@ -221,8 +215,6 @@ def test_alerts_are_narrowed_by_their_labels() -> None:
 
 
 def test_an_answer_about_many_services_stays_small_and_current() -> None:
-    """Although it is reused."""
-
     async def main() -> None:
         made = world(*(http_service(f"s{n}") for n in range(600)))
         async with serving(made) as (_, http):

@@ -47,7 +47,6 @@ def _post(made: World, text: str, token: str = WRITE, **body: object) -> int:
     ],
 )
 def test_the_status_in_plain_words(levels: str, headline: str, group: str) -> None:
-    """Of two services and their group."""
     made = published(2, groups=(("all", "Everything"),))
     for n, level in enumerate(levels.split()):
         made.judge(f"internal-{n}", Level(level), "")
@@ -68,7 +67,6 @@ def test_the_status_in_plain_words(levels: str, headline: str, group: str) -> No
 def test_maintenance_is_public_and_silences_are_not(
     kind: str, ahead_s: int, status: str, states: list[str]
 ) -> None:
-    """Its reason and author stay internal."""
     made = published()
     made.open("internal-0", 1)
     times = {"starts_wall": NOW + ahead_s, "ends_wall": NOW + ahead_s + 600, "created_wall": NOW}
@@ -138,7 +136,6 @@ def test_adjoining_periods_are_one_outage() -> None:
     ],
 )
 def test_what_divides_an_outage(between: Status | None, gap_s: int, count: int) -> None:
-    """Being up, and a long pause."""
     gap = [(between, 60, 60 + gap_s)] if between else []
     made = _with_history((Status.DOWN, 0, 60), *gap, (Status.DOWN, 60 + gap_s, 600))
     assert len(_doc(made)["outages"]) == count
@@ -161,7 +158,6 @@ def test_what_divides_an_outage(between: Status | None, gap_s: int, count: int) 
 def test_outages_are_listed_under_the_posted_incident(
     posts: dict[str, int], start: int, end: int, *, is_folded: bool
 ) -> None:
-    """On the page and in the feed. The JSON keeps every outage."""
     made = _with_history((Status.DOWN, start, end))
     written = tuple(post(status, status, incident="1", at_wall=BEGAN + at) for status, at in posts.items())
     made.turn(state=replace(made.snap.state, posts=written))
@@ -173,7 +169,6 @@ def test_outages_are_listed_under_the_posted_incident(
 
 
 def test_twenty_services_are_small_and_open_to_everybody() -> None:
-    """Also below a base path. An unchanged page is not sent again."""
     made = published(20, {"anonymous_read": False, "base_path": "/wt"})
     add_trouble(made)
     status, headers, text = ask(made, f"/wt{PAGE}")
@@ -186,7 +181,6 @@ def test_twenty_services_are_small_and_open_to_everybody() -> None:
 
 
 def test_posts_form_incidents() -> None:
-    """A repeat is ignored, and an ambiguous update is refused."""
     made = published()
     assert [_post(made, "x", READ), _post(made, " \n"), _post(made, "x", status="resolved")] == [
         403,
@@ -215,7 +209,6 @@ def test_tests_and_drills_spare_customers() -> None:
 
 
 def test_markup_stays_text() -> None:
-    """In titles, posts and labels."""
     made = published(1, title=HOSTILE, services=(("internal-0", HOSTILE),))
     _post(made, f'{HOSTILE}\x00\uffff https://me:hunter2@a.test/"{HOSTILE}')
     text = ask(made, PAGE)[2]
@@ -227,7 +220,6 @@ def test_markup_stays_text() -> None:
 
 
 def test_badges() -> None:
-    """Other sites may embed them, and both kinds agree."""
     made = published()
     made.open("internal-2", 1)
     expected = {"schemaVersion": 1, "label": "API", "message": "outage", "color": "c9252d"}
@@ -242,7 +234,6 @@ def test_badges() -> None:
 
 
 def test_an_export_replaces_only_its_own_files(tmp_path: Path) -> None:
-    """A failed one keeps the previous files."""
     site, export = tmp_path / "site", ("statuspage", "export", "customers")
     (tmp_path / "index.html").write_text("mine")
     good, foreign = asked(
@@ -262,7 +253,6 @@ def test_an_export_replaces_only_its_own_files(tmp_path: Path) -> None:
 
 
 def test_posts_are_listed_and_deleted() -> None:
-    """By the command line."""
     made = published()
     add_trouble(made)
     deleted, listed = asked(

@@ -88,7 +88,6 @@ def test_an_edit_keeps_id_time_and_order_and_sends_nothing() -> None:
     "body", [{"text": " "}, {"affected": ["Logn"]}, {"impact": "outage"}, {"status": "notice"}]
 )
 def test_a_wrong_edit_is_refused(body: dict[str, Any]) -> None:
-    """So is one of an unknown post."""
     made = published()
     first, _ = _post(made, "Slow"), _post(made, "Found")
     assert (_send(made, first, **body)[0], _send(made, "none", text="x")[0]) == (400, 404)
@@ -136,7 +135,6 @@ def test_an_incident_suggests_a_post_in_public_words() -> None:
 
 
 def test_the_page_links_to_a_subscription_and_keeps_partial_for_rows() -> None:
-    """Programs still get the status that they know."""
     made = published(subscribe_url="https://lists.example.com/join")
     made.open("internal-0", 1)
     assert 'href="https://lists.example.com/join"' in ask(made, PAGE)[2]

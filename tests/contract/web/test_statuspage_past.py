@@ -115,7 +115,6 @@ def site(tmp_path: Path) -> Site:
 
 @pytest.mark.parametrize("entries", [None, PAUSED, RENAMED], ids=["retitled", "paused", "renamed"])
 def test_history_and_feed_outlast_a_change(site: Site, entries: Any) -> None:
-    """Of a service and of its group, while all titles and the address change too."""
     site.had(eu=[DOWN])
     site.configure(work=(600, 900), services={"eu": "Europe"}, groups={"internal": "API"})
     feed, rows = site.feed("updated"), [(one.id, one.days) for one in site.doc().components]
@@ -139,7 +138,6 @@ def test_history_and_feed_outlast_a_change(site: Site, entries: Any) -> None:
     ids=["reordered", "removed", "swapped", "merged", "split", "title reused", "service replaced"],
 )
 def test_a_badge_keeps_its_row(site: Site, before: Any, after: Any, labels: dict[str, object]) -> None:
-    """And never shows another."""
     site.configure(services=before)
     site.configure(services=after)
     badges = {id_: site.get(f"/status/pub/badge/{id_}/status.json") for id_ in labels}
@@ -148,7 +146,6 @@ def test_a_badge_keeps_its_row(site: Site, before: Any, after: Any, labels: dict
 
 @pytest.mark.parametrize("gate", [STATUSPAGE_ROWS_SINCE - 1, STATUSPAGE_ROWS_SINCE])
 def test_the_ids_of_earlier_releases_stay(tmp_path: Path, gate: int) -> None:
-    """During an upgrade, after it, and in an export from an older peer."""
     site = Site(tmp_path, gate)
     site.had(eu=[DOWN])
     site.configure(work=(600, 900))
@@ -176,7 +173,6 @@ def test_the_ids_of_earlier_releases_stay(tmp_path: Path, gate: int) -> None:
 def test_changed_maintenance_is_told(
     site: Site, start: int, after: Any, news: list[str], *, is_in_file: bool
 ) -> None:
-    """In new entries, also when the first plan returns."""
     site.configure()
     seen, found = dict[str, str](), []
     for work in ((start, 900), after, (start, 900)):
@@ -203,7 +199,6 @@ def test_the_entry_of_a_paused_outage_outlasts_its_incident_in_the_ledger(site: 
 
 
 def test_announced_maintenance_goes_on_under_a_new_name(site: Site) -> None:
-    """It mutes the service, and the feed does not call it off."""
     site.configure()
     site.plan(-60, 900)
     feed = site.feed()
@@ -234,7 +229,6 @@ def test_the_longest_page_is_recorded_in_parts(site: Site) -> None:
 
 @pytest.mark.parametrize("hidden_by", [Status.MAINTENANCE, Status.NO_DATA, Status.UNKNOWN])
 def test_an_outage_ends_only_when_its_service_works(site: Site, hidden_by: Status) -> None:
-    """That the rest of its group works is not enough. Until then its entry keeps its id."""
     site.configure()
     site.open("eu", 1)
     announced = site.feed()
@@ -249,7 +243,6 @@ def test_an_outage_ends_only_when_its_service_works(site: Site, hidden_by: Statu
 
 
 def test_being_up_before_the_first_probe_is_no_recovery(site: Site) -> None:
-    """After a pause, and under a new name."""
     site.had(eu=[DOWN, (Status.NO_DATA, -600, -5)])
     site.configure()
     assert list(site.feed().values()) == ["API: outage"]
@@ -262,7 +255,6 @@ def test_being_up_before_the_first_probe_is_no_recovery(site: Site) -> None:
 
 
 def test_uptime_and_budget_follow_a_former_name(site: Site) -> None:
-    """The old addresses answer too."""
     site.had(eu=[DOWN])
     site.configure({"europe": {"formerly": ["eu", "west"], "slo": "99% over 1d"}})
     doc = site.get("/api/v1/uptime/eu")
@@ -275,7 +267,7 @@ def test_uptime_and_budget_follow_a_former_name(site: Site) -> None:
     [("us", "still has"), ("europe", "still has"), ("eu", "already"), ("peer/a", "not a valid name")],
 )
 def test_a_former_name_belongs_to_one_service(site: Site, former: str, error: str) -> None:
-    """Or two would share a history."""
+    """Otherwise two services would share a history."""
     with pytest.raises(ConfigError, match=error):
         site.configure({**RENAMED, "us": {"formerly": former}})
 

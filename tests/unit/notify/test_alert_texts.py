@@ -42,7 +42,6 @@ def _message(words: int) -> Message:
 
 @pytest.mark.parametrize("limit", [1_000, 4_000, 9_000])
 def test_text_fills_its_channel(limit: int) -> None:
-    """The labels and the links keep their place."""
     for text in (plain(_message(700), limit), markdown(_message(700), limit)):
         assert min(limit - 10, 4_900) < len(text) <= limit
         assert ("END" in text) is (limit == 9_000)
@@ -53,7 +52,6 @@ def test_text_fills_its_channel(limit: int) -> None:
 
 @pytest.mark.parametrize("words", [700, 2_000])
 def test_slack_takes_several_sections(words: int) -> None:
-    """None ends within an escape."""
     blocks = slack_payload(_message(words), is_bot=False)["blocks"]
     texts = [one["text"]["text"] for one in blocks if one["type"] == "section"]
     assert all(len(one) <= SECTION_MAX and one.count("&") == one.count("&amp;") for one in texts)
@@ -73,7 +71,6 @@ inhibitions: [{source: {alertname: Cause}, target: {alertname: Effect}}]
 
 @pytest.mark.parametrize("words", [700, 4_000])
 def test_a_template_is_cut_and_not_dropped(words: int, tmp_path: Path) -> None:
-    """Neither for the limit of the channel nor for that of templates."""
     text = markdown(apply_template(_message(words), Alerter(tmp_path, FILE).settings.channels["chat"]), 2_000)
     assert "Ours" in text
     assert 1_700 < len(text) <= 2_000
@@ -81,7 +78,6 @@ def test_a_template_is_cut_and_not_dropped(words: int, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("names", ["A", "AB"])
 def test_our_webhook_hides_what_may_be_a_secret(names: str, tmp_path: Path) -> None:
-    """An image is none, also where its digest is cut."""
     it = Alerter(tmp_path, FILE)
     it.annotations = {"description": "as app:hunter2@db"}
     it.post(*names, url="http://a/?key=hunter2", image="registry.example/api:1.4@sha256:" + "0a" * 32)
@@ -91,7 +87,6 @@ def test_our_webhook_hides_what_may_be_a_secret(names: str, tmp_path: Path) -> N
 
 
 def test_an_unmuted_alert_returns_with_the_end_of_its_source(tmp_path: Path) -> None:
-    """At the next interval, and with the time that the sender gave."""
     it = Alerter(tmp_path, FILE)
     it.post("Effect")
     it.until(10).post("Cause")
@@ -105,7 +100,6 @@ def test_an_unmuted_alert_returns_with_the_end_of_its_source(tmp_path: Path) -> 
     ("name", "words", "whole"), [("description", 1, 12), ("summary", 20, 12), ("description", 2_000, 3)]
 )
 def test_a_group_has_the_text_of_each_alert(name: str, words: int, whole: int, tmp_path: Path) -> None:
-    """Up to a limit for all together."""
     it = Alerter(tmp_path, FILE)
     for number in range(12):
         it.annotations = {name: f"{number} {'word ' * words}END"}
@@ -115,7 +109,6 @@ def test_a_group_has_the_text_of_each_alert(name: str, words: int, whole: int, t
 
 
 def test_an_end_has_no_text_of_the_next_incident(tmp_path: Path) -> None:
-    """Not even before that is opened."""
     it = Alerter(tmp_path, FILE)
     it.post("A")
     it.until(10).post("A", lasts_s=0)

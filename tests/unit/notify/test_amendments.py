@@ -77,7 +77,6 @@ def peer() -> Peer:
 
 
 def test_an_acknowledgement_is_one_reply_by_one_peer(peer: Peer) -> None:
-    """With name and note, which mentions nobody."""
     acknowledge(peer.book, note="on it <!channel>")
     (reply,) = peer.run()
     shown = str(slack_payload(reply, is_bot=True))
@@ -88,7 +87,6 @@ def test_an_acknowledgement_is_one_reply_by_one_peer(peer: Peer) -> None:
 
 @pytest.mark.parametrize("is_pruned", [False, True])
 def test_the_end_needs_no_recovery(peer: Peer, is_pruned: bool) -> None:
-    """Nor that the ledger still has the incident."""
     (first,) = peer.book.items(1)
     end(peer.book)
     if is_pruned:
@@ -98,7 +96,6 @@ def test_the_end_needs_no_recovery(peer: Peer, is_pruned: bool) -> None:
 
 
 def test_a_digest_is_a_thread_and_ends_with_its_last_incident(peer: Peer) -> None:
-    """Not with its first."""
     book = peer.book
     members = tuple(book.opened(name)[0].id for name in ("api", "db"))
     draft = book.draft("chat", "*", "1", NoticeKind.DIGEST)
@@ -113,7 +110,6 @@ def test_a_digest_is_a_thread_and_ends_with_its_last_incident(peer: Peer) -> Non
 
 
 def test_notifications_go_first_and_retry_after_holds_for_all(peer: Peer) -> None:
-    """Then the reply, before the edit."""
     acknowledge(peer.book)
     peer.book.must("a", peer.book.closing(policy_rev=1))
     _, recovery = peer.book.items(1)
@@ -125,7 +121,6 @@ def test_notifications_go_first_and_retry_after_holds_for_all(peer: Peer) -> Non
 
 
 def test_a_successor_reads_first_and_leaves_what_is_old(peer: Peer) -> None:
-    """Whether it has followed the ledger or has just started."""
     follower = Peer(peer.book, "b")
     acknowledge(peer.book)
     end(peer.book)
@@ -139,7 +134,6 @@ def test_a_successor_reads_first_and_leaves_what_is_old(peer: Peer) -> None:
 
 
 def test_the_peer_that_reaches_slack_amends() -> None:
-    """The alerter has failed to."""
     book = Book()
     (item,) = book.opened()
     book.claim(item)
@@ -152,7 +146,6 @@ def test_the_peer_that_reaches_slack_amends() -> None:
 
 @pytest.mark.parametrize("is_taken_over", [False, True])
 def test_an_unconfirmed_alert_ends_too(is_taken_over: bool) -> None:
-    """By a recovery without a quorum, or with the incident that the ledger has opened for it."""
     peer = Peer(Book(), "b")
     alert = UnconfirmedAlert(id="u1", by="b", channel="chat", subjects=("shop",), at_wall=WALL)
     down = Outgoing(id="u1", content=Content.DOWN, channels=("chat",), alerts=(alert,), subjects=("shop",))

@@ -47,7 +47,6 @@ def channel(url: str) -> Channel:
     ],
 )
 def test_usable_urls_are_accepted(url: str) -> None:
-    """The usual services, with the options they have, and a service that needs apprise's full list."""
     channels.validate(channel(url))
     plugin = channels.build(channel(url))
     assert plugin.request_timeout == (4.0, 15.0 if url.startswith("mailto") else 10.0)
@@ -88,7 +87,6 @@ def test_usable_urls_are_accepted(url: str) -> None:
     ],
 )
 def test_unusable_urls_are_refused_with_a_reason_but_no_secret(url: str, words: list[str]) -> None:
-    """The text names the channel, the option and what to do, and holds nothing secret."""
     with pytest.raises(DeliveryError) as raised:
         channels.validate(channel(url))
     text = str(raised.value)
@@ -112,7 +110,6 @@ def test_every_plugin_can_be_restricted() -> None:
 
 
 def test_a_plugin_that_cannot_be_restricted_is_refused_beforehand(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What would break every message is seen by whoever checks the file, and is not blamed on the URL."""
     monkeypatch.setattr(NotifyNtfy, "socket_read_timeout", property(lambda _: 60.0))
     with pytest.raises(DeliveryError) as raised:
         channels.validate(channel("ntfys://S3cretPassw0rd@ntfy.example.com/alerts"))
@@ -123,7 +120,6 @@ def test_a_plugin_that_cannot_be_restricted_is_refused_beforehand(monkeypatch: p
 
 
 def test_the_table_of_schemes_agrees_with_apprise() -> None:
-    """Every scheme that is loaded alone leads to the very class that apprise itself would take."""
     plugins = NotificationManager()  # type: ignore[no-untyped-call] # apprise is untyped
     for scheme, (module, name) in channels.MODULES.items():
         plugin = plugins[scheme]

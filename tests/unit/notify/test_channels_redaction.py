@@ -35,7 +35,6 @@ def channel(url: str) -> Channel:
 
 @pytest.mark.parametrize("url", URLS)
 def test_no_secret_part_survives(url: str) -> None:
-    """As the whole URL, alone in a sentence, and in the form the HTTP library would print."""
     redactor = Redactor([channel(url)])
     for text in (url, f"invalid token ({CANARY}) was given", f"/services/T1JJ3T3L2/{CANARY} refused"):
         shown = redactor.redact(text)
@@ -57,12 +56,10 @@ def test_what_is_no_secret_stays_readable() -> None:
 
 
 def test_credentials_of_unknown_urls_are_masked_too() -> None:
-    """Any `user:password@` in any URL goes, known or not."""
     assert Redactor().redact("at https://bob:pw@x.example/y") == f"at https://{MASK}@x.example/y"
 
 
 def test_log_records_are_masked_with_arguments_and_traceback() -> None:
-    """The filter works on the finished record: message, arguments and exception text."""
     redactor = Redactor([channel(URLS[0])])
     error = ValueError(f"POST {URLS[0]} failed")
     info = (ValueError, error, None)

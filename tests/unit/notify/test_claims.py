@@ -18,7 +18,6 @@ from watchtower.notify.recorder import Ending
 
 
 def test_a_due_notification_is_claimed_sent_and_settled() -> None:
-    """Claimed with t0 of now, sent once applied, settled until the state shows it."""
     bench = Bench()
     (item,) = bench.book.opened()
     (claim,) = bench.step().claims
@@ -40,7 +39,6 @@ def test_a_due_notification_is_claimed_sent_and_settled() -> None:
 
 @pytest.mark.parametrize("session", [0, 7])
 def test_without_its_own_session_nothing_happens(session: int) -> None:
-    """Before it joined a process claims nothing; a claim of another session is never sent."""
     bench = Bench()
     bench.book.opened()
     if session == 0:
@@ -54,7 +52,6 @@ def test_without_its_own_session_nothing_happens(session: int) -> None:
 
 
 def test_another_peers_notification_is_left_alone() -> None:
-    """Only the wanted sender claims; when the alerter names this peer instead, it does."""
     bench = Bench(me="b")
     (item,) = bench.book.opened()
     assert bench.step().claims == ()
@@ -225,13 +222,13 @@ def test_an_ambiguous_ending_does_not_shorten_the_wait() -> None:
     ],
 )
 def test_what_nothing_confirms_is_not_repeated_for_ever(detail: str) -> None:
-    """Six copies of an alert within an hour, three of its resolution: most likely all were delivered."""
+    """After six copies of an alert, or three of its resolution, one has most likely been delivered."""
     ambiguous = Ending(outcome=Outcome.AMBIGUOUS, detail=detail)
     assert copies_sent(ambiguous) == (6, 3)
 
 
 def test_what_a_gateway_could_not_hand_on_is_sent_until_it_is_taken() -> None:
-    """HTTP 502 is how a chat answers that is being restarted: its end must not be lost for that."""
+    """A chat server returns HTTP 502 while it restarts, which must not lose the recovery."""
     unreached = Ending(outcome=Outcome.AMBIGUOUS, detail="sent, then HTTP 502")
     assert min(copies_sent(unreached)) > 50
 
@@ -354,7 +351,6 @@ def test_a_firing_of_a_closed_incident_is_not_sent(
     outcome: Outcome,
     stage: Stage,
 ) -> None:
-    """Closed between claim and send: superseded if it may have been delivered, else not sent."""
     bench = Bench()
     (item,) = bench.book.opened()
     if is_taken_over:
@@ -430,7 +426,9 @@ def test_a_negative_is_dropped_once_the_claim_is_no_longer_ours() -> None:
         (9, LOST, True, Outcome.AMBIGUOUS),
     ],
 )
-def test_what_a_refusal_means(failures: int, ending: Ending, takes_others: bool, outcome: Outcome) -> None:
+def test_a_permanent_rejection_waits_unless_the_message_is_at_fault(
+    failures: int, ending: Ending, takes_others: bool, outcome: Outcome
+) -> None:
     """After a permanent rejection it waits for the channel to be fixed, unless the message is at fault."""
     bench = Bench()
     (item,) = bench.book.opened()
@@ -459,7 +457,6 @@ def test_where_one_is_refused_for_good_others_go_first() -> None:
 
 
 def test_a_channel_that_is_gone_from_the_config_in_force_is_dead() -> None:
-    """Unknown under the config in force: settled as dead, so that it blocks no lane; else left alone."""
     wanted = settings(service("web"), channels={"mail": ""})
     bench = Bench(wanted=wanted)
     bench.book.opened()
@@ -500,7 +497,7 @@ def test_what_only_gets_no_answer_in_time_is_not_repeated_without_end() -> None:
 
 
 def test_where_no_copy_is_seen_twice_an_alert_is_repeated_until_it_is_taken() -> None:
-    """A pager that joins repeats, or a channel that was searched: only silence there would be a fault."""
+    """Repeats are harmless for a pager that merges them, or for a channel that was searched."""
     bench = Bench()
     bench.book.opened()
     for number in range(8):
@@ -514,7 +511,6 @@ def test_where_no_copy_is_seen_twice_an_alert_is_repeated_until_it_is_taken() ->
 
 
 def test_a_full_channel_and_a_draining_sender_claim_nothing() -> None:
-    """Hanging threads close a channel for now; draining closes all and lets what is in progress end."""
     bench = Bench()
     bench.book.opened()
     orders = bench.sender.step(bench.book.state, bench.session, bench.settings, instant(100.0), {"chat"})
@@ -529,7 +525,6 @@ def test_a_full_channel_and_a_draining_sender_claim_nothing() -> None:
 
 
 def test_the_step_names_the_next_moment_that_matters() -> None:
-    """wake_boot is when a backoff or a rival's wait ends, so that no pump has to poll."""
     bench = Bench()
     bench.book.opened()
     bench.apply(bench.ended(bench.claimed(), NOT_SENT))
@@ -635,7 +630,6 @@ def test_what_was_notified_without_quorum_is_not_sent_again() -> None:
 def test_a_digest_leaves_out_what_was_notified_without_quorum(
     known: tuple[str, ...], expected: list[str]
 ) -> None:
-    """After a storm without a quorum, one message lists what is new."""
     book = Book()
     items = [*book.opened("web"), *book.opened("db")]
     draft = replace(book.draft("chat", "*", "1", NoticeKind.DIGEST), sender="a")
@@ -658,7 +652,6 @@ def test_a_digest_leaves_out_what_was_notified_without_quorum(
     ("detail", "is_down"), [(TOO_LATE, False), (f"{TOO_LATE}: connecting took 6 s", True)]
 )
 def test_a_slow_cluster_is_not_held_against_the_channel(detail: str, is_down: bool) -> None:
-    """Every peer has failed to send in time, for longer than a channel may be out of reach."""
     book = Book()
     (item,) = book.opened()
     for peer in "abc":

@@ -48,7 +48,6 @@ def attempt(bench: Bench, ending: Ending, after_s: float = 0.0) -> Notification:
 
 @BOTH
 def test_the_next_alert_goes_first(bench: Bench, ending: Ending) -> None:
-    """Although the retry is due too."""
     attempt(bench, ending)
     assert (bench.book.state.channels["chat"].trouble, is_failure(ending)) == ("", False)
     fail(bench, "s1")
@@ -57,7 +56,6 @@ def test_the_next_alert_goes_first(bench: Bench, ending: Ending) -> None:
 
 @BOTH
 def test_a_lasting_refusal_falls_back_and_shows_at_once(bench: Bench, ending: Ending) -> None:
-    """A passing one has the usual time."""
     item, state, wall = attempt(bench, ending), bench.book.state, instant(bench.boot).wall
     chat = delivery.channel_states(state, bench.settings, ("a",), wall)["chat"]
     expected = ("spare", [item]) if ending.is_permanent else ("chat", [])
@@ -66,7 +64,6 @@ def test_a_lasting_refusal_falls_back_and_shows_at_once(bench: Bench, ending: En
 
 @BOTH
 def test_the_channel_is_down_only_if_it_accepts_nothing(bench: Bench, ending: Ending) -> None:
-    """After five minutes."""
     attempt(bench, ending)
     late = instant(bench.boot + selfcheck.STUCK_S)
     assert [*dict(selfcheck.channel_verdicts(bench.book.state, bench.settings, late))] == ["channel/chat"]
@@ -76,8 +73,8 @@ def test_the_channel_is_down_only_if_it_accepts_nothing(bench: Bench, ending: En
 
 
 @BOTH
-def test_it_stays_out_of_a_digest(bench: Bench, ending: Ending) -> None:
-    """That would be refused with it."""
+def test_a_refused_alert_stays_out_of_a_digest(bench: Bench, ending: Ending) -> None:
+    """The whole digest would be refused along with it."""
     attempt(bench, ending)
     for name in NAMES[1:]:
         fail(bench, name)
@@ -92,7 +89,6 @@ def test_it_stays_out_of_a_digest(bench: Bench, ending: Ending) -> None:
 def test_a_refused_recovery_makes_way_for_the_next_outage(
     bench: Bench, ending: Ending, failures: int
 ) -> None:
-    """Without waiting for its backoff."""
     attempt(bench, ACCEPTED)
     _, recovery = bench.book.closed()
     for _ in range(failures):
@@ -107,7 +103,6 @@ def test_a_refused_recovery_makes_way_for_the_next_outage(
 
 @BOTH
 def test_a_refused_alert_does_not_hold_up_a_newer_one_for_ever(bench: Bench, ending: Ending) -> None:
-    """It is given up only when one waits behind it."""
     item, state = attempt(bench, ending), bench.book.state
     worse = replace(item, id="worse", order=item.order + 1, kind=NoticeKind.WORSENED, attempts=(), failures=0)
     behind = replace(state, notifications=state.notifications | {"worse": worse})
@@ -148,7 +143,6 @@ def storm(
 
 
 def test_one_refused_name_does_not_silence_a_digest() -> None:
-    """All others arrive once, in few messages, and the one shows as refused."""
     bench, accepted = storm(64, lambda named: "s37" in named, attempts=13)
     assert [len(named) for named in accepted] == [32, 16, 8, 4, 2, 1]
     assert len(set().union(*accepted)) == 63
@@ -156,14 +150,12 @@ def test_one_refused_name_does_not_silence_a_digest() -> None:
 
 
 def test_a_digest_that_is_too_large_arrives_in_parts() -> None:
-    """Although that takes more refusals than a channel gets that accepts nothing."""
     _, accepted = storm(128, lambda named: len(named) > 4, attempts=63)
     assert (len(accepted), len(set().union(*accepted))) == (32, 128)
 
 
 @BOTH
 def test_a_channel_that_refuses_all_is_not_flooded_after_its_repair(ending: Ending) -> None:
-    """The halving stops."""
     bench, _ = storm(128, lambda _named: True, attempts=200, refusal=ending)
     assert APART_MAX < len(delivery.waiting(bench.book.state)) < 2 * APART_MAX
 
@@ -192,7 +184,6 @@ def test_a_digest_is_split_whatever_has_happened_to_it(ending: Ending, before: S
 
 
 def test_a_digest_is_not_given_up_while_the_halving_pauses() -> None:
-    """That goes on when the refused alerts have been given up."""
     refused = {f"s{number}" for number in (*range(12), 40)}
     _, accepted = storm(64, lambda named: bool(named & refused), attempts=400)
     assert len(set().union(*accepted)) == 64 - len(refused)

@@ -43,7 +43,6 @@ def claimed(kind: NoticeKind = NoticeKind.FIRING) -> Bench:
 
 
 def test_a_silence_after_the_claim_stops_the_sending() -> None:
-    """It goes back, for the alerter to withdraw, and the settlement says why."""
     bench = claimed()
     silence(bench.book)
     orders = bench.step()
@@ -57,7 +56,6 @@ def test_a_silence_after_the_claim_stops_the_sending() -> None:
 
 
 def test_a_silence_of_something_else_stops_nothing() -> None:
-    """Its matchers are asked."""
     bench = claimed()
     silence(bench.book, "service=db")
     assert bench.step().sends

@@ -59,7 +59,6 @@ def searching() -> tuple[Bench, Orders]:
 
 @pytest.mark.parametrize("cause", [lost, stopped, lost_then_refused])
 def test_whatever_may_have_arrived_is_searched_for_before_it_is_sent(cause: Callable[[Bench], None]) -> None:
-    """Whatever the cause: one search, and no send while it runs."""
     bench = Bench()
     (item,) = bench.book.opened()
     cause(bench)
@@ -72,7 +71,6 @@ def test_whatever_may_have_arrived_is_searched_for_before_it_is_sent(cause: Call
 
 
 def test_what_was_never_sent_is_not_searched_for() -> None:
-    """First attempts, and attempts after a certain failure, go out at once."""
     bench = Bench()
     bench.book.opened()
     (claim,) = bench.step().claims
@@ -88,7 +86,6 @@ def test_what_was_never_sent_is_not_searched_for() -> None:
 
 
 def test_what_is_found_is_settled_as_accepted_with_its_receipt() -> None:
-    """Nothing is sent, and the ledger records the receipt."""
     bench, orders = searching()
     orders = bench.searched(orders, PRESENT)
     assert (orders.sends, len(orders.settles)) == ((), 1)
@@ -101,7 +98,6 @@ def test_what_is_found_is_settled_as_accepted_with_its_receipt() -> None:
 
 @pytest.mark.parametrize(("found", "may_repeat"), [(ABSENT, False), (MERGED, False), (SILENT, True)])
 def test_what_is_not_found_is_sent_and_marked_only_when_nobody_knows(found: Found, may_repeat: bool) -> None:
-    """A repeat that cannot be one, or that nobody sees twice, carries no mark."""
     bench, orders = searching()
     (order,) = bench.searched(orders, found).sends
     assert (order.may_repeat, order.item.attempt) == (may_repeat, 2)
@@ -154,7 +150,6 @@ def test_a_search_ends_with_the_right_to_send() -> None:
 
 
 def test_proof_that_comes_during_the_search_ends_it() -> None:
-    """The old sender's late `accepted` is as good as a find; what the search says then is of no matter."""
     book = Book()
     owner, rival = Bench(book, "a"), Bench(book, "b")
     (item,) = book.opened()
@@ -172,7 +167,6 @@ def test_proof_that_comes_during_the_search_ends_it() -> None:
 
 
 def test_a_search_under_a_claim_that_is_gone_sends_nothing() -> None:
-    """Taken over while searching: what is found out belongs to nobody."""
     bench, orders = searching()
     (search,) = orders.searches
     bench.book.assign(search.item, "b")

@@ -40,7 +40,6 @@ def lines(message: Message) -> list[str]:
 
 
 def test_a_line_has_the_labels_that_differ_and_the_webhook_all() -> None:
-    """What all share is said once."""
     common = {"instance": "exporter", "namespace": "shop"}
     labels = [
         {**common, "pod": "cart-1", "reason": "OOMKilled"},
@@ -60,7 +59,6 @@ def test_a_line_has_the_labels_that_differ_and_the_webhook_all() -> None:
 
 @pytest.mark.parametrize("label", ["pod", "instance", "zone"])
 def test_lines_differ_when_only_the_end_of_a_long_value_does(label: str) -> None:
-    """Also beside many other labels, and in recoveries."""
     noise = {f"a{number}": "x" for number in range(9)}
     incidents = alerts(
         *({**noise, label: f"{'long-' * 60}{number}"} for number in range(3)), {"alertname": "Other"}
@@ -70,7 +68,6 @@ def test_lines_differ_when_only_the_end_of_a_long_value_does(label: str) -> None
 
 
 def test_what_has_expired_or_was_removed_has_not_recovered() -> None:
-    """Each way to end has its own heading, count and state."""
     expired, resolved = alerts({"pod": "1"}, {"pod": "2"})
     ends = [
         *members([expired], NoticeKind.RESOLVED, reason=EXPIRED),
@@ -96,7 +93,6 @@ def test_what_has_expired_or_was_removed_has_not_recovered() -> None:
     ],
 )
 def test_a_line_says_what_its_own_message_would(kind: NoticeKind, line: str) -> None:
-    """A reminder is no new outage."""
     assert lines(made.digest([made.incident(1, "mail")], [made.member(1, "mail", kind)], 0)) == [line]
 
 
@@ -110,7 +106,6 @@ def test_a_recovery_says_that_its_service_fails_again() -> None:
 
 
 def test_plain_text_names_all_members_if_there_is_room() -> None:
-    """Otherwise it keeps the first lines and the count."""
     message = made.storm()
     assert all(one.service in plain(message) for one in message.members if one.service.startswith("shop"))
     assert "- and 489 more\n" in plain(message, 1_024)
@@ -118,7 +113,7 @@ def test_plain_text_names_all_members_if_there_is_room() -> None:
 
 @pytest.mark.parametrize("limit", [400, 1_024])
 def test_a_pager_with_little_room_gets_fewer_lines_rather_than_none(limit: int) -> None:
-    """Splunk On-Call and PagerDuty take so many characters."""
+    """The limits are those of Splunk On-Call and PagerDuty."""
     incidents = alerts(
         *({"pod": f"checkout-7d9f8b6c5d-{number:05}", "node": f"{number}{'n' * 40}"} for number in range(30))
     )

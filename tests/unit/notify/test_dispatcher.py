@@ -123,8 +123,6 @@ async def working() -> AsyncIterator[Table]:
 
 
 def test_nothing_is_settled_before_the_send_has_ended() -> None:
-    """Claimed, handed to the transport, and silent until the transport says how it ended."""
-
     async def scenario() -> None:
         async with working() as table:
             ((message, _, future),) = table.hands.posts
@@ -140,10 +138,7 @@ def test_nothing_is_settled_before_the_send_has_ended() -> None:
 
 
 def test_transport_checks_the_claim_before_sending() -> None:
-    """Asked right before the first byte: refused after the right ran out, and once another has the claim.
-
-    And once the lease of this peer has run out, whatever rights it has left.
-    """
+    """The check fails once the claim has expired or was taken over, or this peer's lease has expired."""
 
     async def scenario(*, is_taken: bool, late_s: float, has_lost_lease: bool = False) -> None:
         async with working() as table:
@@ -242,8 +237,6 @@ async def _fail(table: Table, ending: Ending, seconds: float) -> int:
 
 
 def test_an_open_breaker_claims_nothing_and_burns_no_attempt() -> None:
-    """Five refused connections within a minute: half a minute of silence, then one message."""
-
     async def scenario() -> None:
         async with working() as table:
             await _fail(table, REFUSED, 40.0)
@@ -276,9 +269,7 @@ def test_an_open_breaker_claims_nothing_and_burns_no_attempt() -> None:
     ],
     ids=["429 with Retry-After", "permanent"],
 )
-def test_an_answer_does_not_open(ending: Ending) -> None:
-    """Refused again and again, but by somebody who was reached."""
-
+def test_a_rejection_does_not_open_the_breaker(ending: Ending) -> None:
     async def scenario() -> None:
         async with working() as table:
             sends = await _fail(table, ending, 60.0)
@@ -289,8 +280,6 @@ def test_an_answer_does_not_open(ending: Ending) -> None:
 
 
 def test_a_direct_notice_passes_an_open_breaker() -> None:
-    """That monitoring is blind is said past an open breaker, uncounted; later it may be the trial."""
-
     async def notify(table: Table) -> None:
         notice = asyncio.create_task(table.dispatcher.send_notice("chat", "blind", ("No majority.",)))
         await table.turns()
@@ -310,8 +299,6 @@ def test_a_direct_notice_passes_an_open_breaker() -> None:
 
 
 def test_leaving_for_the_fallback_is_counted() -> None:
-    """A permanent refusal by a channel that has one: an answer, and the delivery goes elsewhere."""
-
     async def scenario() -> None:
         async with working() as table:
             config = settings(service("web"))
@@ -331,8 +318,6 @@ def test_leaving_for_the_fallback_is_counted() -> None:
 
 
 def test_new_breaker_settings_reset_the_breakers() -> None:
-    """Other settings, and nothing is known any more; the same settings, and nothing is forgotten."""
-
     async def scenario() -> None:
         async with working() as table:
             await _fail(table, REFUSED, 40.0)
@@ -345,8 +330,6 @@ def test_new_breaker_settings_reset_the_breakers() -> None:
 
 
 def test_what_cannot_be_rendered_is_sent_in_its_plain_form() -> None:
-    """A time that no calendar has: one attempt, delivered, and nothing counts against the channel."""
-
     async def scenario() -> None:
         table = Table()
         table.book.opened()

@@ -50,12 +50,10 @@ def opened() -> Paths:
     ids=lambda value: getattr(value, "detail", ""),
 )
 def test_what_is_a_failure_of_the_path(ending: Ending, *, fails: bool) -> None:
-    """Nothing arrived, nothing is known, or what answered was broken; an answer is none."""
     assert is_failure(ending) is fails
 
 
-def test_it_is_reported_until_it_works_again() -> None:
-    """Open, then half-open with the same reason until a send succeeds. A closed breaker is not reported."""
+def test_a_breaker_is_reported_until_a_send_succeeds() -> None:
     paths = opened()
     paths.ended(paths.begin("mail", at(0)), ACCEPTED, at(0))
     assert paths.report(at(29.9)) == {"chat": "open: connection refused"}
@@ -69,7 +67,6 @@ def test_it_is_reported_until_it_works_again() -> None:
 
 
 def test_the_core_distinguishes_half_open_from_open() -> None:
-    """By the prefix of the reason. A half-open path gets one message when no other is left."""
     paths = opened()
     assert not paths.report(at(1))["chat"].startswith(TRIAL)
     assert paths.report(at(31))["chat"].startswith(TRIAL)
@@ -77,7 +74,6 @@ def test_the_core_distinguishes_half_open_from_open() -> None:
 
 @pytest.mark.parametrize("ending", [FENCED, None], ids=["fenced", "our own fault"])
 def test_a_trial_that_says_nothing_is_given_back(ending: Ending | None) -> None:
-    """A claim that ran out, or an exception of our own, leaves the one trial for another message."""
     paths = opened()
     paths.ended(paths.begin("chat", at(30)), ending, at(31))
     assert paths.report(at(31)) == {"chat": "half-open: connection refused"}
@@ -85,7 +81,6 @@ def test_a_trial_that_says_nothing_is_given_back(ending: Ending | None) -> None:
 
 
 def test_breaker_views() -> None:
-    """Position, since when, when the trial may be, why, and the counts."""
     paths = opened()
     paths.fell_back("chat", at(1))
     view, unused = paths.views(at(10))
@@ -108,7 +103,6 @@ def test_breaker_views() -> None:
 
 
 def test_other_purposes_have_breakers_of_their_own() -> None:
-    """A watchdog's breaker is displayed, and independent of a channel with the same name."""
     paths = opened()
     ping = paths.breakers.get(Purpose.WATCHDOG, "chat", 0.0)
     assert ping.allows(0.0)
@@ -125,7 +119,6 @@ def test_other_purposes_have_breakers_of_their_own() -> None:
 
 
 def test_each_turn_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
-    """Open, half-open and closed are for the log; single sends are not."""
     caplog.set_level(logging.INFO)
     paths = opened()
     paths.shut(at(40))

@@ -43,7 +43,6 @@ def assert_once_and_in_order(text, *parts):
 @pytest.mark.parametrize("visible", VISIBLE)
 @pytest.mark.parametrize("kind", ["firing", "reminder", "escalation", "flapping", "worsened"])
 def test_an_alert_says_each_thing_once_and_in_order(visible, kind):
-    """What, where, why, since when, whom else, the button; then the peers, the links and the ids."""
     settings = made.settings()
     login = replace(settings.services["shop"], name="login", title="", needs=(Need(names=("shop",)),))
     settings = replace(settings, services={**settings.services, "login": login})
@@ -56,7 +55,6 @@ def test_an_alert_says_each_thing_once_and_in_order(visible, kind):
 
 @pytest.mark.parametrize("visible", VISIBLE)
 def test_a_digest_opens_with_its_first_alert_and_lists_the_others(visible):
-    """Its button is that of this alert's own message."""
     incidents = [storms.incident(1, "dns"), storms.incident(2, "mail")]
     members = [storms.member(1, "dns"), storms.member(2, "mail")]
     digest = storms.digest(incidents, members, 0)
@@ -79,7 +77,6 @@ def test_a_digest_opens_with_its_first_alert_and_lists_the_others(visible):
     ],
 )
 def test_peers_that_agree_share_a_line(first, second, lines):
-    """Only the times that they measured may differ."""
     results = {"a": first.split(":"), "b": second.split(":")}
     seen = tuple(
         Evidence(peer=peer, opinion=Opinion(vote), text=text) for peer, (vote, text) in results.items()
@@ -112,7 +109,6 @@ def test_peers_that_agree_share_a_line(first, second, lines):
     ],
 )
 def test_the_address_has_no_secret(entry, address, tmp_path):
-    """Neither login nor query, and in the path nothing from `${}` or like a token."""
     path = tmp_path / "watchtower.yaml"
     path.write_text(f"services:\n  shop: {entry}\n")
     base = "https://shop.example"
@@ -138,7 +134,6 @@ def _largest_digest(letter):
 
 @pytest.mark.parametrize("letter", ["x", "&", "\N{FIRE}"])
 def test_the_largest_digest_fits_slack_and_keeps_its_id(letter):
-    """Each block within its limit, also counted in UTF-16, and all of them within Slack's total."""
     message = _largest_digest(letter)
     payload = slack_payload(message, is_bot=True)
     assert_inert_slack(payload)
@@ -155,13 +150,11 @@ def test_gmail_does_not_clip_the_largest_digest():
 
 @pytest.mark.parametrize("write", [plain, markdown])
 def test_with_little_room_the_note_on_a_repeat_stays(write):
-    """The facts make way for it."""
     assert STOPPED_NOTE in write(samples.SAMPLES["longest"](), 400)
 
 
 @pytest.mark.parametrize("visible", ["mail, html", "slack"])
 def test_a_post_has_the_name_of_its_page_and_its_text_once(visible):
-    """Without a title of its own, the first line is the title."""
     message = samples.post("Checkout is slow.", "Checkout is slow.\nWe are on it.")
     text = VISIBLE[visible](message)
     assert_once_and_in_order(
@@ -172,7 +165,6 @@ def test_a_post_has_the_name_of_its_page_and_its_text_once(visible):
 
 @pytest.mark.parametrize("visible", ["mail, html", "slack"])
 def test_the_subject_of_a_template_heads_the_standard_text(visible):
-    """What has failed is still said."""
     channel = replace(
         made.settings({"chat": "json://h"}).channels["chat"], template=ChannelTemplate(subject="Wake up")
     )
@@ -194,7 +186,6 @@ def test_a_mail_api_gets_the_same_html_without_the_logo(option, is_html):
     ("kind", "marks"), [("firing", ["<!here>", "<@U012ABCDEF>", "<!subteam^S012ABCDEF>"]), ("resolved", [])]
 )
 def test_slack_mentions_only_whom_the_file_names(kind, marks, tmp_path):
-    """In the blocks, and in the text for a server that refuses them."""
     path = tmp_path / "watchtower.yaml"
     chat = "{url: 'slack://xoxb-1-2-abc/#ops', mention: {critical: ['@here', U012ABCDEF, S012ABCDEF]}}"
     path.write_text(f"notify:\n  chat: {chat}\nservices:\n  shop: https://shop.example\n")
@@ -209,7 +200,6 @@ def test_slack_mentions_only_whom_the_file_names(kind, marks, tmp_path):
 
 
 def test_with_little_room_the_first_facts_and_the_ids_stay():
-    """The affected services make way for them."""
     assert_once_and_in_order(
         plain(samples.SAMPLES["cause_with_dependents"](), 210), "Why", "Since", "delivery"
     )

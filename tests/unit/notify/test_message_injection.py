@@ -71,7 +71,6 @@ def assert_inert_short(text: str) -> None:
 @pytest.mark.parametrize("shape", SHAPES)
 @pytest.mark.parametrize("hostile", HOSTILE)
 def test_hostile_text_is_inert_in_every_format(shape: str, hostile: str) -> None:
-    """In every kind: mentions, markup, links, header injection, control characters, credentials, floods."""
     for message in hostile_messages(HOSTILE[hostile]):
         SHAPES[shape](message)
 
@@ -79,7 +78,6 @@ def test_hostile_text_is_inert_in_every_format(shape: str, hostile: str) -> None
 @given(st.text(max_size=400) | st.text(alphabet="<>!@#&[]()*_`~|\\:/.wht ps\n-", max_size=200))
 @settings(max_examples=200)
 def test_any_text_is_inert_in_every_format(text: str) -> None:
-    """What a watched service says is never more than text."""
     message = hostile_message(text)
     for check in SHAPES.values():
         check(message)
@@ -141,7 +139,6 @@ def _assert_limits(payload: dict[str, object]) -> None:
 @given(MESSAGES)
 @settings(max_examples=80, deadline=None)
 def test_no_message_makes_a_payload_beyond_the_limits_of_slack(message: Message) -> None:
-    """Whatever grows out of a digest or a future release, Slack takes it: header, sections, blocks."""
     _assert_limits(slack_payload(message, is_bot=True))
     _assert_limits(slack_bare(message, is_bot=True))
 
@@ -149,7 +146,7 @@ def test_no_message_makes_a_payload_beyond_the_limits_of_slack(message: Message)
 @given(MESSAGES, st.sampled_from([1, 67, 160, 240, 512, 1_024, 2_000, 4_096, 7_800]))
 @settings(max_examples=80, deadline=None)
 def test_no_format_is_longer_than_it_may_be(message: Message, limit: int) -> None:
-    """PagerDuty 1024, Discord 2000, Telegram 4096, ntfy 7800: no provider cuts or refuses an alert."""
+    """The limits are 1024 for PagerDuty, 2000 for Discord, 4096 for Telegram and 7800 for ntfy."""
     assert len(plain(message, limit)) <= limit
     assert len(markdown(message, limit)) <= limit
     assert len(short(message, limit)) <= min(limit, 160)

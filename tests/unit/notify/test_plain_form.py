@@ -29,7 +29,6 @@ def identity(message: Message) -> tuple[object, ...]:
 @pytest.mark.parametrize("kind", [one for one in NoticeKind if one.is_of_incident])
 @pytest.mark.parametrize("level", [Level.DOWN, Level.DEGRADED])
 def test_an_incident_keeps_its_identity(service: str, kind: NoticeKind, level: Level) -> None:
-    """Made from the notification or from the full message, so a recovery closes its page."""
     item = made.notification(kind, service=service, notice_level=level, arrival=Arrival.MAYBE)
     full = render(item, made.state(item), SETTINGS)
     direct = plain_form.of_notification(item, made.state(item), SETTINGS, may_repeat=True)
@@ -39,14 +38,12 @@ def test_an_incident_keeps_its_identity(service: str, kind: NoticeKind, level: L
 
 @pytest.mark.parametrize("kind", [one for one in NoticeKind if not one.is_of_incident])
 def test_other_messages_keep_their_identity(kind: NoticeKind) -> None:
-    """Tests, summaries, audits and notices."""
     item = made.notification(kind, service="", incident=0, notice_severity=Severity.WARNING)
     direct = plain_form.of_notification(item, made.state(item), SETTINGS, may_repeat=True)
     assert identity(direct) == identity(render(item, made.state(item), SETTINGS))
 
 
 def test_a_digest_names_what_fails() -> None:
-    """It is red, and its members say what has ended."""
     members = [digests.member(1, "web"), digests.member(2, "db", NoticeKind.RESOLVED)]
     state = digests.state([digests.incident(1, "web"), digests.incident(2, "db", closed_wall=1.0)], members)
     item = made.notification(NoticeKind.DIGEST, incident=0, members=tuple(one.id for one in members))
@@ -77,7 +74,6 @@ def test_a_post_names_no_peer_and_no_cluster() -> None:
 
 @pytest.mark.parametrize("content", Content)
 def test_a_message_without_a_majority_keeps_its_identity(content: Content) -> None:
-    """The notice, an outage, a recovery and a summary."""
     alert = UnconfirmedAlert(id="a1", by="a", subjects=("shop",), channel="chat", at_wall=1.0)
     outgoing = Outgoing(id="o1", content=content, channels=("chat",), alerts=(alert,), subjects=("shop",))
     outgoing = replace(outgoing, periods={"shop": (1.0, 2.0)})
@@ -86,7 +82,6 @@ def test_a_message_without_a_majority_keeps_its_identity(content: Content) -> No
 
 
 def test_no_text_from_outside_is_left() -> None:
-    """Of an alert's name only harmless characters, and of its links only ours."""
     links = (Link(label="Acknowledge", url="http://a/1"), Link(label="Graph", url="http://casino.example"))
     texts = dict.fromkeys(("subject", "summary", "body", "reason", "title", "footer"), "casino")
     full = replace(made.MESSAGE, **texts, links=links, service="alert/Disk\ud800=?Full/db.example/0123")

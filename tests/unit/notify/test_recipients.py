@@ -34,8 +34,7 @@ TELEGRAM = "tgram://123456789:CANARY/"
         ("bark://bark.example.com/CANARY", "to bark.example.com"),
     ],
 )
-def test_used_as_written(url, addressing):
-    """There is no warning, and nothing that may be a secret is shown."""
+def test_a_valid_recipient_is_used_without_a_warning(url, addressing):
     channel = settings({"chat": url}).channels["chat"]
     assert (channels.addressing(channel), [*channels.cautions(channel)]) == (addressing, [])
 
@@ -56,8 +55,7 @@ def test_used_as_written(url, addressing):
         (TELEGRAM, "whoever has recently written to the bot"),
     ],
 )
-def test_named_with_the_remedy(url, words):
-    """The URL stays valid."""
+def test_an_unusable_recipient_is_named_with_a_remedy(url, words):
     channel = settings({"chat": url}).channels["chat"]
     channels.validate(channel)
     (caution,) = channels.cautions(channel)

@@ -46,10 +46,9 @@ def recorded(*exchanges: Exchange) -> Recorder:
         ((ANSWERED, Exchange(has_left=True, status=403), ANSWERED), Outcome.REJECTED, True),
     ],
 )
-def test_exchanges_that_the_plugin_called_a_failure(
+def test_the_last_failed_exchange_decides_the_outcome(
     exchanges: tuple[Exchange, ...], outcome: Outcome, is_permanent: bool
 ) -> None:
-    """The last that did not go well decides; a lost answer anywhere makes the attempt ambiguous."""
     ending = recorded(*exchanges).ending(is_accepted=False)
     assert (ending.outcome, ending.is_permanent) == (outcome, is_permanent)
 
@@ -73,7 +72,6 @@ def test_abandoning_after_the_first_byte_is_ambiguous_and_ends_the_connection() 
 
 
 def test_a_fence_that_refuses_raises_and_marks_the_exchange() -> None:
-    """Nothing may be written after a refusal, and the ending says that it was the fence."""
     recorder = Recorder(lambda: False)
     with pytest.raises(Fenced):
         recorder.pass_fence(None)

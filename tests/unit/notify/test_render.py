@@ -68,7 +68,6 @@ def _shortened(body: dict[str, Any]) -> dict[str, Any]:
 
 @pytest.mark.parametrize("name", SAMPLES)
 def test_every_kind_of_message_reads_as_its_golden_file(name: str) -> None:
-    """Subject, plain text, Slack, webhook and mail of each kind, word for word."""
     path, text = GOLDEN / f"{name}.txt", shown(SAMPLES[name]())
     if os.environ.get("WATCHTOWER_REWRITE"):
         path.write_text(text, encoding="utf-8")
@@ -117,14 +116,12 @@ SLOW = "its writes are not confirmed within 2 s"
     ],
 )
 def test_the_notice_names_the_cause(obstacles: Obstacles, elsewhere: tuple[str, ...], cause: str) -> None:
-    """Of several things that are wrong, the one that explains the loss."""
     outgoing = unconfirmed(Content.NO_MAJORITY, "cluster", obstacles=obstacles, elsewhere=elsewhere)
     message = quorum_loss.describe(outgoing, made.settings(), made.BEGAN_WALL, may_repeat=False)
     assert message.subject == f"[prod] MONITORING IS BLIND{cause}"
 
 
 def test_with_policy_hold_the_notice_says_that_no_alerts_are_sent() -> None:
-    """With the policy `hold` silence means nothing, and the notice says so."""
     settings = made.settings()
     cluster = replace(settings.cluster, without_quorum=WithoutQuorum(policy="hold"))
     settings = replace(settings, cluster=cluster)
@@ -134,7 +131,6 @@ def test_with_policy_hold_the_notice_says_that_no_alerts_are_sent() -> None:
 
 @pytest.mark.parametrize("others", [(), ("shop",), (CLUSTER_SUBJECT,)])
 def test_without_a_majority_a_removed_service_has_not_recovered(others: tuple[str, ...]) -> None:
-    """Alone, beside a service that is up again, or in the notice that the majority is back."""
     outgoing = replace(UNCONFIRMED["no_majority"], content=Content.RESOLVED, subjects=("removed", *others))
     message = quorum_loss.describe(outgoing, made.settings(), 1.0, may_repeat=False)
     assert message.members[0].state == "CLOSED"
@@ -166,12 +162,10 @@ def test_who_needs_what_fails_is_counted_before_any_of_them_fails() -> None:
     ],
 )
 def test_durations_are_shown_in_their_two_largest_units(seconds: float, text: str) -> None:
-    """Nobody reads `0:04:12.348`."""
     assert rounded_duration(seconds) == text
 
 
 def test_a_repeat_says_why_it_may_be_one() -> None:
-    """A takeover names the stopped sender, a lost answer names the lost answer."""
     stopped = made.notification(arrival=Arrival.MAYBE)
     attempt = Attempt(number=1, peer="a", outcome=Outcome.AMBIGUOUS, detail="", at_wall=0.0)
     assert render(stopped, made.state(), made.settings()).notes == (STOPPED_NOTE,)
@@ -191,7 +185,6 @@ def test_a_repeat_says_why_it_may_be_one() -> None:
 def test_a_recovery_says_when_its_alert_may_not_have_arrived(
     stage: Stage, arrival: Arrival, notes: tuple[str, ...]
 ) -> None:
-    """A recovery explains that its alert may not have been delivered."""
     firing = replace(made.notification(stage=stage, arrival=arrival), id="feedfeedfeedfeed", order=6)
     resolved = made.notification(NoticeKind.RESOLVED)
     assert render(resolved, made.state(firing, resolved), made.settings()).notes == notes
@@ -209,7 +202,6 @@ def test_the_subject_keeps_the_cluster_name_however_long_the_rest() -> None:
 
 
 def test_a_long_cause_is_cut_in_the_subject_alone() -> None:
-    """The message below has room for it."""
     cause = "certificate of CN=Middle expires in 2.9 days (minimum 21 days), after a redirect to https://a/"
     seen = (Evidence(peer="a", opinion=Opinion.DOWN, text=cause),)
     message = render(made.notification(notice_evidence=seen), made.state(), made.settings())
@@ -227,7 +219,7 @@ def test_a_link_that_is_no_plain_web_address_is_left_out() -> None:
 
 
 def test_an_unknown_incident_and_an_empty_state_still_render() -> None:
-    """Rendering is total: an alert must not die of missing context."""
+    """An alert must not be lost because its context is missing."""
     for kind in NoticeKind:
         item = made.notification(kind, service="gone", notice_evidence=())
         subject = render(item, State(), made.settings()).subject

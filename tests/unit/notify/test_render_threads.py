@@ -25,7 +25,6 @@ def first(**fields: Any) -> Notification:
 
 
 def test_what_follows_belongs_to_the_first_that_arrived() -> None:
-    """Reminders, worsening and the end stand under the alert, not under one another."""
     second = first(id="beefbeefbeefbeef", order=2, receipt="C0123ABCDEF/2.0")
     for kind in (NoticeKind.REMINDER, NoticeKind.WORSENED, NoticeKind.ESCALATION, NoticeKind.RESOLVED):
         item = made.notification(kind)
@@ -47,19 +46,16 @@ def test_what_follows_belongs_to_the_first_that_arrived() -> None:
     ids=["channel", "incident", "receipt", "uncertain", "digested", "an end", "later"],
 )
 def test_nothing_belongs_to_what_is_not_its_first_message(other: Notification) -> None:
-    """Not: another channel or incident, uncertain deliveries, digests, resolutions, later messages."""
     assert opened(LATER, made.state(other, LATER)) is None
 
 
 def test_a_digest_or_a_test_belongs_to_nothing() -> None:
-    """They are of no incident."""
     for kind in (NoticeKind.DIGEST, NoticeKind.TEST, NoticeKind.CEILING):
         assert opened(made.notification(kind, incident=0), made.state(first(incident=0))) is None
 
 
 @pytest.mark.parametrize("severity", Severity)
 def test_only_what_is_critical_is_shown_in_the_channel_too(severity: Severity) -> None:
-    """A thread that everybody must follow is no thread."""
     item = made.notification(NoticeKind.WORSENED, notice_severity=severity)
     message = render(item, made.state(FIRST, item), made.settings())
     assert message.is_broadcast is (severity is Severity.CRITICAL)
@@ -82,5 +78,4 @@ def test_only_what_is_critical_is_shown_in_the_channel_too(severity: Severity) -
     ],
 )
 def test_local_time_stands_beside_utc(at_wall: float, zone: str, text: str) -> None:
-    """With its date where that is another, right through the changes of the clock; UTC alone where equal."""
     assert utc_and_local(at_wall, zone) == text

@@ -53,8 +53,7 @@ TAKEN = {
     ("said", "is_refusal"),
     [*((one, True) for one in REFUSED.values()), *((one, False) for one in TAKEN.values())],
 )
-def test_an_answer_that_says_that_nothing_was_taken(said: str, is_refusal: bool) -> None:
-    """Whatever its status."""
+def test_a_rejection_is_recognized_in_the_body(said: str, is_refusal: bool) -> None:
     assert responses.is_refusal(responses.read(said.encode())) is is_refusal
 
 
@@ -72,7 +71,9 @@ def test_an_answer_that_says_that_nothing_was_taken(said: str, is_refusal: bool)
         ({}, None, 0.0),
     ],
 )
-def test_how_long_an_answer_asks_to_wait(said: dict[str, object], header: str | None, seconds: float) -> None:
+def test_the_retry_delay_is_read_from_the_response(
+    said: dict[str, object], header: str | None, seconds: float
+) -> None:
     """Each provider has its own name for it, and some count milliseconds."""
     assert responses.asked_s(json.loads(json.dumps(said)), header) == pytest.approx(seconds)
 

@@ -32,7 +32,6 @@ OTHERS = (
 
 @pytest.mark.parametrize("address", LINKS + OTHERS)
 def test_an_address_stays_in_every_format(address: str) -> None:
-    """In the title and in the text."""
     message = post(f"See {address}", f"Or use {address}.")
     mail = mail_parts(message)
     slack = html.unescape(json.dumps(slack_payload(message, is_bot=False), ensure_ascii=False))
@@ -44,13 +43,11 @@ def test_an_address_stays_in_every_format(address: str) -> None:
 
 @pytest.mark.parametrize("link", [*LINKS, "http://[2001:db8::1]:80/", "HTTPS://例え.example/障害"])
 def test_punctuation_is_not_part_of_a_link(link: str) -> None:
-    """In any script."""
     for before, after in (("", "."), ("(", ")0"), ("見て", "。次の文"), ("„", "“"), ("<", ">"), ("'", "',")):
         assert split_links(before + link + after) == [before, link, after]
 
 
 def test_passwords_and_mentions_stay_harmless() -> None:
-    """And a title is not cut within an address."""
     text = markdown(
         post("Slow", "@everyone redis://:hunter2@a.test https://a.test/@everyone?api_key=hunter2")
     )

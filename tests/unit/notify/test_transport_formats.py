@@ -43,7 +43,6 @@ def fitted(url: str) -> tuple[Fit, int, int]:
 
 @pytest.mark.parametrize("name", SHORT)
 def test_text_messages_are_one_of_160_characters(name: str) -> None:
-    """Also where the service would take more and send several."""
     what, limit, _ = fitted(SHORT[name])
     assert what.title == ""
     assert what.body.startswith("[DIGEST] 502 alerts: Orders DB DOWN")
@@ -74,7 +73,6 @@ def test_everything_else_gets_text_that_fits_with_its_title(name: str) -> None:
     ("status", "is_tried"), [(400, True), (413, True), (422, True), (401, False), (500, False)]
 )
 def test_only_a_refusal_of_the_form_is_answered_with_another(status: int, is_tried: bool) -> None:
-    """Markdown as text, text as its subject, the subject as nothing more."""
     url = MARKDOWN["mattermost"]
     plugin = channels.build(Channel(name="chat", url=Secret(url), schema="mmost"))
     first = fit(plugin, storms.storm())

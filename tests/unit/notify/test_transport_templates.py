@@ -58,7 +58,6 @@ def channel(template: ChannelTemplate | None) -> Channel:
 
 
 def test_a_message_reads_as_its_template_says_in_every_format() -> None:
-    """Subject and body; the notes and the ids stay, the links of the configuration stay links."""
     message = render(
         made.notification(), made.state(), made.settings(public_url="https://status.example.com")
     )
@@ -83,7 +82,6 @@ def test_a_message_reads_as_its_template_says_in_every_format() -> None:
 
 
 def test_half_a_template_leaves_the_other_half_standard() -> None:
-    """A subject alone changes the subject alone, and the other way round."""
     message = render(made.notification(), made.state(), made.settings())
     assert apply_template(message, channel(ChannelTemplate(subject="x {{ state }}"))).body == ""
     assert apply_template(message, channel(ChannelTemplate(body="{{ standard }}"))).subject == message.subject
@@ -91,7 +89,6 @@ def test_half_a_template_leaves_the_other_half_standard() -> None:
 
 
 def test_every_kind_of_message_fills_every_variable() -> None:
-    """What the checks allow exists: no template that was accepted fails for want of a name."""
     everything = "".join(f"{{{{ {name} }}}}" for name in templating.VARIABLES) + "".join(
         f"{{% for x in {name} %}}" + "".join(f"{{{{ x.{field} }}}}" for field in fields) + "{% endfor %}"
         for name, fields in templating.LISTS.items()
@@ -105,7 +102,6 @@ def test_every_kind_of_message_fills_every_variable() -> None:
 
 @pytest.mark.parametrize("hostile", HOSTILE)
 def test_hostile_text_is_inert_through_a_template(hostile: str) -> None:
-    """Output of a service stays plain text in every format, also through a template."""
     for message in hostile_messages(HOSTILE[hostile]):
         own = apply_template(message, channel(OWN))
         assert own.body
@@ -140,7 +136,6 @@ def test_a_template_that_fails_falls_back_to_the_standard_text(
 
 
 def test_what_a_template_says_itself_is_no_markup_either() -> None:
-    """Mentions and markup of a channel are not a template's to write."""
     template = ChannelTemplate(body="<!channel> <b>x</b> @everyone [x](https://evil.example)")
     own: Message = apply_template(
         render(made.notification(), made.state(), made.settings()), channel(template)

@@ -11,14 +11,12 @@ from watchtower.web.auth import Access
 
 
 def test_an_unset_ping_key_matches_nothing() -> None:
-    """Not even an empty key."""
     access = Access(settings(ping_key=None), lambda: NOW)
     assert not access.is_ping_key("")
     assert Access(settings(), lambda: NOW).is_ping_key(PING_KEY)
 
 
 def test_an_empty_token_logs_nobody_in() -> None:
-    """Nor does one that is only a beginning of a real one."""
     access = Access(settings(), lambda: NOW)
     assert access.log_in("") is None
     assert access.log_in(READ[:-1]) is None

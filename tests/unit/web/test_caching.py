@@ -37,7 +37,6 @@ CHANGES = {
 
 @pytest.mark.parametrize("change", CHANGES)
 def test_every_input_renews_the_documents(change: str) -> None:
-    """Each change alters the services, and the reused status shows it."""
     made, services, incidents = world(), DocumentList(), DocumentList()
     del made.held_verdicts["nightly"]
     made.open("shop", 1)
@@ -53,7 +52,6 @@ def test_every_input_renews_the_documents(change: str) -> None:
 
 
 def test_only_what_changed_is_built_again() -> None:
-    """The other services keep their documents."""
     made, known = world(), DocumentList()
     before = status_doc(made.snap, known).services
     made.vote("b", "shop", Opinion.DOWN)

@@ -32,5 +32,4 @@ def test_a_band_stays_inside_and_visible() -> None:
 
 @pytest.mark.parametrize(("highest", "top"), [(None, 1), (0.2, 1), (81, 100), (100, 100), (4_100, 6_000)])
 def test_the_axis_ends_at_a_round_number(highest: float | None, top: float) -> None:
-    """No value is above it."""
     assert charts.axis_top([[highest]]) == top

@@ -106,7 +106,6 @@ def test_probe_results_carry_blackbox_exporter_names() -> None:
 
 
 def test_redundancy_is_exported_where_it_is_read() -> None:
-    """The lag keeps its fraction."""
     found = _families(_busy())
     for name, value in (("replicas", 2), ("replication_lag_seconds", 0.25), ("failover_automatic", 0)):
         assert _values(found[f"watchtower_{name}"], "service") == {("cache",): value}
@@ -157,7 +156,6 @@ def test_no_credential_query_or_evidence_is_in_any_series() -> None:
 
 
 def test_a_peer_without_a_vote_carries_its_reason() -> None:
-    """One series per peer: 1 with an empty reason, or 0 with the reason."""
     made = world()
     made.lose_quorum()
     found = _families(made)
@@ -189,14 +187,12 @@ def test_latencies_are_observed_on_transitions_and_not_on_a_replayed_log() -> No
 
 
 def test_the_outbox_shows_how_much_waits_and_for_how_long() -> None:
-    """Finished notifications do not count."""
     found = _families(_busy())
     assert found["watchtower_outbox_pending"].samples[0].value == 1
     assert found["watchtower_outbox_oldest_seconds"].samples[0].value > 57
 
 
 def test_label_values_and_numbers_survive_the_round_trip() -> None:
-    """Quotes, backslashes and newlines are escaped; floats read back as they were."""
     hostile = 'a"b\\c\nd'
     text = exposition(
         [Family("x", "What it means.", iter)], [(labels(k=hostile), 0.1), (labels(k="n"), 1e18)]
@@ -207,7 +203,6 @@ def test_label_values_and_numbers_survive_the_round_trip() -> None:
 
 
 def test_watchdog_and_drills_are_exported() -> None:
-    """The last ping, a held ping, and a drill that has not arrived yet."""
     found = _families(_busy())
     assert _values(found["watchtower_watchdog_last_ping_timestamp_seconds"], "ping") == {("cluster",): NOW}
     assert _values(found["watchtower_watchdog_held"], "ping") == {("cluster",): 0, ("peer",): 1}

@@ -18,7 +18,6 @@ def _routes() -> list[Route]:
 
 
 def test_every_path_is_documented_and_every_documented_path_exists() -> None:
-    """Method and path, as they stand in the tables."""
     documented = set(
         re.findall(r"^\| (GET|POST|PATCH|DELETE) \| `([^`?]+)[^`]*`", DOC.read_text(), re.MULTILINE)
     )

@@ -56,7 +56,6 @@ def channel(url: str) -> Channel:
     ],
 )
 def test_a_recipient_is_used_as_written(form, written, meant, caplog):
-    """In the path or as an option, by SMTP or Graph."""
     one = channel(form.format(written))
     assert channels.addressing(one).startswith(f"to {meant or written}, from wt@x.test")
     assert (list(channels.cautions(one)), caplog.text) == ([], "")
@@ -83,7 +82,6 @@ def test_a_recipient_is_used_as_written(form, written, meant, caplog):
     ],
 )
 def test_sender_server_and_login(url, sender, login):
-    """A login that is an address is the sender."""
     one = channel(f"mailtos://{url}&to=ops@x.test".replace("?&", "?"))
     assert channels.addressing(one) == f"to ops@x.test, from {sender}"
     assert (channels.build(one).user, list(channels.cautions(one))) == (login, [])
@@ -120,7 +118,6 @@ def test_sender_server_and_login(url, sender, login):
     ],
 )
 def test_what_has_always_loaded_gets_a_warning(url, recipient, words):
-    """It keeps its recipient, and no secret is shown."""
     (caution,), addressing = channels.cautions(channel(url)), channels.addressing(channel(url))
     assert words in caution
     assert addressing.partition(",")[0] == f"to {recipient}"
@@ -139,8 +136,7 @@ def test_what_has_always_loaded_gets_a_warning(url, recipient, words):
         (f"{GRAPH}/a@x.test/b@x.test", "2 recipients"),
     ],
 )
-def test_what_is_refused(url, words):
-    """With what to change."""
+def test_an_invalid_mail_url_is_refused_with_a_remedy(url, words):
     with pytest.raises(DeliveryError, match=words):
         channel(url)
 
@@ -150,7 +146,6 @@ def test_what_is_refused(url, words):
 @example('Shop" <evil@x.test>, "')
 @example("a" * 64)
 def test_headers_are_valid_whatever_the_names_are(text):
-    """Of the page, the cluster and the thread."""
     message = replace(MESSAGE, sender_name=text, cluster=text, root=text, delivery_id=text)
     raw = compose(message, channels.build(channel(RELAY)))
     mail = message_from_bytes(raw, policy=policy.default)
@@ -166,6 +161,6 @@ def test_headers_are_valid_whatever_the_names_are(text):
 
 
 def test_valid_ids_are_kept():
-    """Or the threads of open incidents would split at an upgrade."""
+    """Otherwise the threads of open incidents would split at an upgrade."""
     message = replace(MESSAGE, cluster="a" * 63, delivery_id="a.b_c/d")
     assert message_id(message) == f"<a.b_c-d@{'a' * 63}.watchtower.invalid>"

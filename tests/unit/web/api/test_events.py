@@ -20,7 +20,6 @@ def _between(made: World, before: State) -> list[Event]:
 
 
 def test_an_incident_has_events_when_it_opens_changes_and_closes() -> None:
-    """Each of the three is one event that carries the incident as it now is."""
     made = world()
     before = made.snap.state
     made.open("shop", 5)
@@ -42,7 +41,6 @@ def test_an_incident_has_events_when_it_opens_changes_and_closes() -> None:
 
 
 def test_a_revision_has_an_event_for_each_stage() -> None:
-    """The answer of a peer is none."""
     empty = world().snap.state
     one = Revision(number=1, id="i", text_hash="h", by="jane", peer="a", summary="", at_wall=0.0)
     proposed = replace(empty, revisions=(one,))
@@ -74,7 +72,6 @@ def test_a_routine_report_is_no_event() -> None:
 
 
 def test_what_happens_to_a_peer_is_named() -> None:
-    """Gone, joined, leaving, another configuration, unhealthy."""
     made = world()
     before = made.snap.state
     row = before.row("b")
@@ -105,7 +102,6 @@ def test_a_new_alerter_is_an_event_but_a_renewal_is_not() -> None:
 
 
 def test_config_and_notification_changes_are_events() -> None:
-    """A notification has one when it is created and when it is settled, in ledger order."""
     made = world()
     made.open("shop", 5)
     before = made.snap.state

@@ -14,7 +14,6 @@ def _filled(size: int, indexes: range) -> Ring:
 
 
 def test_a_client_gets_the_events_from_its_position_on() -> None:
-    """Frames are joined in order and carry the log index as id."""
     ring = _filled(10, range(1, 4))
     frames = ring.since(1)
     assert frames == (
@@ -40,7 +39,6 @@ def test_resuming_repeats_the_last_index() -> None:
 
 
 def test_resuming_before_the_ring_or_after_its_end_is_refused() -> None:
-    """Too much is lost, or the listener comes from a peer that is further on."""
     ring = _filled(3, range(10, 18))
     assert ring.resume(14) is None
     assert ring.resume(15) is not None
@@ -48,7 +46,6 @@ def test_resuming_before_the_ring_or_after_its_end_is_refused() -> None:
 
 
 def test_an_index_that_was_only_half_pushed_out_counts_as_lost() -> None:
-    """Three events of one index, room for two: nobody may resume there."""
     ring = Ring(2)
     ring.start(0)
     ring.publish(1, [Event("verdict", {"n": n}) for n in range(3)])
@@ -57,7 +54,6 @@ def test_an_index_that_was_only_half_pushed_out_counts_as_lost() -> None:
 
 
 def test_an_older_index_never_moves_the_ring_back() -> None:
-    """Verdicts come with the index that was applied last, which may be an old one."""
     ring = _filled(10, range(1, 6))
     ring.publish(2, [Event("verdict", {})])
     assert ring.index == 5

@@ -50,7 +50,6 @@ def _snap(opened: set[int], closed: set[int]) -> Snapshot:
 def test_pages_together_are_everything_once_open_first_newest_first(
     opened: set[int], closed: set[int], limit: int
 ) -> None:
-    """Whatever the page size."""
     closed -= opened
     snap = _snap(opened, closed)
     seen: list[int] = []
@@ -78,7 +77,6 @@ def test_an_incident_that_closes_between_two_pages_is_not_skipped(
 
 
 def test_filters_and_bad_queries() -> None:
-    """State and service narrow; what cannot be understood is refused with what would be right."""
     snap = _snap({3, 4}, {1, 2})
     assert [found.number for found in incident_page(snap, ALL, wanted="open")[0]] == [4, 3]
     assert [
@@ -97,7 +95,6 @@ def test_filters_and_bad_queries() -> None:
 
 
 def test_notifications_are_paged_newest_first_and_by_incident() -> None:
-    """The cursor is the ledger's own order."""
     made = world()
     made.open("shop", 1)
     made.open("orders-db", 2)
@@ -126,7 +123,6 @@ def test_notifications_are_paged_newest_first_and_by_incident() -> None:
     ],
 )
 def test_a_period_finds_what_was_open_in_it(query: dict[str, str], numbers: list[int]) -> None:
-    """Also what began before it, and what lies behind a long gap."""
     archive = Archive()
     archive.take(
         (
@@ -142,20 +138,17 @@ def test_a_period_finds_what_was_open_in_it(query: dict[str, str], numbers: list
 
 @pytest.mark.parametrize("query", [{"since": "2026-01-01"}, {"until": "9" * 999}, {"severity": "high"}])
 def test_a_filter_that_cannot_be_read_is_refused(query: dict[str, str]) -> None:
-    """By its name."""
     with pytest.raises(BadQuery, match=next(iter(query))):
         incident_list(SNAP, query)
 
 
 def test_a_renamed_service_has_its_former_incidents() -> None:
-    """And no others."""
     snap = replace(world(http_service("store", formerly=("old",))).snap, archive=Archive())
     snap.archive.take((ended(1, "old"), ended(2, "api"), ended(3, "store")))
     assert [one.number for one in incident_list(snap, {"service": "store"}).incidents] == [3, 1]
 
 
 def test_cause_and_dependents_are_found_in_the_archive() -> None:
-    """Each from the other."""
     snap = replace(SNAP, archive=Archive())
     snap.archive.take((ended(1, "db"), ended(2, muted=Muted(why=MuteReason.SUPPRESSED, text="", root=1))))
     cause, dependent = incident_detail(snap, 1), incident_detail(snap, 2)

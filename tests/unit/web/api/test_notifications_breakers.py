@@ -23,8 +23,6 @@ def _reported() -> World:
 
 
 def test_the_api_shows_every_breaker_of_this_peer() -> None:
-    """State, since when, when it may be tried, why, what it judged by, and what happened so far."""
-
     async def scenario() -> None:
         async with serving(_reported()) as (_, client):
             async with client.get("/api/v1/breakers") as response:
@@ -50,8 +48,6 @@ def test_the_api_shows_every_breaker_of_this_peer() -> None:
 
 
 def test_the_page_and_the_status_name_the_peer_that_cannot_reach_a_channel() -> None:
-    """With the reported reason."""
-
     async def scenario() -> None:
         async with serving(_reported()) as (_, client):
             async with client.get("/") as response:
@@ -66,7 +62,6 @@ def test_the_page_and_the_status_name_the_peer_that_cannot_reach_a_channel() -> 
 
 
 def test_exactly_one_state_of_a_breaker_is_set() -> None:
-    """As with verdicts: 1 for the current state, 0 for the others."""
     lines = exposition(SENDING, world(http_service("shop")).snap).splitlines()
     on = [line for line in lines if line.startswith("watchtower_breaker_state{") and line.endswith(" 1")]
     assert on == [

@@ -27,8 +27,6 @@ def _made() -> World:
 
 
 def test_the_map_has_the_graph_and_what_explains_what_fails() -> None:
-    """The deepest cause is the root of all that fails above it; what nobody needs is not there."""
-
     async def scenario() -> None:
         made = _made()
         for number, name in enumerate(("db", "shop", "pay-a"), 1):
@@ -72,7 +70,6 @@ def test_the_map_has_the_graph_and_what_explains_what_fails() -> None:
 
 
 def test_an_unknown_service_is_not_a_cause() -> None:
-    """A database in unknown is no root, whatever its incident was."""
     made = _made()
     made.open("db", 1)
     made.judge("db", Level.UNKNOWN, "no 2 of 3 peers agree")

@@ -36,12 +36,10 @@ from watchtower.web.api.status import status_doc
     ],
 )
 def test_an_instance_has_no_credentials_query_or_fragment(target: Target, shown: str) -> None:
-    """It is a label and a line on the page."""
     assert target.instance() == shown
 
 
 def test_nothing_secret_is_anywhere_in_the_status() -> None:
-    """Neither the URL's password nor a token nor a channel's URL."""
     made = world()
     made.open("shop", 1)
     made.notify(1)
@@ -61,7 +59,6 @@ def test_votes_of_a_peer_that_is_not_reporting_are_shown_but_do_not_count() -> N
 
 
 def test_since_is_the_incidents_or_the_end_of_the_last_one() -> None:
-    """Down since the trouble was first seen; up since the last incident closed."""
     made = world()
     shop = status_doc(made.snap).services[0]
     assert shop.since is None
@@ -79,7 +76,6 @@ def test_since_is_the_incidents_or_the_end_of_the_last_one() -> None:
 
 
 def test_a_verdict_that_no_rule_supports_says_so() -> None:
-    """The last one stays and is marked as undecided."""
     made = world()
     old = made.held_verdicts["shop"]
     held = replace(old, verdict=replace(old.verdict, level=None, reason="no 2 of 3 peers agree"))
@@ -89,7 +85,6 @@ def test_a_verdict_that_no_rule_supports_says_so() -> None:
 
 
 def test_a_service_without_a_verdict_is_unknown() -> None:
-    """As right after a start."""
     made = world(http_service("shop"))
     made.turn(view=replace(made.snap.view, held_verdicts={}))
     doc = status_doc(made.snap)
@@ -97,7 +92,6 @@ def test_a_service_without_a_verdict_is_unknown() -> None:
 
 
 def test_peers_show_role_link_lease_and_config() -> None:
-    """The lease is at its holder; a released one is nobody's."""
     made = world()
     peers = {peer.name: peer for peer in peer_details(made.snap)}
     assert (peers["b"].role, peers["b"].is_alerter, peers["b"].link) == ("leader", True, True)
@@ -112,7 +106,6 @@ def test_peers_show_role_link_lease_and_config() -> None:
 
 
 def test_the_selected_channels_are_shown_with_their_rule() -> None:
-    """Of a service: if it went down now; of an open incident: as it stands; of a closed one nothing."""
     made = world()
     made.open("shop", 1)
     detail, incident = service_detail(made.snap, "shop"), incident_detail(made.snap, 1)

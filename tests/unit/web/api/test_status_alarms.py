@@ -49,7 +49,6 @@ def _state(made: World, **changes: Any) -> State:
 
 
 def test_normal_operation_raises_no_alarm() -> None:
-    """Delivered, briefly waiting, or paused."""
     made = _desk()
     made.notify(17)
     made.notify(17, Stage.PENDING, "mail", created_wall=NOW)
@@ -58,7 +57,6 @@ def test_normal_operation_raises_no_alarm() -> None:
 
 
 def test_an_undelivered_alert_is_an_alarm_while_its_incident_is_open() -> None:
-    """Unless the fallback delivered it. Only a few are named."""
     made = _desk()
     made.notify(17, Stage.DEAD, attempts=DEAD)
     assert _said(made) == [
@@ -82,7 +80,6 @@ def test_an_undelivered_alert_is_an_alarm_while_its_incident_is_open() -> None:
 
 
 def test_an_alert_that_waits_for_a_broken_channel_is_an_alarm() -> None:
-    """It was refused permanently and no other channel delivered it."""
     made = _desk()
     made.notify(17, Stage.PENDING, attempts=DEAD, failures=1, created_wall=NOW)
     assert _said(made) == []
@@ -93,7 +90,6 @@ def test_an_alert_that_waits_for_a_broken_channel_is_an_alarm() -> None:
 
 
 def test_a_dead_digest_is_an_alarm_for_every_member() -> None:
-    """Each alarm names the channel."""
     made = _desk()
     made.notify(17, Stage.DIGESTED, digest="d")
     member = next(iter(made.snap.state.notifications.values()))
@@ -117,7 +113,6 @@ def test_a_dead_digest_is_an_alarm_for_every_member() -> None:
 
 
 def test_a_late_notification_is_an_alarm() -> None:
-    """One for each channel; test messages do not count."""
     made = _desk()
     made.notify(17, Stage.PENDING, created_wall=NOW - 360)
     made.notify(17, Stage.PENDING, created_wall=NOW)
@@ -128,7 +123,6 @@ def test_a_late_notification_is_an_alarm() -> None:
 
 
 def test_a_failing_critical_alert_without_fallback_is_an_alarm_after_a_minute() -> None:
-    """On the page with its service, and in the metric to alert on; a warning has five minutes."""
     made = _desk()
     made.notify(17, Stage.PENDING, created_wall=NOW - 54, failures=2)
     made.snap = replace(made.snap, now=replace(made.snap.now, wall=NOW))
@@ -145,7 +139,6 @@ def test_a_failing_critical_alert_without_fallback_is_an_alarm_after_a_minute() 
 
 
 def test_failing_channels_are_alarms() -> None:
-    """One is named; if all fail, that comes first. Channels that are not configured are ignored."""
     made = _desk()
     sick = ChannelRow(trouble="550 no such user", trouble_wall=NOW)
     _state(made, channels={"mail": sick, "gone": sick})
@@ -158,7 +151,6 @@ def test_failing_channels_are_alarms() -> None:
 
 
 def test_a_channel_with_an_open_incident_or_a_full_hour_is_not_idle() -> None:
-    """The number of the incident, and until when it gets less, or nothing."""
     made = _desk()
     made.open("channel/mail", 18)
     hour = int(made.snap.now.wall // 3600)
@@ -176,7 +168,6 @@ def test_a_channel_with_an_open_incident_or_a_full_hour_is_not_idle() -> None:
 
 
 def test_an_unconfirmed_drill_is_an_alarm() -> None:
-    """From when it is missed until one arrives."""
     made = _desk()
     drill = drilled(Drill(), "chat", "ops-lead", NOW - 899, is_planned=False)
     _state(made, drill=drill)
@@ -195,7 +186,6 @@ def test_an_unconfirmed_drill_is_an_alarm() -> None:
 
 
 def test_a_waiting_notification_shows_the_reason() -> None:
-    """A limit with its end, an older notification, or the peer that is sending it."""
     made = _desk()
     made.notify(17, Stage.PENDING)
     made.notify(17, Stage.PENDING, kind=NoticeKind.REMINDER)
@@ -210,7 +200,6 @@ def test_a_waiting_notification_shows_the_reason() -> None:
 
 
 def test_silences_channels_and_drills_cause_events() -> None:
-    """A silence is set and ended, a channel fails, a drill arrives."""
     made = _desk()
     before = made.snap.state
     silence = Silence(
@@ -244,7 +233,6 @@ def test_silences_channels_and_drills_cause_events() -> None:
 
 
 def test_the_overview_counts_muted_incidents() -> None:
-    """And why, in one sentence."""
     made = _desk()
     assert muted_summary(status_doc(made.snap)) == ""
     made.open("orders-db", 18)

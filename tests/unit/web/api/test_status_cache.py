@@ -9,7 +9,6 @@ from watchtower.web.api.status import StatusCache
 
 
 def test_a_new_configuration_shows_at_once() -> None:
-    """Other changes of the same moment wait for the next rebuild."""
     snap = world().snap
     cache = StatusCache(lambda: snap)
     cache.refresh()

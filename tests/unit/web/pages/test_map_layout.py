@@ -16,7 +16,6 @@ _NAMES = list("abcdefgh")
 
 @given(st.sets(st.tuples(st.sampled_from(_NAMES), st.sampled_from(_NAMES))), st.booleans())
 def test_everything_is_drawn_and_nothing_overlaps(edges: set[tuple[str, str]], has_cycles: bool) -> None:
-    """Without cycles, each part is also to the right of what it needs."""
     edges = {(name, needed) for name, needed in edges if has_cycles or name < needed}
     parts = (
         Part(name=name, needs=tuple(Need(names=(b,)) for a, b in sorted(edges) if a == name))

@@ -28,14 +28,12 @@ def _say(made: World) -> tuple[str, str, str]:
 
 
 def test_all_up_and_nothing_watched() -> None:
-    """One line if all is up; an empty configuration says what to do."""
     assert _say(world()) == ("up", "All systems operational", "All 3 services are up. 3 peers agree.")
     assert _say(world(http_service("shop", title="Shop")))[2] == "The only service is up. 3 peers agree."
     assert _say(World(settings()))[:2] == ("empty", "No services yet")
 
 
 def test_the_worst_comes_first_and_a_single_one_is_named() -> None:
-    """`Shop is down, 1 degraded`; with two, their number."""
     made = world()
     made.judge("shop", Level.DOWN, "2 of 3 peers see it down", down=2)
     made.judge("orders-db", Level.DEGRADED, "slow", degraded=2)
@@ -45,14 +43,13 @@ def test_the_worst_comes_first_and_a_single_one_is_named() -> None:
 
 
 def test_a_failing_peer_is_called_a_peer() -> None:
-    """Internally `peer/c` is a service."""
     made = world()
     made.judge("peer/c", Level.DOWN, "no report for 20 s")
     assert _say(made)[1] == "Peer c is down"
 
 
 def test_without_quorum_nothing_else_comes_first() -> None:
-    """Even with a service down, the headline is the lost quorum and its duration."""
+    """Even with a service down, the headline is the lost majority and its duration."""
     made = world()
     made.judge("shop", Level.DOWN, "2 of 3 peers see it down", down=2)
     made.lose_quorum(age_s=134)
@@ -80,7 +77,6 @@ def test_the_headline_blames_the_links_only_if_they_fail(
 
 
 def test_dissent_is_shown_although_the_verdict_is_up() -> None:
-    """A single failing vote is shown with its evidence."""
     made = world()
     made.vote("c", "shop", Opinion.DOWN, "connection refused")
     view = _view(made)
@@ -90,7 +86,6 @@ def test_dissent_is_shown_although_the_verdict_is_up() -> None:
 
 
 def test_a_cause_has_one_card_with_what_it_affects() -> None:
-    """Their group says where they are."""
     view = _view(break_redis(fleet(20)))
     assert [(one.service.name, one.affects) for one in view.problems] == [("redis", "shop, login")]
     group = view.services.groups[0]
@@ -100,7 +95,6 @@ def test_a_cause_has_one_card_with_what_it_affects() -> None:
 
 @given(st.lists(st.tuples(st.sampled_from(Level), st.booleans(), st.sets(st.integers(0, 5))), max_size=25))
 def test_every_service_is_shown_exactly_once(rows: list[tuple[Level, bool, set[int]]]) -> None:
-    """Whatever fails, has an incident, and needs which others."""
     services = [
         http_service(f"s{at}", needs=tuple(Need(names=(f"s{one}",), at_least=1) for one in needs if one < at))
         for at, (_, _, needs) in enumerate(rows)
@@ -114,7 +108,6 @@ def test_every_service_is_shown_exactly_once(rows: list[tuple[Level, bool, set[i
 
 
 def test_the_pages_together_have_every_service_once() -> None:
-    """Also the problems for which there is no card."""
     made = fleet(250)
     for name in list(made.snap.settings.services)[100:120]:
         fail(made, name, "timeout")
@@ -138,13 +131,11 @@ def test_the_pages_together_have_every_service_once() -> None:
     ],
 )
 def test_search_and_filters(query: dict[str, str], names: list[str]) -> None:
-    """All parts must match. A search finds failing services too, and no password."""
     groups = _view(break_redis(fleet(20)), **query).services.groups
     assert [doc.name for group in groups for doc in group.services] == names
 
 
 def test_every_incident_has_one_place() -> None:
-    """That of a peer is with the peers, and a drill is no problem."""
     made = world()
     for number, subject in enumerate(("shop", "peer/c", "cluster", "drill/chat"), 1):
         made.open(subject, number)
@@ -155,7 +146,6 @@ def test_every_incident_has_one_place() -> None:
 
 
 def test_drift_an_unhealthy_peer_and_a_refused_reload_are_noticed() -> None:
-    """Each is a sentence of its own."""
     made = world()
     assert notices(status_doc(made.snap)) == []
     row = replace(made.snap.state.row("c"), config_hash="other")
@@ -172,7 +162,6 @@ def test_drift_an_unhealthy_peer_and_a_refused_reload_are_noticed() -> None:
 
 
 def test_a_peer_without_a_vote_is_never_shown_as_fine() -> None:
-    """Its card is coloured although nobody has judged it yet."""
     made = world()
     made.lose_quorum()
     moods = [card.level for card in _view(made).peers]
@@ -185,5 +174,4 @@ def test_a_peer_without_a_vote_is_never_shown_as_fine() -> None:
      (7260, "2 h 1 min"), (187_200, "2 d 4 h")],
 )  # fmt: skip
 def test_a_duration_has_two_neighbouring_units(seconds: float, text: str) -> None:
-    """Nobody reads `187200 s`."""
     assert duration(seconds) == text

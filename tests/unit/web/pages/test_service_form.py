@@ -64,7 +64,6 @@ def _saved(folder: Path, name: str, typed: dict[str, str]) -> Any:
 
 @pytest.mark.parametrize("name", BEFORE)
 def test_an_untouched_form_changes_nothing(tmp_path: Path, name: str) -> None:
-    """Whatever the kind and the spelling."""
     assert _saved(tmp_path, name, {}) == BEFORE[name]
 
 
@@ -87,7 +86,6 @@ def test_an_untouched_form_changes_nothing(tmp_path: Path, name: str) -> None:
     ],
 )
 def test_an_edit_keeps_the_rest(tmp_path: Path, typed: dict[str, str], changed: dict[str, Any]) -> None:
-    """Secrets, keys without a field, and needs that are more than a name."""
     wanted = {key: one for key, one in (BEFORE["shop"] | changed).items() if one is not None}
     assert _saved(tmp_path, "shop", typed) == wanted
 
@@ -101,13 +99,11 @@ def test_nobody_is_a_choice(tmp_path: Path) -> None:
     "typed", [{"labels": "team"}, {"labels": "a=1\na=2"}, {"alert": "chat\n[]"}, {"kind": "tcp"}]
 )
 def test_what_is_ambiguous_is_refused(tmp_path: Path, typed: dict[str, str]) -> None:
-    """Nothing that was typed is dropped silently."""
     with pytest.raises(BadBody):
         _saved(tmp_path, "shop", typed)
 
 
 def test_the_fields_are_those_of_the_kind(tmp_path: Path) -> None:
-    """Also of a paused service, and with the defaults of the file."""
     job, login = _form(tmp_path, "job", {}), _fields(_form(tmp_path, "login", {}))
     assert [one.key.name for one in job.sections()["probe"]] == ["heartbeat", "grace", "tz"]
     assert list(job.kinds) == list(kinds.REGISTRY)
@@ -116,7 +112,6 @@ def test_the_fields_are_those_of_the_kind(tmp_path: Path) -> None:
 
 
 def test_the_choice_among_many_services_is_bounded() -> None:
-    """What is chosen has a box in any case."""
     many = settings(*(http_service(f"s{at}") for at in range(10_000)))
     needs = _fields(ServiceForm(kind_forms(FILE), many, "", {}, {"needs": "s9999"}))["needs"]
     assert (len(needs.choices), needs.choices[-1], len(needs.others)) == (25, "s9999", 1_000)
@@ -129,7 +124,6 @@ def test_a_refused_removal_names_who_needs_it() -> None:
 
 
 def test_the_default_channels_are_named() -> None:
-    """A choice replaces them."""
     assert (
         kind_forms(FILE.replace("interval: 20s", "alert: [chat, pager]"))[0].keys["alert"].default
         == "chat and pager"

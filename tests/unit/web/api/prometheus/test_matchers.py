@@ -18,7 +18,6 @@ PARTS = ["a", "b", ".", ".*", ".+", "|", "\\.", "(", ")", "^", "$", "+", "[ab]",
 @example("^(a|b.+)$", "b")
 @example("a|.*", "")
 def test_globs_agree_with_the_expression(regex: str, value: str) -> None:
-    """Also when negated, and after being listed and sent again. An empty label is a missing one."""
     for is_equal in (True, False):
         try:
             matchers = as_globs([to_matcher(LabelMatcher("x", regex, is_regex=True, is_equal=is_equal))])
@@ -30,6 +29,5 @@ def test_globs_agree_with_the_expression(regex: str, value: str) -> None:
 
 
 def test_groups_and_ranges_within_a_value() -> None:
-    """The usual way to silence a few hosts."""
     (matcher,) = as_globs([to_matcher(LabelMatcher("instance", "(db|web)[1-2]:.*", is_regex=True))])
     assert matcher.patterns == ("db1:*", "db2:*", "web1:*", "web2:*")
