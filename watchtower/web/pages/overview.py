@@ -17,7 +17,7 @@ from watchtower.core.model import DRILL_PREFIX, Level, MuteReason, Opinion, trou
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.schema.graph import Graph
 from watchtower.core.settings import PEER_PREFIX
-from watchtower.core.verdicts.quorum import INELIGIBLE_TEXT
+from watchtower.core.verdicts.quorum import INELIGIBLE_TEXT, NO_QUORUM
 from watchtower.web.api.cluster import PeerDoc
 from watchtower.web.api.incidents import IncidentDoc
 from watchtower.web.api.notifications import EvidenceDoc
@@ -235,9 +235,8 @@ def headline(status: StatusDoc, knowledge_age_s: float) -> Headline:
 def notices(status: StatusDoc) -> list[str]:
     """Problems of this peer and the cluster, one sentence each."""
     texts = []
-    if status.ready_reason and (
-        status.quorum or status.ready_reason != "no quorum"
-    ):  # the headline says that
+    # The headline already reports a lost majority.
+    if status.ready_reason and (status.quorum or status.ready_reason != NO_QUORUM):
         texts.append(f"This peer is not ready: {status.ready_reason}.")
     if status.doubt:
         texts.append(f"This peer is unhealthy, so some failed probes are not counted: {status.doubt}.")
