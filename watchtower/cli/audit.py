@@ -63,7 +63,7 @@ from watchtower.probes.once import probe_once
 REPORT_MAX_MIB: Final = 256
 _PROBES_AT_ONCE: Final = 16
 _READ_REPLICAS: Final = Condition(text="replicas >= 0", clauses=(Clause(field="replicas", op=">=", value=0),))
-"""Always true. A probe reads the redundancy of a service only if a condition uses it."""
+"""This is always true. A probe reads the redundancy of a service only if a condition uses it."""
 
 
 def _print_policy(context: click.Context, _option: click.Parameter, is_given: object) -> None:
@@ -77,7 +77,7 @@ def _print_policy(context: click.Context, _option: click.Parameter, is_given: ob
     "--without",
     multiple=True,
     metavar="PART",
-    help="Show what fails without this part, or e.g. zone:eu-west-1a. Repeat it to add more.",
+    help="Show what fails without this part or failure domain, e.g. zone:eu-west-1a. Can be repeated.",
 )
 @click.option(
     "--map", "map_path", type=FILE, help="Audit a dependency map in JSON, JavaScript or TypeScript."
@@ -88,22 +88,27 @@ def _print_policy(context: click.Context, _option: click.Parameter, is_given: ob
     metavar="FILE",
     help="Audit a plan or state from `terraform show -json`; - is stdin.",
 )
-@click.option("--aws", "with_aws", is_flag=True, help="Audit the AWS account by its API.")
+@click.option("--aws", "with_aws", is_flag=True, help="Audit the AWS account through its API.")
 @click.option(
     "--region",
     "regions",
     multiple=True,
-    help="Region for --aws. Repeat it to add more.  [default: AWS_REGION, or the profile's]",
+    help="Region for --aws. Can be repeated.  [default: AWS_REGION, or the profile's]",
 )
 @click.option(
     "--policy",
     is_flag=True,
     expose_value=False,
     callback=_print_policy,
-    help="Print the read-only IAM policy for --aws and for all kinds that ask AWS.",
+    help="Print the read-only IAM policy for --aws and for all probes that query AWS.",
 )
 @click.option("--probe", "may_probe", is_flag=True, help="Probe replicas and circuit breakers once.")
-@click.option("--checklist", "only_checklist", is_flag=True, help="Show only the checklist, and exit by it.")
+@click.option(
+    "--checklist",
+    "only_checklist",
+    is_flag=True,
+    help="Show only the checklist, and base the exit code on it.",
+)
 @click.option("--since", type=FILE, help="Compare with this output of --json.  [default: the last run]")
 @click.option("--all", "is_complete", is_flag=True, help="Do not shorten the text.")
 @click.option("--markdown", "as_markdown", is_flag=True, help="Print Markdown.")
@@ -125,22 +130,23 @@ def audit(
 ) -> None:
     """Find single points of failure.
 
-    Asks the peers while a revision is in force, with an admin token. Otherwise, and with --config or --probe,
-    it reads the configuration file; beside another input, only if --config names it. No peer has to run.
+    While a revision is in force, this queries the peers, which needs an admin token. Otherwise, or with
+    --config or --probe, it reads the configuration file, and no peer has to be running. With --map,
+    --terraform or --aws, the file is read only if you also give --config or --probe.
 
-    Exits with 0 clean, 1 findings, 2 called wrongly, 3 not judged.
+    Exits with 0 (clean), 1 (findings), 2 (usage error) or 3 (audit incomplete).
     """
     if as_json and as_markdown:
         raise click.UsageError("choose one of --json and --markdown")
     if without and (may_probe or only_checklist or since or terraform or with_aws):
         raise click.UsageError(
-            "--without does not go with --terraform, --aws, --probe, --checklist or --since"
+            "--without cannot be combined with --terraform, --aws, --probe, --checklist or --since"
         )
     form = "json" if as_json else "markdown" if as_markdown else "text"
     sources = [str(map_path.resolve())] if map_path else []
     sources += _aws_sources(terraform, regions, with_aws=with_aws)
     if is_typed("urls") and (sources or may_probe):
-        raise click.UsageError("--url does not go with --map, --terraform, --aws or --probe")
+        raise click.UsageError("--url cannot be combined with --map, --terraform, --aws or --probe")
     judged, settings, graph = _read(client, map_path, has_sources=bool(sources), may_probe=may_probe)
     if without:
         _what_if(graph or DependencyMap(()), without, form)
@@ -173,7 +179,7 @@ def audit(
     if only_checklist:
         _print_checklist(report, form, is_complete=is_complete)
         raise click.exceptions.Exit(EXIT_CODES[report.checklist_result])
-    # What only running peers report must not look resolved while none answers.
+    # Findings that only running peers can report must not appear resolved while no peer answers.
     sources_read = ["in force", *client.urls] if judged else sources
     file = access and client.file and str(client.file.resolve())
     inputs = [*sources_read, file, may_probe, *(["peers"] if uplinks else [])]
@@ -185,7 +191,7 @@ def audit(
 
 
 def _aws_sources(terraform: BinaryIO | None, regions: Sequence[str], *, with_aws: bool) -> list[str]:
-    """Check these inputs, and name them so that a run is compared only with one of the same."""
+    """Validate the AWS inputs and return their names, so that only equivalent runs are compared."""
     if regions and not with_aws:
         raise click.UsageError("--region needs --aws")
     try:
@@ -200,11 +206,11 @@ def _aws_sources(terraform: BinaryIO | None, regions: Sequence[str], *, with_aws
 def _read(
     client: Client, map_path: Path | None, *, has_sources: bool, may_probe: bool
 ) -> tuple[Judged | None, Settings | None, DependencyMap | None]:
-    """What a peer says of the configuration in force, or else the file; and the map."""
+    """Return a peer's audit of the configuration in force or else the file's settings, and the map."""
     cluster, settings = InForce(client), None
     try:
         if has_sources or may_probe:
-            cluster.why_not = "--probe and other inputs go only with a file"
+            cluster.why_not = "--probe and other inputs work only with a file"
         elif cluster.unless_draft() and (judged := cluster.answer("audit", Judged)):
             return judged, None, DependencyMap(judged.parts)
         if is_typed("config_path") or may_probe or not has_sources:
@@ -236,13 +242,13 @@ def _what_if(graph: DependencyMap, without: Sequence[str], form: str) -> None:
     text = loss_text(loss, len(graph.parts), "\n") or "nothing else is down or degraded"
     lines = text.splitlines()
     click.echo(
-        "\n".join(f"- {escaped(one)}" for one in lines) if form == "markdown" else "      ".join(lines)
+        "\n".join(f"- {escaped(line)}" for line in lines) if form == "markdown" else "      ".join(lines)
     )
 
 
 def _print(report: Report, form: str, *, is_aligned: bool, is_complete: bool) -> None:
     if form == "json":
-        findings = [msgspec.to_builtins(one) | {"open": one.is_open} for one in report.findings]
+        findings = [msgspec.to_builtins(finding) | {"open": finding.is_open} for finding in report.findings]
         print_json(msgspec.to_builtins(report) | {"findings": findings})
     elif form == "markdown":
         click.echo("\n".join(render.markdown(report)), nl=False)
@@ -274,7 +280,7 @@ async def _probe(settings: Settings) -> dict[str, Result]:
 
 
 def _to_probe(service: Service) -> Service | None:
-    """The service with the conditions that the audit needs; None if a probe would tell it nothing."""
+    """The service with the conditions that the audit needs, or None if a probe would add nothing."""
     if service.kind in REPLICATED_PROBES:
         return replace(service, warn=(*service.warn, _READ_REPLICAS))
     breakers = tuple(filter(is_about_breaker, (*service.expect, *service.warn)))
@@ -293,7 +299,7 @@ def _uplinks(settings: Settings, client: Client) -> dict[str, Uplinks]:
     try:
         peers, names = _peers(client), settings.cluster.peer_names
     except click.UsageError as error:
-        click.echo(f"The peers are not asked for their nameservers and proxies: {error.message}", err=True)
+        click.echo(f"Cannot query the peers for their nameservers and proxies: {error.message}", err=True)
         return {}
 
     def ask(name: str) -> Uplinks | None:
@@ -328,8 +334,10 @@ def _runs(settings: Settings, client: Client) -> list[Run]:
     try:
         runs = msgspec.convert(peers.get("/api/v1/chaos/runs")["runs"], list[Run])
     except (NoAnswerError, msgspec.ValidationError, KeyError, TypeError) as error:
-        why = failure_text(error) if isinstance(error, NoAnswerError) else "the answer is no list of runs"
-        click.echo(f"Experiments count as last seen from this machine: {why}", err=True)
+        why = (
+            failure_text(error) if isinstance(error, NoAnswerError) else "the response is not a list of runs"
+        )
+        click.echo(f"Using the experiment results that are cached on this machine: {why}", err=True)
     else:
         remember_run(settings, *runs)
     return [*_remembered_runs(settings), *runs]
@@ -364,7 +372,7 @@ def _read_report(path: Path) -> Report:
 
 
 def _remember(report: Report, inputs: Sequence[object]) -> Report | None:
-    """Store `report` for the next run with these inputs, and return that of the last one."""
+    """Store `report` for the next run with these inputs, and return the report of the previous run."""
     file = _state_file(inputs)
     if file is None:
         return None
@@ -377,7 +385,7 @@ def _remember(report: Report, inputs: Sequence[object]) -> Report | None:
 
 
 def _state_file(key: Sequence[object]) -> Path | None:
-    """None for a user without a home."""
+    """The path of the state file for `key`, or None if the user has no home folder."""
     folder = Path(os.environ.get("XDG_STATE_HOME") or at_home("~/.local/state"), "watchtower", "audit")
     file = folder / f"{hashlib.sha256(json.dumps(key).encode()).hexdigest()[:16]}.json"
     return file if file.is_absolute() else None
@@ -388,4 +396,4 @@ def _store(file: Path, content: object) -> None:
         file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         write_private(file, json.dumps(msgspec.to_builtins(content)).encode())
     except OSError as error:
-        click.echo(f"This run is not remembered: {file.parent}: {error.strerror}", err=True)
+        click.echo(f"Cannot save the result of this run: {file.parent}: {error.strerror}", err=True)

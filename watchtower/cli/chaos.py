@@ -51,7 +51,9 @@ def chaos() -> None:
 @chaos.command("run")
 @click.argument("name")
 @_target_option
-@click.option("--force", metavar="REASON", help="Run although a safety rule refuses. The reason is recorded.")
+@click.option(
+    "--force", metavar="REASON", help="Run even if a safety rule forbids it. The reason is recorded."
+)
 @click.option("--report", "report_path", type=FILE, help="Write the report here.  [default: NAME-DATE.md]")
 @yes_option
 @client_options
@@ -67,10 +69,12 @@ def run_experiment(
 ) -> None:
     """Run experiment NAME, and restore what it broke.
 
-    Built in: freeze-alerter, freeze-peer, cut-network, break-channel. The first two are recorded as
-    kill-alerter and kill-peer, which work too. Others stand under `chaos:` in the file.
+    The built-in experiments are freeze-alerter, freeze-peer, cut-network and break-channel. The first two are
+    recorded as kill-alerter and kill-peer, and these names are accepted too. Define your own experiments
+    under `chaos:` in the configuration file.
 
-    Exits with 0 passed or inconclusive, 1 failed, 2 called wrongly, 3 refused or aborted, 4 not restored.
+    Exits with 0 (passed or inconclusive), 1 (failed), 2 (usage error), 3 (refused or aborted) or 4 (not
+    restored).
     """
     forced = clean(force or "", REASON_MAX)
     if force is not None and (not forced or forced.startswith("-")):
@@ -83,7 +87,9 @@ def run_experiment(
     try:
         before = asyncio.run(ledger.observe())
         if settings and settings.cluster.name != before.cluster:
-            raise click.UsageError(f"the file is not that of cluster {clean(before.cluster)}, which answers")
+            raise click.UsageError(
+                f"these peers are cluster {clean(before.cluster)}, but the file is for a different one"
+            )
         check_refusals(experiment, settings, before, forced)
         if isinstance(experiment.action, BuiltIn):
             plan = _builtin_plan(client, ledger, experiment.action, target)
@@ -111,7 +117,10 @@ def _note_earlier_failure(ledger: HttpLedger, run: Run) -> None:
         result = conclusive_runs(asyncio.run(ledger.runs())).get(run.experiment, run)
         if result.outcome is RunOutcome.FAILED:
             fix = "Monitor what it breaks, or add `check:`." if run.is_conclusive else "Check the action."
-            _say(f"The failure of run {clean(result.id)} stands, as nothing saw this fault. {fix}", err=True)
+            _say(
+                f"The failure of run {clean(result.id)} still counts: nothing detected this fault. {fix}",
+                err=True,
+            )
 
 
 def _settings(client: Client) -> Settings | None:
@@ -128,7 +137,7 @@ def _experiment(client: Client, name: str, target: str) -> tuple[Experiment, Set
     known |= {one.replace("kill-", "freeze-"): known[one] for one in BUILT_IN}
     known |= settings.chaos if settings else {}
     if name not in known:
-        hint = "" if settings else ". Others are read from a file: add --config"
+        hint = "" if settings else ". Custom experiments are read from a file: add --config"
         raise click.UsageError(f"there is no experiment `{shown_key(name)}`; {suggestion(name, known)}{hint}")
     if target and not isinstance(known[name].action, BuiltIn):
         raise click.UsageError("--target is only for built-in experiments")
@@ -136,7 +145,7 @@ def _experiment(client: Client, name: str, target: str) -> tuple[Experiment, Set
 
 
 def _builtin_plan(client: Client, ledger: HttpLedger, action: BuiltIn, target: str) -> BuiltinPlan:
-    """The plan. Afterwards `ledger` prefers the peers that go on."""
+    """Fetch the plan, and make `ledger` prefer the peers that the experiment leaves running."""
     plan = asyncio.run(ledger.plan(action.name, target or action.target))
     if plan.refusal:
         raise RunRefusedError(plan.refusal)
@@ -147,12 +156,12 @@ def _builtin_plan(client: Client, ledger: HttpLedger, action: BuiltIn, target: s
 
 
 def _peer_urls(client: Client) -> dict[str, str]:
-    """By name. A single `--url` is not enough, since that peer may be the one to freeze."""
+    """The URL of each peer by name. A single `--url` is not enough, since that peer may be frozen."""
     if client.settings:
         return {name: peer_url(client.settings, name) for name in client.settings.cluster.peer_names}
     given = client.peers("admin")
     try:
-        urls = {one["name"]: str(one["http"]).rstrip("/") for one in given.get("/api/v1/cluster")["peers"]}
+        urls = {peer["name"]: str(peer["http"]).rstrip("/") for peer in given.get("/api/v1/cluster")["peers"]}
     except NoAnswerError:
         return {}
     # The token is not sent without TLS unless the user has done so.
@@ -187,7 +196,7 @@ def _confirm(text: str, cluster: str, *, is_needed: bool) -> None:
 
 
 def _until_done(runner: Runner, start: Callable[[], Awaitable[Run]]) -> Run:
-    """Run with signals as aborts. However many arrive, none interrupts the restore."""
+    """Run the experiment, and abort it on a signal. No number of signals interrupts the restore."""
 
     def on_signal(number: signal.Signals) -> None:
         runner.abort(f"stopped by {number.name}")
@@ -225,7 +234,7 @@ def _refused(name: str, reason: str, *, as_json: bool) -> NoReturn:
 
 
 def _write_report(run: Run, cluster: str, path: Path | None) -> str:
-    """The name of the file, or "". Only a file that the user has named is replaced."""
+    """Write the report and return its file name, or "". Only a file that the user named is overwritten."""
     stem = Path(f"{run.experiment}-{utc(run.started_wall)[:10]}").name
     names = (Path(f"{stem}-{count}.md" if count > 1 else f"{stem}.md") for count in itertools.count(1))
     file = path or next(name for name in names if not os.path.lexists(name))
@@ -294,20 +303,20 @@ def list_experiments(*, client: Client, as_json: bool) -> None:
     elif runs:
         rows = (
             (
-                one.id,
-                one.experiment,
-                time_text(rfc3339(one.started_wall)),
-                one.outcome.word,
-                one.restored,
-                one.by,
-                one.summary,
+                run.id,
+                run.experiment,
+                time_text(rfc3339(run.started_wall)),
+                run.outcome.word,
+                run.restored,
+                run.by,
+                run.summary,
             )
-            for one in runs
+            for run in runs
         )
         columns = ("run", "experiment", "started", "outcome", "restored", "by", "summary")
         print_table("Runs", columns, rows, optional=("by", "summary"))
     else:
-        click.echo("None has run yet.")
+        click.echo("No experiment has run yet.")
 
 
 @chaos.command("show")
@@ -341,7 +350,10 @@ def abort_run(*, client: Client, as_json: bool) -> None:
     """Ask the running experiment to restore and stop."""
     run = active_run(_runs(client))
     if run is None or run.outcome is not RunOutcome.RUNNING:
-        fail("no experiment is running" + ("; one is not restored: watchtower chaos restore" if run else ""))
+        fail(
+            "no experiment is running"
+            + ("; an earlier one is not restored: watchtower chaos restore" if run else "")
+        )
     doc = client.write(f"{run_path(run.id)}/abort", {"author": user_name()})
     if as_json:
         print_json(doc)
@@ -356,7 +368,7 @@ def abort_run(*, client: Client, as_json: bool) -> None:
 def restore_run(*, client: Client, is_by_hand: bool, yes: bool, as_json: bool) -> None:
     """End the fault that a run has left, and resolve its alert.
 
-    Runs the restore that stands in your file, and waits for the probes. Exits with 4 if the fault remains.
+    Runs the restore that your file defines, and waits for the probes. Exits with 4 if the fault remains.
     """
     run = active_run(_runs(client))
     if run is None:
@@ -394,14 +406,14 @@ def _undo(client: Client, run: Run, *, yes: bool) -> Experiment:
 
 
 def _doubt(client: Client, run: Run, experiment: Experiment) -> str:
-    """Why this restore may not undo the run, or "". A person may run a repaired one, unlike a peer."""
+    """Why this restore might not undo the run, or "". Unlike a peer, a person may run an edited restore."""
     try:
         found = asyncio.run(HttpLedger(client.peers("admin")).compare(run.id, experiment))
-    except LedgerError:  # the fault may be what has cost the quorum
+    except LedgerError:  # the fault itself may have caused the loss of the majority
         found = Match.UNKNOWN
     if found is Match.OTHER_ACTION:
         raise click.UsageError(
-            f"{experiment.name} has another action than when it ran, so its restore may undo something else: "
+            f"the action of {experiment.name} has changed, so its restore may undo something else: "
             "use the file that it ran with, or end the fault yourself and add --by-hand"
         )
     return {

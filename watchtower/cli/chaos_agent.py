@@ -29,7 +29,8 @@ _LOG = logging.getLogger(__name__)
 def agent(address: str, listen: str | None, config_path: Path, *, print_key: bool) -> None:
     """Run the actions of experiments on this host.
 
-    Serves the experiments of its own file that say `on: agent://ADDRESS`. There, cluster.secret is its key.
+    Serves the experiments in its own configuration file that have `on: agent://ADDRESS`. In that file,
+    cluster.secret is the agent's key.
     """
     try:
         host, port = parse_endpoint(address.removeprefix("agent://").lower(), default_port=PORT)
@@ -38,12 +39,14 @@ def agent(address: str, listen: str | None, config_path: Path, *, print_key: boo
         raise click.UsageError(f"{error}: write it like staging-1:{PORT}") from None
     settings = read_settings(config_path)
     own = {
-        name: one
-        for name, one in settings.chaos.items()
-        if (one.on.kind, one.on.host, one.on.port or PORT) == ("agent", host, port)
+        name: experiment
+        for name, experiment in settings.chaos.items()
+        if (experiment.on.kind, experiment.on.host, experiment.on.port or PORT) == ("agent", host, port)
     }
     if not own:
-        known = sorted({one.on.text for one in settings.chaos.values() if one.on.kind == "agent"})
+        known = sorted(
+            {experiment.on.text for experiment in settings.chaos.values() if experiment.on.kind == "agent"}
+        )
         raise click.UsageError(
             f"no experiment runs on this agent; the file has: {', '.join(known) or 'none'}"
         )

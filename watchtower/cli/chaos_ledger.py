@@ -1,4 +1,4 @@
-"""The runner's ledger over HTTP. Unlike other writes, those of a run may be repeated at the next peer."""
+"""The runner's ledger over HTTP. Unlike other writes, those of a run can be retried at the next peer."""
 
 from __future__ import annotations
 
@@ -37,18 +37,18 @@ def run_path(run_id: str) -> str:
 
 
 class HttpLedger:
-    """Asks one peer for as long as it answers and has a quorum. Raises LedgerError."""
+    """Uses the same peer for as long as it responds and has a majority. Raises LedgerError."""
 
     def __init__(self, peers: Peers) -> None:
         self.urls = list(peers.urls)
         self._peers = peers
 
     def avoid(self, url: str) -> None:
-        """Ask this peer last from now on."""
+        """Try this peer last from now on."""
         self.urls = sorted(self.urls, key=url.__eq__)
 
     async def observe(self) -> ClusterSnapshot:
-        """Verdicts, incidents and notifications now."""
+        """The current statuses, incidents and notifications."""
         return await self._ask(ClusterSnapshot, f"{CHAOS}/snapshot")
 
     async def start(self, run: Run) -> Run:
@@ -60,7 +60,7 @@ class HttpLedger:
         return await self._ask(Run, run_path(run_id), update)
 
     async def progress(self, run_id: str) -> Progress:
-        """How far a built-in experiment has come."""
+        """The progress of a built-in experiment."""
         return await self._ask(Progress, f"{run_path(run_id)}/progress")
 
     async def plan(self, name: str, target: str) -> BuiltinPlan:
@@ -94,12 +94,13 @@ class HttpLedger:
         reasons = []
         for url in self.urls:
             try:
-                # A write alone would wait so long for a frozen peer that the run counts as interrupted.
+                # The usual write timeout is so long that a frozen peer would make the run count as
+                # interrupted.
                 async with asyncio.timeout(READ_TIMEOUT_S):
                     answer = msgspec.convert(await asyncio.to_thread(self._send, url, path, body), kind)
                 if not isinstance(answer, ClusterSnapshot) or answer.has_quorum:
                     return answer
-                why = "no quorum"
+                why = "no majority"
             except (NoAnswerError, TimeoutError, msgspec.ValidationError) as error:
                 if isinstance(error, RefusedError) and error.status in _FINAL_STATUSES:
                     raise RunRefusedError(str(error)) from None

@@ -52,7 +52,7 @@ _RESULTS: Final = {True: Cell("ok", "good"), False: Cell("failed", "bad"), None:
 @peer_option
 @click.option("--connect", is_flag=True, help="Also test peers, host names and channels from this machine.")
 @click.option(
-    "--send", is_flag=True, help="Also send a test message to every channel but those of status pages."
+    "--send", is_flag=True, help="Also send a test message to every channel except those of status pages."
 )
 @json_option
 def check(
@@ -93,9 +93,9 @@ def check(
         click.echo(
             f"{config_path}: valid. Cluster {settings.cluster.name}, configuration {settings.config_hash}."
         )
-        if settings.http.tokens:  # a revision needs one
+        if settings.http.tokens:  # applying a revision needs a token
             click.echo(
-                "This reads only the file. `watchtower apply --dry-run FILE` compares it with what runs."
+                "This reads only the file. `watchtower apply --dry-run FILE` shows what it would change."
             )
         _print_peers(settings)
         _print_channels(settings)
@@ -115,9 +115,9 @@ def _named_file(file: Path | None, config_path: Path) -> Path:
 
 
 def _print_masked(path: Path, count: int, *, as_json: bool) -> None:
-    """For what `config show` prints."""
+    """Print the result for a file with placeholders, such as the output of `config show`."""
     warning = (
-        f"it has {plural(count, 'placeholder')} for secrets, so a peer must not start with it, and "
+        f"the file has {plural(count, 'placeholder')} for secrets, so a peer must not start with it, and "
         f"nothing can be tested with it. `watchtower apply --dry-run {path}` checks it with the secrets."
     )
     if as_json:
@@ -167,8 +167,8 @@ def _document(settings: Settings, loads: list[estimate.Load]) -> dict[str, Any]:
 
 def _mentions(channel: Channel) -> dict[str, list[str]]:
     by_severity: dict[str, list[str]] = {}
-    for one in channel.mention:
-        by_severity.setdefault(one.severity.value, []).append(mentions.shown(one.who))
+    for mention in channel.mention:
+        by_severity.setdefault(mention.severity.value, []).append(mentions.shown(mention.who))
     return by_severity
 
 
@@ -337,7 +337,7 @@ async def send_test_messages(settings: Settings) -> list[Tried]:
         )
         lines = (
             "This is a test of the channel. Nothing is wrong, and nothing needs to be done.",
-            f"watchtower check --send has sent it to channel {name}.",
+            f"watchtower check --send sent it to channel {name}.",
         )
         refusal = await dispatcher.send_notice(name, "Test message", lines)
         outcomes.append(
@@ -361,6 +361,3 @@ async def _test_search(transport: ThreadTransport, channel: Channel, delivery_id
 async def _no_log(command: Command, *, timeout_s: float = 2.0) -> Answer | None:  # noqa: ARG001 - the signature of Submit
     """Discard the command: there is no replicated log outside a peer."""
     return None
-
-
-# The schema

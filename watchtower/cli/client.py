@@ -54,7 +54,7 @@ RESPONSE_BYTES_MAX: Final = 16 * 2**20
 BACKUP_BYTES_MAX: Final = 512 * 2**20
 POLL_S: Final = 0.2
 _BY_HEADER: Final = "send 'Authorization: Bearer <token>'"
-"""What a peer advises a caller without a token."""
+"""The advice that a peer gives to a caller without a token."""
 
 _url_option = click.option(
     "--url",
@@ -84,7 +84,7 @@ _token_option = click.option(
 
 
 class NoAnswerError(Exception):
-    """No peer gave a usable answer. The text names each with its reason."""
+    """No peer gave a usable response. The message lists each peer with its error."""
 
 
 class RefusedError(NoAnswerError):
@@ -102,7 +102,7 @@ def client_options(callback: Callback) -> Callback:
 
 
 def file_or_client_options(callback: Callback) -> Callback:
-    """The same for a command that can also answer from the file alone."""
+    """Like `client_options`, for a command that can also work from the file alone."""
     return combine(config_option, _url_option, _token_option, json_option)(_with_client(callback))
 
 
@@ -146,7 +146,7 @@ class Client:
 
     @functools.cached_property
     def file_settings(self) -> Settings | None:
-        """The whole configuration, also beside `--url`."""
+        """The whole configuration, even if `--url` is given."""
         if (path := self.file) is None:
             return None
         from watchtower.cli.stored_revision import running_settings  # noqa: PLC0415 - as above
@@ -155,7 +155,7 @@ class Client:
 
     @property
     def names_peers(self) -> bool:
-        """False if nothing speaks of a cluster: no address, demo or token, and no second peer in the file."""
+        """Whether there is any sign of a cluster: an address, a demo, a token, or a second peer."""
         if (access := self.settings) is None:
             return bool(self.urls or self._demo)
         return bool(self._token or access.http.tokens or access.cluster.peers[1:])
@@ -168,7 +168,8 @@ class Client:
     def fall_back_to(self, path: Path, *, names_cluster: bool) -> None:
         """Use the peers in the file at `path` if there is no other file, or only the installed one.
 
-        The installed one stays for a copy that lacks its secrets, if the cluster's name can be compared.
+        If the secrets of `path` are missing, the installed file is still used, provided that the cluster's
+        name can be compared.
         """
         from watchtower.cli.stored_revision import running_access  # noqa: PLC0415 - as above
 
@@ -188,7 +189,7 @@ class Client:
         return demo
 
     def peers(self, *scopes: str) -> Peers:
-        """The selected peers. Without `--token`, a token from the file is used: of the first of `scopes`.
+        """The selected peers, with `--token` or else the file's token for the first of `scopes` that has one.
 
         That grants nothing new, since the user can read the secrets of the file.
         """
@@ -212,7 +213,7 @@ class Client:
 
     @functools.cached_property
     def writer(self) -> Peers:
-        """The peers, one that has a quorum first, with a token that may write. Exits with 1 if none has."""
+        """The peers with a write token, starting with one that has a majority. Exits with 1 if none has."""
         peers = self.peers("write", "admin")
         try:
             peers.find_quorum()
@@ -234,7 +235,7 @@ class Client:
             fail(failure_text(error))
 
     def write(self, path: str, body: object = None, *, method: str = "POST") -> Any:
-        """Send a change to a peer that has a quorum. Exits with 1 on failure."""
+        """Send a change to a peer that has a majority. Exits with 1 on failure."""
         try:
             return self.writer.post(path, body, method=method)
         except NoAnswerError as error:
@@ -262,7 +263,8 @@ def _connect(goal: tuple[str, int], timeout_s: float, _source: object = None) ->
 class Peers:
     """HTTP requests to an ordered list of peers. A request that fails raises NoAnswerError.
 
-    `base_path`: what a file has put at the end of `urls`. A peer serves another until it has restarted.
+    `base_path` is the suffix of `urls` that comes from the file. If it has been changed, a peer serves the
+    old one until it restarts.
     """
 
     def __init__(self, urls: Sequence[str], token: str = "", *, base_path: str | None = None) -> None:
@@ -305,13 +307,13 @@ class Peers:
         raise refused or NoAnswerError("; ".join(reasons))
 
     def find_quorum(self) -> None:
-        """Move the first peer that has a quorum to the front, so that `post` goes to it."""
+        """Move the first peer that has a majority to the front, so that `post` goes to it."""
         reasons = []
         for url in self.urls:
             try:
                 self._get(url + "/quorum", READ_TIMEOUT_S)
             except NoAnswerError as error:
-                reasons.append(f"{clean(url)}: {'no quorum' if isinstance(error, RefusedError) else error}")
+                reasons.append(f"{clean(url)}: {'no majority' if isinstance(error, RefusedError) else error}")
             else:
                 self._prefer(url)
                 return
@@ -364,7 +366,7 @@ class Peers:
         except (OSError, ValueError, http.client.HTTPException) as error:
             raise NoAnswerError(network_error_text(error, timeout_s)) from None
         if len(body) > bytes_max:
-            raise NoAnswerError(f"an answer of more than {bytes_max // 2**20} MiB")
+            raise NoAnswerError(f"the response is larger than {bytes_max // 2**20} MiB")
         return body
 
 
@@ -374,7 +376,7 @@ def peer_url(settings: Settings, name: str) -> str:
 
 
 def user_name() -> str:
-    """The user name on this machine, also under sudo; recorded beside the name of the token."""
+    """The user's name on this machine, even under sudo. It is recorded with the name of the token."""
     try:
         return os.environ.get("SUDO_USER") or getpass.getuser()
     except (KeyError, OSError):
@@ -413,7 +415,7 @@ def _json(body: bytes) -> Any:
     try:
         return msgspec.json.decode(body)
     except (msgspec.DecodeError, ValueError):
-        raise NoAnswerError("the answer is not JSON; is this a watchtower peer?") from None
+        raise NoAnswerError("the response is not JSON; is this a watchtower peer?") from None
 
 
 def _checked_url(url: str) -> str:
@@ -436,7 +438,7 @@ def _checked_token(token: str) -> str:
     token = token.removeprefix("\ufeff").strip()
     if not all("!" <= char <= "~" for char in token):
         raise click.UsageError(
-            "the token contains a space, a control character or a letter outside ASCII; "
+            "the token contains a space, a control character or a non-ASCII character; "
             "check --token or WATCHTOWER_TOKEN"
         )
     return token

@@ -70,18 +70,21 @@ def members(*, client: Client, as_json: bool) -> None:
 
 
 def _can_write(doc: dict[str, Any]) -> bool:
-    """A transfer or a resize may be the cure for a majority without progress. Older peers say `quorum`."""
+    """Whether the cluster accepts writes, even if it is stalled: a transfer or a resize may end the stall.
+
+    Older peers report only `quorum`.
+    """
     return bool(doc.get("can_write", doc["quorum"]))
 
 
 def _member_row(peer: dict[str, Any], facts: dict[str, Any], *, has_quorum: bool) -> Row:
     offset = peer["clock_offset_s"]
-    why = exclusion_text(peer["reason"], peer) if has_quorum else "no quorum"
+    why = exclusion_text(peer["reason"], peer) if has_quorum else "no majority"
     eligible = Cell("counted", "good") if peer["eligible"] else Cell(f"not counted: {why}", "bad")
     unhealthy = f" ({trouble_text(peer['doubt'])})" if peer["doubt"] else ""
     witness = " (witness)" if facts.get("witness") else ""
     return [
-        str(peer["name"]) + (" (asked)" if peer["is_me"] else ""),
+        str(peer["name"]) + (" (queried)" if peer["is_me"] else ""),
         str(peer["role"]) + unhealthy,
         Cell("alerter" if has_quorum else "last alerter", "good") if peer["is_alerter"] else "",
         eligible,
@@ -97,7 +100,7 @@ def _member_row(peer: dict[str, Any], facts: dict[str, Any], *, has_quorum: bool
 def _configuration(peer: dict[str, Any]) -> Cell | str:
     if not peer["config_hash"]:
         return "unknown"
-    return Cell("in force", "good") if peer["config_in_force"] else Cell("another", "bad")
+    return Cell("in force", "good") if peer["config_in_force"] else Cell("differs", "bad")
 
 
 @cluster.command
@@ -111,7 +114,7 @@ def leader(*, client: Client, as_json: bool) -> None:
     elif name:
         click.echo(f"{name} (term {doc['term']})")
     else:
-        click.echo(f"none: {doc['peer']} has no quorum")
+        click.echo(f"none: {doc['peer']} has no majority")
     raise click.exceptions.Exit(0 if name else 1)
 
 
@@ -121,15 +124,15 @@ def leader(*, client: Client, as_json: bool) -> None:
 def transfer(*, peer: str, client: Client, as_json: bool) -> None:
     """Transfer Raft leadership to another peer.
 
-    Without PEER, to the most up-to-date follower. This raises no alert and does not change which peer sends
-    alerts. Needs a token of scope admin.
+    Without PEER, the most up-to-date follower becomes the leader. This raises no alert and does not change
+    which peer sends alerts. Needs a token of scope admin.
     """
     admin = AdminClient(client.peers("admin"), client.settings)
     try:
         before = admin.latest()
         old = before["leader"]
         if not old or not _can_write(before):
-            fail("there is no leader: the cluster has no quorum")
+            fail("there is no leader: the cluster has no majority")
         if peer != old:
             admin.at(old, before).post("/api/v1/cluster/transfer", {"to": peer})
             wait_until(
@@ -144,7 +147,7 @@ def transfer(*, peer: str, client: Client, as_json: bool) -> None:
     if as_json:
         print_json({"from": old, "to": new})
     else:
-        click.echo(f"{old} -> {new}" if new != old else f"{old} is the leader already")
+        click.echo(f"{old} -> {new}" if new != old else f"{old} is already the leader")
     raise click.exceptions.Exit(0 if peer in ("", new) else 1)
 
 
@@ -155,8 +158,9 @@ def transfer(*, peer: str, client: Client, as_json: bool) -> None:
 def backup(*, file: Path, force: bool, client: Client, as_json: bool) -> None:
     """Back up the state of the cluster to FILE.
 
-    That is everything but secrets: the revision in force, uptime, incidents with notes, notifications, posts,
-    silences, swaps and members. Only you can read the file (mode 0600). Needs a token of scope admin.
+    The backup holds everything except secrets: the revision in force, uptime, incidents with notes,
+    notifications, posts, silences, swaps and members. Only you can read the file (mode 0600). Needs a token
+    of scope admin.
     """
     from watchtower.cluster.storage import snapshot  # noqa: PLC0415 - slow, and only needed here
 
@@ -171,14 +175,16 @@ def backup(*, file: Path, force: bool, client: Client, as_json: bool) -> None:
     state, gap = snapshot.decode_backup(raw), snapshot.history_in_backup(raw).gap
     write_private(file, raw)
     if (revision := in_force(state.revisions)) and not snapshot.revision_in_backup(raw):
-        click.echo(f"Warning: the backup lacks revision {revision.number}: no peer has its text.", err=True)
+        click.echo(
+            f"Warning: the backup is missing revision {revision.number}: no peer has its text.", err=True
+        )
     facts = {"file": str(file), "bytes": len(raw), "entries": state.entries, "from": source["peer"]}
     if as_json:
         print_json({**facts, "members": state.members, "quorum": source["quorum"], "history_gap": gap})
         return
     click.echo(f"Wrote {file}: {len(raw)} bytes, {state.entries} log entries, from peer {source['peer']}.")
     if not source["quorum"]:
-        click.echo("The cluster has no quorum: the backup may lack the latest entries.", err=True)
+        click.echo("The cluster has no majority: the backup may be missing the latest entries.", err=True)
     if gap:
         click.echo(f"The history from peer {source['peer']} may be incomplete: {clean(gap)}.", err=True)
 
@@ -328,11 +334,11 @@ class Resize:
         self._timeout_s = timeout_s
         self.doc = admin.latest()
         if not self.doc["members"]:
-            raise NoAnswerError("the cluster has not formed yet; its first start makes its peers the members")
+            raise NoAnswerError("the cluster has not formed yet; start all of its peers first")
         self.target = list(admin.settings.cluster.peer_names if admin.settings else self.doc["file_peers"])
 
     def check_files(self) -> None:
-        """Raise NoAnswerError if a future member that answers has other peers in its file."""
+        """Raise NoAnswerError if a future member that answers lists different peers in its file."""
         docs = []
         for name in self.target:
             with suppress(NoAnswerError):
@@ -340,7 +346,7 @@ class Resize:
         old = [doc["peer"] for doc in docs if set(doc["file_peers"]) != set(self.target)]
         if old:
             raise NoAnswerError(
-                f"peer {', '.join(old)} runs a file with other peers: copy the new file there and reload it "
+                f"peer {', '.join(old)} has a different list of peers: copy the new file there and reload it "
                 "(SIGHUP, or POST /-/reload)"
             )
 
@@ -364,7 +370,7 @@ class Resize:
         return {"change": step.text, "seconds": round(took_s, 1), "members": wanted}
 
     def _refresh(self) -> str:
-        """Update `doc`, and check that the cluster has a quorum."""
+        """Update `doc`, and check that the cluster has a majority."""
         try:
             self.doc = self._admin.latest()
         except NoAnswerError as error:
@@ -379,13 +385,13 @@ class Resize:
             return f"{name} to answer: start it with an empty data folder ({error})"
         if doc["peer"] != name or doc["cluster"] != self.doc["cluster"]:
             raise NoAnswerError(
-                f"at the address of {name} answers peer {doc['peer']} of cluster {doc['cluster']}"
+                f"the address of {name} belongs to peer {doc['peer']} of cluster {doc['cluster']}"
             )
         if not doc["counted"]:
-            return f"{name} to finish its start"
+            return f"{name} to finish starting"
         if not doc["quarantine"]:
             raise NoAnswerError(
-                f"{name} has data of another cluster: stop it, move its data folder away and start it again"
+                f"{name} has data from another cluster: stop it, move its data folder away and start it again"
             )
         linked = {peer["name"] for peer in doc["peers"] if peer["linked"]}
         leader = self.doc["leader"]
@@ -409,7 +415,7 @@ class Resize:
             return ""
         behind = [p["name"] for p in self.doc["peers"] if p["name"] in wanted and not _has_confirmed(p)]
         if behind:
-            return f"{', '.join(behind)} to confirm the current members; start it if it does not run"
+            return f"{', '.join(behind)} to confirm the current members; start it if it is not running"
         try:
             leader = self.doc["leader"]
             receiver = leader if self._admin.url_of(leader, self.doc) else self.doc["peer"]
@@ -465,7 +471,7 @@ class AdminClient:
         return docs
 
     def newcomer(self, name: str, doc: dict[str, Any]) -> Any:
-        """The cluster document of peer `name`, or while it accepts no token the part that is in `/readyz`."""
+        """The cluster document of peer `name`, or the part in `/readyz` if it accepts no token yet."""
         peer = self.at(name, doc)
         try:
             return _cluster_document(peer.get(CLUSTER))
@@ -502,7 +508,7 @@ class AdminClient:
 
 def _cluster_document(doc: Any) -> dict[str, Any]:
     if not isinstance(doc, dict) or not {"peer", "peers", "members_gen"} <= doc.keys():
-        raise NoAnswerError("the answer is not from a watchtower peer of this version")
+        raise NoAnswerError("the response is not from a watchtower peer of this version")
     return doc
 
 

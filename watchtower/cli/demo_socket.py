@@ -25,11 +25,11 @@ SOCKET_NAME: Final = "control"
 _ADDRESS_BYTES_MAX: Final = 103
 """The longest path of a socket on macOS; Linux takes 107 bytes."""
 ANSWER_S: Final = 100.0
-"""Long enough for a demo that is still starting, and for the slowest change."""
+"""This is long enough for a demo that is still starting, and for the slowest change."""
 
 
 class Request(Struct, frozen=True, kw_only=True):
-    """What to do with `part`, which may be a peer; None stands for all that are broken or stopped."""
+    """What to do with `part`, which may be a peer; None means everything that is broken or stopped."""
 
     action: Literal["break", "repair", "kill", "start", "access"]
     part: str | None = None

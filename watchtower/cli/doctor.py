@@ -1,4 +1,4 @@
-"""`watchtower doctor`: ask every peer that this machine reaches, and print what the rules make of it."""
+"""`watchtower doctor`: query every peer that this machine can reach, and print the diagnosis."""
 
 from __future__ import annotations
 
@@ -26,31 +26,32 @@ from watchtower.errors import ConfigError
 WITHIN_S: Final = 13.5
 _LOOK_S: Final = KEPT_S + VISITS_S + 0.5
 _PASSING: Final = ("peers", "port", "majority")
-"""The checks that a start or an election fails for a moment."""
+"""The checks that can fail briefly during a start or an election."""
 _LABELS: Final = {Status.OK: ("ok  ", "green"), Status.WARN: ("WARN", "yellow"), Status.FAIL: ("FAIL", "red")}
 
 
 @click.command
 @client_options
 def doctor(*, client: Client, as_json: bool) -> None:
-    """Find what keeps the peers from working, and say what to do.
+    """Diagnose problems of the peers, and suggest fixes.
 
     Each peer tests the others, its resolver and the channels; clocks, disks, versions and configurations are
     compared. It sends no message, and needs no majority. Exits with 1 if a line says FAIL, else with 0.
     """
     findings = asyncio.run(_examine(client))
-    is_ok = all(one.status is not Status.FAIL for one in findings)
+    is_ok = all(finding.status is not Status.FAIL for finding in findings)
     if as_json:
         print_json({"ok": is_ok, "findings": msgspec.to_builtins(findings)})
     else:
-        for one in findings:
-            label, colour = _LABELS[one.status]
-            click.echo(f"{click.style(label, fg=colour)}  {one.text}{one.next_step and f'. {one.next_step}'}")
+        for finding in findings:
+            label, colour = _LABELS[finding.status]
+            advice = finding.next_step and f". {finding.next_step}"
+            click.echo(f"{click.style(label, fg=colour)}  {finding.text}{advice}")
     raise click.exceptions.Exit(0 if is_ok else 1)
 
 
 async def _examine(client: Client) -> list[Finding]:
-    """Look again at what may pass, while there is time for a whole look."""
+    """Return the findings. If some may be transient, try again while there is time for a full round."""
     until_s = time.monotonic() + WITHIN_S
     if (read := await in_thread(lambda: _read_files(client), None, VISITS_S)) is None:
         text = f"the configuration or the data folder of {HERE} cannot be read within {VISITS_S:.0f} s"
@@ -75,14 +76,20 @@ def _read_files(client: Client) -> tuple[Peers, Settings | None]:
 
 
 def _access_beside_url(client: Client) -> Settings | None:
-    """A sealed question reveals nothing, so unlike the file's token it may go to any address."""
+    """Read the cluster secret from the file, even though `--url` is given.
+
+    A sealed request reveals nothing, so unlike the file's token it may be sent to any address.
+    """
     with suppress(ConfigError):
         return running_access(client.file) if client.file else None
     return None
 
 
 async def _full_folders(settings: Settings | None) -> dict[str, str]:
-    """A peer cannot make its first start on a full disk, so only a command on its host can name that."""
+    """The data folders on this host whose disk is full, by peer.
+
+    A new peer cannot start on a full disk, so only a command on its host can report the problem.
+    """
     if settings is None:
         return {}
     bases = (Path(), installed.DATA)

@@ -1,4 +1,4 @@
-"""Groups of commands: a default command, other names for a command, and imports on demand."""
+"""Groups of commands, with a default command, aliases, and imports on demand."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Group(click.Group):
         super().__init__(*args, **kwargs)
         self._default = default
         if default:
-            self.epilog = f"Without a command it is `{default}`."
+            self.epilog = f"The default command is `{default}`."
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Insert the default command, except for shell completion."""
@@ -31,7 +31,7 @@ class Group(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Replace another name by that of the command."""
+        """Replace an alias with the name of its command."""
         word = args[0]
         synonyms = (one for words in _SYNONYMS if word in words for one in words)
         name = next((one for one in (word, *synonyms) if one in self.commands), word)

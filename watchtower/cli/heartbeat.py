@@ -68,16 +68,16 @@ def _outline_and_key(client: Client) -> tuple[Outline, str]:
         else:
             note_only_file(path, settings, cluster.why_not)
     if key is None and outline.heartbeats:
-        note(f"the `http.ping_key` in force is in no file here, and the API hides it: fill in {_NO_KEY}")
+        note(f"the `http.ping_key` in force is not in a local file, and the API hides it: replace {_NO_KEY}")
     return outline, key.reveal() if key else _NO_KEY
 
 
-def _entry(one: HeartbeatOutline, urls: list[str]) -> dict[str, object]:
+def _entry(heartbeat: HeartbeatOutline, urls: list[str]) -> dict[str, object]:
     return {
-        "service": one.service,
-        "period_s": one.period_s or None,
-        "cron": one.cron or None,
-        "tz": one.timezone if one.cron else None,
-        "grace_s": one.grace_s,
+        "service": heartbeat.service,
+        "period_s": heartbeat.period_s or None,
+        "cron": heartbeat.cron or None,
+        "tz": heartbeat.timezone if heartbeat.cron else None,
+        "grace_s": heartbeat.grace_s,
         "urls": urls,
     }

@@ -1,6 +1,7 @@
-"""Asks the peers about the configuration in force, or says that a command reads only a file.
+"""Queries the peers about the configuration in force, or notes that a command reads only a file.
 
-The peers send answers, never the text. So nothing of theirs is expanded, probed or run here.
+The peers send results, never the configuration text, so nothing that they send is expanded, probed or run
+here.
 """
 
 from __future__ import annotations
@@ -35,18 +36,18 @@ def is_typed(parameter: str) -> bool:
 
 
 class InForce:
-    """One command's questions to the peers. `why_not` is the reason for an answer of None."""
+    """One command's queries to the peers. When a method returns None, `why_not` holds the reason."""
 
     def __init__(self, client: Client, peers: Peers | None = None, *, ping_key: Secret | None = None) -> None:
         self._ping_key = ping_key
         self._client = client
         self._is_refused = False
         self._peers = peers or Peers(())
-        self.why_not = "--url asks a peer for that"
+        self.why_not = "use --url to query a peer"
 
     @cached_property
     def outline(self) -> Outline | None:
-        """From the first peer that runs the configuration in force."""
+        """The outline from the first peer that runs the configuration in force."""
         try:
             access = self._client.settings
             if not self._peers.urls and not self._client.names_peers:
@@ -55,7 +56,7 @@ class InForce:
         except (ConfigError, click.UsageError):
             if self._client.urls:
                 raise
-            self.why_not = "the peers cannot be asked with this file and token"
+            self.why_not = "the peers cannot be queried with this file and token"
             return None
         found = self._converted(lambda: self._get_outline(peers), Outline)
         if found and access and found.cluster != access.cluster.name:
@@ -64,41 +65,41 @@ class InForce:
         return found
 
     def unless_draft(self) -> Outline | None:
-        """The outline, unless the file is meant: it is named, or files are what the peers run."""
+        """The outline, or None if the user has named a file or the peers run their local files."""
         if is_typed("urls") or self._client.file is None:
             return self.outline
         if is_typed("config_path"):
             return None
         if self.outline and not self.outline.revision:
-            self.why_not = "each peer runs its own file, and --url asks one"
+            self.why_not = "each peer runs its own file (use --url to query one)"
             return None
         return self.outline
 
     def answer(self, path: str, kind: type[_T], body: object = None) -> _T | None:
-        """From the peer that gave the outline. Raises ConfigError if the question is wrong."""
+        """Query the peer that sent the outline. Raises ConfigError if the request is invalid."""
         found = self._converted(lambda: self._ask(f"{_CONFIG}/{path}", body), kind)
         if found is not None:
-            self.note_source(". --config FILE examines a file")
+            self.note_source(". Use --config FILE to examine a file")
         return found
 
     def file_instead(self) -> Path:
-        """What to read without an answer. Raises ConfigError if the user meant only the peers."""
+        """The file to read if no peer has answered. Raises ConfigError if the user meant only the peers."""
         if self._client.urls and (is_typed("urls") or self._client.file is None):
             raise ConfigError(self.why_not)
         return self._client.file or Path(DEFAULT_CONFIG)
 
     def note_source(self, hint: str = "") -> None:
         """Say whose configuration the output is about."""
-        if one := self.outline:
-            what = f"revision {one.revision}" if one.revision else "the file"
-            doubt = "" if one.quorum else "; it has no quorum, so there may be a newer revision"
-            note(f"this is about {what} that peer {one.peer} runs{doubt}{hint}")
+        if outline := self.outline:
+            what = f"revision {outline.revision}" if outline.revision else "the file"
+            doubt = "" if outline.quorum else "; it has no majority, so there may be a newer revision"
+            note(f"using {what} on peer {outline.peer}{doubt}{hint}")
 
     def local_experiments(self) -> Settings | None:
-        """The settings on this machine, the only ones whose actions are run. Says if the peers' differ."""
+        """The local settings, the only ones whose actions are run. Prints a note if the peers' differ."""
         local = self._client.file_settings
         if local and self.outline and self.outline.config_hash != local.config_hash:
-            other = f"revision {self.outline.revision}" if self.outline.revision else "another file"
+            other = f"revision {self.outline.revision}" if self.outline.revision else "a different file"
             note(f"experiments are read only from the file on this machine, but the peers run {other}")
         elif local and self._is_refused:  # without any answer, the command itself fails
             note(f"experiments are read only from the file on this machine; {self.why_not}")
@@ -110,9 +111,7 @@ class InForce:
             return self.outline.timezone
         access = self._client.settings
         zone = access.alerting.timezone if access else "UTC"
-        note(
-            f"a time without a zone is in {zone}{', read only from the file' * bool(access)}; {self.why_not}"
-        )
+        note(f"a time without a zone is in {zone}{', as in the local file' * bool(access)}; {self.why_not}")
         return zone
 
     def _get_outline(self, peers: Peers) -> object:
@@ -145,9 +144,9 @@ class InForce:
             status = error.status if isinstance(error, RefusedError) else 0
             self.why_not, self._is_refused = failure_text(error), bool(status)
             if status == 404:
-                self.why_not = "the peers run an earlier release, which cannot be asked"
+                self.why_not = "the peers run an earlier release, which does not support this query"
             elif status in (401, 403):
-                self.why_not = f"the peers want another token in --token or WATCHTOWER_TOKEN ({error})"
+                self.why_not = f"the peers require a different token in --token or WATCHTOWER_TOKEN ({error})"
         except msgspec.ValidationError:
-            self.why_not = "the answer of the peer is not understood"
+            self.why_not = "the peer's response has an unexpected format"
         return None

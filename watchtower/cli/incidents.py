@@ -62,7 +62,7 @@ def _number_or_name(context: click.Context, argument: click.Parameter, text: str
 )
 @click.option("--since", default="", help="Only those open at this time or later: 7d, 'yesterday 22:00'.")
 @click.option("--until", default="", help="Only those that had begun by this time.")
-@click.option("--cursor", default="", help="Continue a list, as its last line says.")
+@click.option("--cursor", default="", help="Show the next page, using the cursor from the previous one.")
 @limit_option
 @client_options
 def incidents(
@@ -118,7 +118,7 @@ def ack(*, which: int | str, note: str, author: str, withdraw: bool, client: Cli
     state = f"acknowledged by {doc['ack']['by']}" if doc["ack"] else "acknowledgement removed"
     click.echo(f"#{doc['number']} {clean(str(doc['title']))} ({doc['level']}): {clean(state)}.")
     if doc["ack"] and (cause := (doc["withheld"] or {}).get("root")):
-        click.echo(clean(f"The alerts are about its cause. To acknowledge that: watchtower ack {cause}"))
+        click.echo(clean(f"Alerts are sent for its cause. To acknowledge the cause: watchtower ack {cause}"))
 
 
 @click.command
@@ -144,7 +144,7 @@ def _number(which: int | str, client: Client, state: str = "") -> int:
     """The number itself, or that of the latest incident of a service. Exits with 1 if it has none."""
     if isinstance(which, int):
         return which
-    client.reader = client.writer  # a peer without a quorum may know only an earlier incident
+    client.reader = client.writer  # a peer without a majority may know only an earlier incident
     doc = client.read("/api/v1/incidents", service=which, state=state, limit=1)
     if not doc["incidents"]:
         fail(clean(doc.get("hint") or f"{which} has no {state} incident"))
@@ -152,7 +152,7 @@ def _number(which: int | str, client: Client, state: str = "") -> int:
 
 
 def _past(text: str, option: str, client: Client) -> str:
-    """How long ago, or a time, as the API takes it."""
+    """Convert a duration or a past time to the form that the API accepts."""
     try:
         parse_duration(text)
     except InvalidValue:

@@ -69,7 +69,7 @@ http:
   listen: {listen}
   # The key in the addresses that jobs ping: watchtower heartbeat list
   ping_key: ${{file:watchtower.ping-key}}
-  # Changes need a token. Commands take it from here; to log in on the pages, paste it.
+  # Changes need a token. Commands take it from here; paste it to log in to the web pages.
   tokens:
     admin: {{scope: admin, token: "${{file:watchtower.admin-token}}"}}
 
@@ -77,7 +77,7 @@ storage:
   # For an installed peer, this is below /var/lib/watchtower.
   path: data
 
-# The files that a change by `watchtower apply` or in the browser may read. Put further secrets there.
+# The files that a change from `watchtower apply` or the browser may read. Put other secrets there.
 allow:
   files: [secrets]
 
@@ -218,7 +218,7 @@ def write(answers: Answers, path: Path, *, force: bool) -> Written:
         _check_absent(path, bundle, *secret_files)
     text = _config_text(answers, endpoints)
     try:
-        # The bundle is made of the new files alone: a folder `secrets` may have been there before.
+        # The bundle is made of the new files alone: a `secrets` folder may already exist.
         with TemporaryDirectory(prefix="watchtower-init-") as scratch:
             _write_all(trial := Path(scratch) / path.name, text, contents)
             packed = pack(gather(trial, read_settings(trial), {}).files)
@@ -242,7 +242,7 @@ def _check_absent(*files: Path) -> None:
     if existing:
         verb = "exists" if len(existing) == 1 else "exist"
         raise ConfigError(
-            f"{', '.join(existing)} already {verb}; add --force to overwrite, or another --output"
+            f"{', '.join(existing)} already {verb}; add --force to overwrite, or choose another --output"
         )
 
 
@@ -253,7 +253,7 @@ def _check_name(name: str) -> None:
         similar = re.sub(r"[^a-z0-9._-]+", "-", name.lower()).strip("-._")[:63]
         hint = f"; try `{similar}`" if similar else ""
         raise InvalidNameError(
-            f"a cluster name has only lower-case letters, digits, `.`, `_` and `-`{hint}", similar
+            f"a cluster name may contain only lower-case letters, digits, `.`, `_` and `-`{hint}", similar
         ) from None
 
 
@@ -281,11 +281,11 @@ def _endpoints(text: str, port_base: int | None = None) -> list[Endpoint]:
     count = len(addresses)
     if count > len(_PEER_NAMES):
         raise ConfigError(
-            f"{count} peers are too many; 3 are right for most, {len(_PEER_NAMES)} are the limit"
+            f"{count} peers are too many; most clusters need 3, and the limit is {len(_PEER_NAMES)}"
         )
     if count % 2 == 0:
         raise ConfigError(
-            f"use an odd number of peers, 3 for most; {count} tolerate no more failures than {count - 1}"
+            f"use an odd number of peers, usually 3; {count} tolerate no more failures than {count - 1}"
         )
     hosts = [host for host, _ in addresses]
     endpoints = []
@@ -357,9 +357,7 @@ def explain(written: Written, test: Tried | None, *, as_json: bool, test_skipped
     option = "" if written.config == Path(DEFAULT_CONFIG) else f" --config {shlex.quote(str(written.config))}"
     lines = [f"Wrote {written.config} and {len(files)} files with secrets that only you can read:"]
     lines += [f"  {file}" for file in files]
-    lines.append(
-        f"{written.bundle} holds them all. If you edit one, write it again: watchtower bundle{option}"
-    )
+    lines.append(f"{written.bundle} holds them all. If you edit one, rebuild it: watchtower bundle{option}")
     if test and test.ok:
         lines += ["", "A test message was accepted. Check that it arrived."]
     elif test:

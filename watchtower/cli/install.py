@@ -52,7 +52,7 @@ def bundle(*, config_path: Path, output: Path | None, as_json: bool) -> None:
         if output.resolve() in {
             (config_path.parent / one).resolve() for one in (config_path.name, *contents.files)
         }:
-            raise ConfigError(f"{output} is a part of the configuration: give another --output")
+            raise ConfigError(f"{output} is part of the configuration: choose another --output")
         write_private(output, pack(contents.files))
     except OSError as error:
         fail(_os_error_text(error))
@@ -79,7 +79,7 @@ def bundle(*, config_path: Path, output: Path | None, as_json: bool) -> None:
     help="Install into the system below DIR, such as an image, and start nothing.",
 )
 @click.option(
-    "--new-secret", is_flag=True, help="Accept a bundle with another cluster secret than this host."
+    "--new-secret", is_flag=True, help="Accept a bundle whose cluster secret differs from this host's."
 )
 @json_option
 def install(
@@ -87,8 +87,8 @@ def install(
 ) -> None:
     """Install and start the peer of this host, under systemd.
 
-    Finds which peer this is by the addresses of the host. Repeat it with a new BUNDLE, or without one after
-    an upgrade. It never overwrites data or an edited file, and restarts the peer only after a change.
+    The addresses of the host determine which peer it is. Run this again with a new BUNDLE, or without one
+    after an upgrade. It never overwrites data or an edited file, and restarts the peer only after a change.
     """
     try:
         host = Host(root)
@@ -113,7 +113,7 @@ def install(
     else:
         click.echo("\n".join(lines))
     if must_return and not _is_ready(plan.settings):
-        fail("It was ready before. Do not go on to the next host until it is again.")
+        fail("The peer was ready before. Do not go on to the next host until it is ready again.")
 
 
 def _os_error_text(error: OSError) -> str:
@@ -127,7 +127,7 @@ def _check_startable(plan: Plan, *, is_managed: bool) -> None:
     if not has_own_unit and (hidden := next(filter(systemd.is_hidden, needed), None)):
         text = (
             f"the unit hides home and temporary folders, so it cannot use {hidden.resolve()}. "
-            "Install watchtower with `sudo deploy/install.sh`, and run that one."
+            "Install watchtower with `sudo deploy/install.sh`, and run that copy."
         )
         if is_managed:
             raise ConfigError(text)
@@ -175,7 +175,7 @@ def _done(host: Host, plan: Plan) -> list[str]:
     texts = {
         "replace": "Replaced {}.",
         "remove": "Removed {}, which the bundle no longer has.",
-        "keep": "Kept {}, which was edited. To replace it, move it away and repeat this.",
+        "keep": "Kept {}, which was edited. To replace it, move it away and run this again.",
     }
     lines = [texts[step.action].format(host.at(step.path)) for step in plan.steps if step.action in texts]
     is_replaced = any(step.path == installed.CONFIG and step.changes for step in plan.steps)
@@ -193,27 +193,33 @@ def _install_only(host: Host, plan: Plan) -> str:
             "run `watchtower install` once in the finished system."
         )
     if not host.is_this_system:
-        return f"user, {_IN_PLACE} below {host.root}. Peer {me} starts when that system boots."
+        return f"The user, {_IN_PLACE} below {host.root}. Peer {me} starts when that system boots."
     return (
-        f"user, {_IN_PLACE}. systemd does not run here, so peer {me} was not started. Its command is:\n"
+        f"The user, {_IN_PLACE}. systemd is not running here, so peer {me} was not started. "
+        "To start it:\n"
         f"  runuser -u {installed.USER} -- {plan.program} run --config {installed.CONFIG} --peer {me}"
     )
 
 
 def _install_and_run(host: Host, plan: Plan, *, starts: bool) -> str:
-    """Only a start shows what the unit's sandbox forbids. A peer that ran before gets its files back."""
+    """Install the files and start the peer. If a running peer fails to restart, restore its old files.
+
+    Only an actual start reveals what the unit's sandbox forbids.
+    """
     undo = host.undoing(plan.steps) if systemd.is_active() else []
     host.apply(plan.steps)
     try:
         if starts:
             systemd.restart()
-        return f"user, {_IN_PLACE}. Peer {plan.settings.me} {_wait(plan.settings)}"
+        return f"The user, {_IN_PLACE}. Peer {plan.settings.me} {_wait(plan.settings)}"
     except ConfigError as error:
         if not undo:
             raise
         host.apply(undo)
         systemd.restart()
-        raise ConfigError(f"{error}\nThe previous files are back, and it was started with them.") from None
+        raise ConfigError(
+            f"{error}\nThe previous files were restored, and the peer was restarted with them."
+        ) from None
 
 
 def _wait(settings: Settings) -> str:
@@ -226,7 +232,7 @@ def _wait(settings: Settings) -> str:
         elif text := _state_text(doc, settings, time.monotonic() - silent_boot):
             return text
         time.sleep(POLL_S)
-    raise ConfigError(f"Peer {settings.me} does not start. Its log:\n{systemd.recent_log()}")
+    raise ConfigError(f"Peer {settings.me} failed to start. Its log:\n{systemd.recent_log()}")
 
 
 def _is_ready(settings: Settings) -> bool:
@@ -248,11 +254,11 @@ def _readiness(settings: Settings) -> dict[str, Any]:
 def _state_text(doc: dict[str, Any], settings: Settings, answering_s: float) -> str:
     """How the sentence about the peer ends; "" while it is too early to say."""
     if doc["status"] != "fail":
-        return "runs, and has joined the cluster." if settings.cluster.peers[1:] else "runs."
+        return "is running and has joined the cluster." if settings.cluster.peers[1:] else "is running."
     linked = {one["name"] for one in doc.get("joining", {}).get("peers", ()) if one["linked"]}
     missing = [name for name in settings.cluster.peer_names if name not in (*linked, settings.me)]
     if "joining" in doc and missing and doc["checks"]["disk:trouble"][0]["status"] == "pass":
-        return f"runs, and waits for {joined(missing)}." if answering_s > CONNECT_WITHIN_S else ""
+        return f"is running and waiting for {joined(missing)}." if answering_s > CONNECT_WITHIN_S else ""
     if answering_s > JOIN_WITHIN_S:
-        return f"runs, but is not ready: {clean(doc['output'])}. Run `watchtower doctor`."
+        return f"is running but not ready: {clean(doc['output'])}. Run `watchtower doctor`."
     return ""

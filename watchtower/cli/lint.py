@@ -96,10 +96,10 @@ def cluster_notes(cluster: ClusterSettings) -> list[str]:
     notes = []
     if count % 2 == 0:
         notes.append(
-            f"{count} peers tolerate {spare} failed, the same as {count - 1}; "
+            f"{count} peers tolerate the loss of {spare}, the same as {count - 1}; "
             f"{count + 1} would tolerate {spare + 1}. Use an odd number of peers."
         )
-    if spare_voters < spare:  # a verdict needs a majority of the peers that are not witnesses
+    if spare_voters < spare:  # a status needs a majority of the peers that are not witnesses
         notes.append(
             f"{voters} peers probe services ({', '.join(sorted(cluster.witness_names))} only votes in Raft): "
             f"{voters // 2 + 1} must agree, so {spare_voters or 'none'} of them may fail; "
@@ -188,7 +188,7 @@ def _unrouted_services(settings: Settings) -> Iterator[str]:
     if names and settings.channels:
         yield (
             f"no channel is notified when {listed(names, _NAMES_SHOWN_MAX)} is down, "
-            "though that is critical: see `routes` and `alert`."
+            "although its severity is critical: see `routes` and `alert`."
         )
 
 
@@ -209,7 +209,7 @@ def _ended_maintenance(settings: Settings) -> Iterator[str]:
 
 
 def _unused_matchers(settings: Settings) -> Iterator[str]:
-    """Matchers that match no subject of this file, at any level."""
+    """Matchers that match no subject of this file, in any status."""
     rules: tuple[tuple[str, tuple[Matcher, ...]], ...] = (
         *((f"routes[{index}]", route.match) for index, route in enumerate(settings.routes)),
         *((f"maintenance[{index}]", window.match) for index, window in enumerate(settings.maintenance)),
@@ -240,7 +240,8 @@ def _wide_inhibitions(settings: Settings) -> Iterator[str]:
         if targets and sources and len(sources.union(targets)) > 1:
             yield (
                 f"inhibitions[{index}] can mute {listed(targets, _NAMES_SHOWN_MAX)} for another service: "
-                f"a label that both lack ({', '.join(rule.equal)}) is equal. Add labels, or `probes: false`."
+                f"a label that neither has ({', '.join(rule.equal)}) counts as equal. "
+                "Add labels, or `probes: false`."
             )
 
 
@@ -250,13 +251,13 @@ def _misused_switches(settings: Settings) -> Iterator[str]:
             name in one.notify and not one.match for one in settings.routes
         ):
             yield (
-                f"notify.{name} is a dead man's switch and also gets other alerts, which feed it and which "
+                f"notify.{name} is a dead man's switch but also gets other alerts, which reset it and which "
                 "nobody reads there: name it only in the route of the alert that always fires."
             )
 
 
 def _possible_facts(settings: Settings) -> list[matching.Facts]:
-    """The labels of an incident of each subject at each level."""
+    """The labels of an incident of each subject in each status."""
     subjects = muting.preview(State(), settings, ()).subjects
     return [
         matching.facts(subject, level, severity(subject, level, settings), settings)
@@ -318,7 +319,7 @@ def _reused_tokens(settings: Settings) -> Iterator[str]:
     """Tokens that equal another token or the ping key."""
     names: dict[Secret, str] = {}
     if settings.http.ping_key:
-        names[settings.http.ping_key] = "http.ping_key, which stands in URLs"
+        names[settings.http.ping_key] = "http.ping_key, which appears in URLs"
     for token in settings.http.tokens:
         known = names.setdefault(token.token, f"http.tokens.{token.name}")
         if known != f"http.tokens.{token.name}":

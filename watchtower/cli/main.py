@@ -25,7 +25,7 @@ SECTIONS: Final = {
         "note": ("incidents", "Add TEXT to the timeline of an incident."),
         "silence": ("silences", "Mute alerts by service or label, for a limited time."),
         "maintenance": ("silences", "Mute alerts during planned work."),
-        "oncall": ("oncall", "Show who is on call, or swap."),
+        "oncall": ("oncall", "Show who is on call, or swap a shift."),
         "statuspage": ("statuspage", "Post on a public status page, or export it."),
         "uptime": ("uptime", "Show uptime and error budgets."),
     },
@@ -39,7 +39,7 @@ SECTIONS: Final = {
     },
     "Configuration": {
         "check": ("check", "Validate the configuration file."),
-        "apply": ("revisions", "Put FILE in force on all peers."),
+        "apply": ("revisions", "Apply the configuration in FILE to all peers."),
         "config": ("revisions", "Show the configuration and its history, or roll it back."),
         "probe": ("probe", "Probe URL once and show the result."),
         "route": ("route", "Test the routing of alerts."),
@@ -52,7 +52,7 @@ SECTIONS: Final = {
         "drill": ("notifications", "Send a test alert that somebody has to acknowledge."),
     },
     "The peers": {
-        "doctor": ("doctor", "Find what keeps the peers from working, and say what to do."),
+        "doctor": ("doctor", "Diagnose problems of the peers, and suggest fixes."),
         "cluster": ("cluster", "List peers, change members, back up and restore."),
         "drain": ("cluster", "Drain a peer before maintenance."),
     },
@@ -70,7 +70,7 @@ class Root(LazyGroup):
     """The `watchtower` command."""
 
     def main(self, *args: Any, **kwargs: Any) -> Any:
-        """Refuse Windows before a command imports what it lacks, and undo inherited signal settings."""
+        """Exit on Windows, before a command imports a missing module, and reset inherited signal settings."""
         if sys.platform == "win32":
             sys.exit("watchtower does not run on Windows: use WSL 2 or a Linux container.")
         # While SIGCHLD is ignored, the exit codes of children are lost, and Python reports them all as 0.

@@ -40,7 +40,7 @@ from watchtower.core.formatting import clean, stage_called, stage_word
 from watchtower.core.model import DEFERRED, REFUSED, Stage
 
 TEST_TIMEOUT_S: Final = 150.0
-"""Longer than the two minutes after which a test that its peer has not begun to send is cancelled."""
+"""This exceeds the two minutes after which a test is cancelled if its peer has not begun to send it."""
 EXIT_TEST_FAILED: Final = 2
 _STAGES: Final = ", ".join(map(stage_word, Stage))
 _WITHOUT_SENDER: Final = ("cancelled", "digested")
@@ -160,7 +160,7 @@ def _channel_row(channel: dict[str, Any]) -> Row:
         state = Cell(
             "; ".join(f"unreachable from {peer}: {why}" for peer, why in channel["paths"].items()), "warn"
         )
-    if channel.get("slowed_until"):  # older releases lack this field
+    if channel.get("slowed_until"):  # older releases do not send this field
         state = Cell(f"rate limited until {time_text(channel['slowed_until'])}", "warn")
     if channel["full_until"]:
         state = Cell(f"rate limit reached until {time_text(channel['full_until'])}", "warn")
@@ -195,7 +195,7 @@ def notify() -> None:
     "senders",
     multiple=True,
     metavar="PEER",
-    help="Send only from this peer. Repeat it to name more.",
+    help="Send only from this peer. Can be repeated.",
 )
 @click.option(
     "--timeout",
@@ -208,7 +208,7 @@ def notify() -> None:
 def notify_test(
     *, channels: tuple[str, ...], senders: tuple[str, ...], timeout_s: float, client: Client, as_json: bool
 ) -> None:
-    """Send a test message to each CHANNEL from each peer. Without CHANNEL, to all of them.
+    """Send a test message to each CHANNEL from each peer. The default is all channels.
 
     Exits with 0 if all messages were accepted, else with 2. Needs a token of scope write.
     """
@@ -289,7 +289,7 @@ def drill(*, channel: str, no_wait: bool, client: Client, as_json: bool) -> None
     if not as_json:
         minutes = f"{doc['within_s'] / 60:g} min"
         click.echo(
-            f"Drill sent to {doc['channel']}. Acknowledge it within {minutes} by the link in the message."
+            f"Drill sent to {doc['channel']}. Acknowledge it within {minutes} using the link in the message."
         )
     if not no_wait:
         doc = _await_drill(client.writer, doc)

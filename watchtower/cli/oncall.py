@@ -19,17 +19,19 @@ _PATH: Final = "/api/v1/oncall"
 
 @click.group(cls=Group, default="show")
 def oncall() -> None:
-    """Show who is on call, or swap."""
+    """Show who is on call, or swap a shift."""
 
 
 @oncall.command("show")
-@click.option("--at", metavar="TIME", help="Another time, e.g. '2027-03-29 09:00 Europe/Berlin'.")
+@click.option(
+    "--at", metavar="TIME", help="Show this time instead of now, e.g. '2027-03-29 09:00 Europe/Berlin'."
+)
 @client_options
 def show(*, at: str | None, client: Client, as_json: bool) -> None:
     """Show who is on call now and next, and the swaps."""
     doc = client.read(_PATH)
     if at:
-        zones = {one["timezone"] for one in doc["rotations"]}
+        zones = {rotation["timezone"] for rotation in doc["rotations"]}
         doc = client.read(_PATH, at=_stamp(at, zones.pop() if len(zones) == 1 else "UTC", "--at"))
     if as_json:
         print_json(doc)
@@ -38,10 +40,12 @@ def show(*, at: str | None, client: Client, as_json: bool) -> None:
         click.echo("No rotations. Add one under `rotations:`.")
         return
     rows, swaps = [], []
-    for one in doc["rotations"]:
-        zone, following = one["timezone"], one["next"]["person"] if one["next"] else ""
-        rows.append([one["name"], one["now"]["person"], _local(one["now"]["until"], zone), following])
-        for row in one["swaps"]:
+    for rotation in doc["rotations"]:
+        zone, following = rotation["timezone"], rotation["next"]["person"] if rotation["next"] else ""
+        rows.append(
+            [rotation["name"], rotation["now"]["person"], _local(rotation["now"]["until"], zone), following]
+        )
+        for row in rotation["swaps"]:
             why = f": {row['reason']}" if row["reason"] else ""
             swaps.append(clean(f"{_swap_text(row, zone)}, by {row['author']}{why}", 1_000))
     title = f"On call at {_local(doc['at'], doc['rotations'][0]['timezone'])}" if at else "On call"
@@ -55,14 +59,14 @@ def show(*, at: str | None, client: Client, as_json: bool) -> None:
 @click.argument("person")
 @click.option("--starts", metavar="TIME", help="Start, e.g. tomorrow or '2027-01-08 18:00'.  [default: now]")
 @click.option("--for", "length", default="", help="Duration, e.g. 4h or 7d.  [default: 1d]")
-@click.option("--until", metavar="TIME", help="End time instead.")
+@click.option("--until", metavar="TIME", help="End time, instead of --for.")
 @click.option("--reason", default="", help="Shown with the swap.")
 @author_option
 @client_options
 def swap(*, rotation: str, length: str, client: Client, as_json: bool, **body: Any) -> None:
     """Put the channel PERSON on call in ROTATION, by default for a day.
 
-    Times without a zone are in that of the rotation. Needs a token of scope write.
+    Times without a zone are in the rotation's time zone. Needs a token of scope write.
     """
     if length and body["until"]:
         raise click.UsageError("give either --for or --until")

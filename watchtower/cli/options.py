@@ -105,7 +105,7 @@ def read_settings(path: Path, peer: str | None = None, *, revision: str | None =
 
 
 def matchers_of(words: Sequence[str]) -> list[str]:
-    """Matchers as the API takes them. Other words are services, of which any one may match."""
+    """Convert arguments to API matchers. Plain words are service names, any one of which may match."""
     matchers = [word for word in words if "=" in word or "!~" in word]
     names = ",".join(word for word in words if word not in matchers)
     if not all(word.strip() for word in words):  # an unset shell variable must not widen the match
@@ -142,7 +142,7 @@ class Duration(click.ParamType[float]):
                 self.fail(f"{value!r}: {error.what}; {error.fix}", param, ctx)
         min_s, max_s = self._bounds
         if not min_s <= seconds <= max_s:
-            self.fail(f"{value!r} is out of range: from {min_s:g} s to {max_s:g} s", param, ctx)
+            self.fail(f"{value!r} is out of range: it must be from {min_s:g} s to {max_s:g} s", param, ctx)
         return seconds
 
 
@@ -156,15 +156,15 @@ def parse_time(
 ) -> tuple[float, str]:
     """Unix seconds of `text`, and the time zone in which it is shown.
 
-    Takes a date, `yesterday`, `today` or `tomorrow`, and a clock time with or without a zone. Without a day
-    it is the next such time, or with `is_past` the last.
+    Accepts a date, `yesterday`, `today` or `tomorrow`, and a clock time with or without a zone. A time
+    without a day means its next occurrence, or with `is_past` its latest one.
     """
     now = now or datetime.now(UTC)
     if text is None:
         return now.timestamp(), timezone
     match = _TIME.fullmatch(text.strip())
     if match is None or not (match["day"] or match["clock"]):
-        raise ConfigError(f"{option}: {text!r} is no time; {_TIME_HINT}")
+        raise ConfigError(f"{option}: {text!r} is not a valid time; {_TIME_HINT}")
     zone: tzinfo
     if offset := _OFFSET.fullmatch(match["zone"] or ""):
         minutes = int(offset["hours"] or 0) * 60 + int(offset["minutes"] or 0)
@@ -213,7 +213,7 @@ def dns_options(command: Callable[..., None]) -> Callable[..., None]:
         metavar="ADDRESS",
         envvar="WATCHTOWER_DNS_ROOTS",
         show_envvar=True,
-        help="Root server from which nameservers are found, e.g. 10.0.0.53:5353. Repeat it to add more.",
+        help="Root server from which nameservers are found, e.g. 10.0.0.53:5353. Can be repeated.",
     )
     @click.option(
         "--dns-port",
@@ -226,7 +226,7 @@ def dns_options(command: Callable[..., None]) -> Callable[..., None]:
         multiple=True,
         callback=partial(_read_each, read_trust_anchor),
         metavar="DS",
-        help="DS record that DNSSEC validation starts from. Repeat it to add more.",
+        help="DS record that DNSSEC validation starts from. Can be repeated.",
     )
     @wraps(command)
     def with_dns(

@@ -175,7 +175,7 @@ def drawn_table(
 
 
 def column_widths(texts: Sequence[Sequence[str]], room: int, optional: Sequence[int]) -> dict[int, int]:
-    """Column -> its width, so that lines of `room` characters break no word. `texts` are the rows.
+    """The width of each column, so that no word breaks in lines of `room` characters. `texts` are the rows.
 
     Drops `optional` columns in order until the longest words fit side by side. The rest of the line
     goes to short columns before long ones.
@@ -222,7 +222,7 @@ class Health(IntEnum):
 
 
 class Measure(Struct, frozen=True, kw_only=True):
-    """One value of the performance data. `unit` is "", `s`, `ms`, `%` or `B`; `maximum` None: not known."""
+    """One value of the performance data. `unit` is "", `s`, `ms`, `%` or `B`. `maximum` is optional."""
 
     label: str
     value: float
@@ -273,5 +273,5 @@ def _number(value: float) -> str:
 
 
 def note(text: str) -> None:
-    """On stderr, so that the output stays what programs expect."""
+    """Print a note to stderr, so that it does not disturb programs that read stdout."""
     click.echo(f"Note: {clean(text, 1_000)}.", err=True)

@@ -60,17 +60,17 @@ class ProbeCommand(NagiosCommand):
     "options",
     multiple=True,
     metavar="KEY=VALUE",
-    help="Key of the service as in the configuration, e.g. starttls=true. Repeat it to set more.",
+    help="Key of the service as in the configuration, e.g. starttls=true. Can be repeated.",
 )
 @click.option(
     "--expect",
     multiple=True,
-    help="Condition; CRITICAL if it fails, e.g. 'status == 200'. Repeat it to add more.",
+    help="Condition; CRITICAL if it fails, e.g. 'status == 200'. Can be repeated.",
 )
 @click.option(
     "--warn",
     multiple=True,
-    help="Condition; WARNING if it fails, e.g. 'time < 300ms'. Repeat it to add more.",
+    help="Condition; WARNING if it fails, e.g. 'time < 300ms'. Can be repeated.",
 )
 @click.option("--timeout", type=Duration(0.1, 300), default=10.0, help="How long to wait.  [default: 10s]")
 @click.option("--no-verify", is_flag=True, help="Do not verify the certificate.")

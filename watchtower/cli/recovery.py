@@ -92,7 +92,7 @@ def rescue(*, yes: bool, config_path: Path, peer: str | None, as_json: bool) -> 
     if number != start.current.latest[0]:
         current = Current(number=number, text_hash=revision.text_hash if revision else "")
         outlook = _outlook(host.start(lambda _: (current, TextStore(settings).read)))
-        changed = "Warning: the rescued journal has another revision in force than the peer ran last."
+        changed = "Warning: the rescued journal has a different revision in force than the peer ran last."
         result = replace(result, findings=(*result.findings, changed, *outlook))
     _print_result(settings, result, as_json=as_json)
 
@@ -151,8 +151,8 @@ def restore(*, file: Path, yes: bool, config_path: Path, peer: str | None, as_js
 def token(*, config_path: Path, peer: str | None, as_json: bool) -> None:
     """Print an admin token for the peer on this host.
 
-    This is the way back in when no token works. Only this peer accepts it, for one hour, whether or not it
-    has a quorum. It replaces the previous one. Run it as the peer's user or as root.
+    Use this to regain access when no other token works. Only this peer accepts the token, for one hour, with
+    or without a majority. It replaces the previous one. Run this as the peer's user or as root.
     """
     settings = located(
         load_location(config_path, os.environ, peer or os.environ.get(PEER_VARIABLE)), config_path
@@ -169,19 +169,19 @@ def token(*, config_path: Path, peer: str | None, as_json: bool) -> None:
 
 
 def _host_file(path: Path, peer: str | None) -> HostFile:
-    """The service may have permissions that this shell lacks."""
+    """The host's file, without the check of probe permissions: the service may have more than this shell."""
     return HostFile(path=path, peer=peer, environ=os.environ, will_probe=False)
 
 
 def _outlook(start: Start) -> Iterator[str]:
-    """What the peer will run and whom it will let in. Both may be older than what the cluster had."""
+    """Describe the configuration and tokens that the peer will use. Both may be older than the cluster's."""
     settings = start.settings
     yield f"It will run {'its local file' if start.text is None else f'revision {start.current.number}'}."
     tokens = ", ".join(f"{one.name} ({one.scope})" for one in settings.http.tokens)
     if tokens:
         yield f"It will accept these tokens, even if they were revoked later: {tokens}."
     if start.current.text_hash and all(one.scope != "admin" for one in settings.http.tokens):
-        yield "Warning: no admin token will work. `watchtower cluster token` prints one for an hour."
+        yield "Warning: no admin token will work. `watchtower cluster token` prints a temporary one."
     yield from (f"Warning: {one}" for one in (start.trouble, *settings.cautions) if one)
 
 
@@ -200,7 +200,7 @@ def _restore_revision(revision: Revision, text: bytes | None, start: Start) -> s
     store.set_current(start.current)
     until = "The peer runs its local file until you use `watchtower apply` or `watchtower config use-files`."
     if text is None:
-        return f"The backup lacks the text of revision {number}. {until}"
+        return f"The backup does not contain the text of revision {number}. {until}"
     is_original = store.keep(text) == revision.text_hash
     if start.trouble or start.settings.errors:
         how = f"Correct that in {store.keep_draft(text)} and apply it."

@@ -1,6 +1,6 @@
 """`watchtower apply` and `watchtower config`: change the configuration of all peers at once.
 
-The peers validate a text, not this command: only they have the variables and files that it refers to.
+The peers validate the text, because only they have the variables and files that it refers to.
 """
 
 from __future__ import annotations
@@ -44,14 +44,14 @@ from watchtower.revisions.flatten import flatten
 CONFIG: Final = "/api/v1/config"
 REVISIONS: Final = CONFIG + "/revisions"
 TIMEOUT_S: Final = 180.0
-"""Covers parsing the largest text, waiting for a silent peer, and the notice to the old channels."""
+"""This covers parsing the largest text, waiting for an unresponsive peer, and notifying the old channels."""
 SWITCH_TIMEOUT_S: Final = 15.0
 _LINE_MAX: Final = 2000
 _COLORS: Final = {"+": "green", "~": "yellow", "-": "red"}
 _NUMBER: Final = click.IntRange(min=1)
 
 _change_options = combine(
-    click.option("--dry-run", is_flag=True, help="Show the changes and ask the peers, but apply nothing."),
+    click.option("--dry-run", is_flag=True, help="Show and validate the changes, but apply nothing."),
     yes_option,
     author_option,
     client_options,
@@ -62,7 +62,7 @@ _change_options = combine(
 @click.argument("file", type=FILE)
 @_change_options
 def apply(*, client: Client, file: Path, **options: Any) -> None:
-    """Put FILE in force on all peers.
+    """Apply the configuration in FILE to all peers.
 
     Lists the changes and asks each peer whether it can run them. Needs an admin token.
     """
@@ -128,14 +128,14 @@ def diff(*, client: Client, number: int | None, other: int | None, as_json: bool
             applied = (one for one in peers.get(REVISIONS)["revisions"] if one["stage"] == "applied")
             number = next((one["number"] for one in applied), 0)
         if not number:
-            fail("there are no revisions. `watchtower apply --dry-run FILE` compares a file with what runs")
+            fail("there are no revisions. `watchtower apply --dry-run FILE` shows what a file would change")
         path = f"{other}/diff?since={number}" if other else f"{number}/diff"
         doc = peers.get(f"{REVISIONS}/{path}", timeout_s=TIMEOUT_S)
     if as_json:
         print_json(doc)
         return
     click.echo(_line(f"{doc['title']}:"))
-    _print_changes(doc["changes"] or ["No setting changes."])
+    _print_changes(doc["changes"] or ["No settings were changed."])
     for warning in doc["warnings"]:
         click.echo(f"Warning: {_line(warning)}", err=True)
 
@@ -146,7 +146,7 @@ def diff(*, client: Client, number: int | None, other: int | None, as_json: bool
 def show(*, client: Client, number: int | None, as_json: bool) -> None:
     """Print the configuration in force, or revision NUMBER.
 
-    Secrets are replaced by placeholders, for which `apply` puts them back. Needs an admin token.
+    Secrets are replaced by placeholders, and `apply` puts them back. Needs an admin token.
     """
     with _admin(client) as peers:
         doc = peers.get(f"{CONFIG}?revision={number}" if number else CONFIG, timeout_s=TIMEOUT_S)
@@ -171,11 +171,11 @@ def rollback(*, client: Client, number: int | None, **options: Any) -> None:
 def _undoing(client: Client) -> dict[str, Any]:
     """The change that leads back to what was in force before the latest one."""
     revisions = client.writer.get(REVISIONS)["revisions"]
-    applied = [one for one in revisions if one["stage"] == "applied"]
+    applied = [revision for revision in revisions if revision["stage"] == "applied"]
     if not applied:
         fail("there is nothing to undo: no revision has been applied")
     if len(applied) == 1 and revisions[-1]["number"] > 1:
-        fail("the history no longer has what was in force before: see `watchtower config history`")
+        fail("the history no longer has the previous configuration: see `watchtower config history`")
     is_from_files = len(applied) == 1 or applied[1]["is_release"]
     return {"release": True} if is_from_files else {"rollback": applied[1]["number"]}
 
@@ -183,7 +183,7 @@ def _undoing(client: Client) -> dict[str, Any]:
 @config.command("use-files")
 @_change_options
 def use_files(*, client: Client, **options: Any) -> None:
-    """Drop what was applied: every peer runs its local file again."""
+    """Stop using revisions: every peer runs its local file again."""
     with _admin(client) as peers:
         _change(peers, {"release": True}, **options)
 
@@ -285,7 +285,7 @@ def _proposed(peers: Peers, body: dict[str, Any]) -> Any:
 
 
 def _outcome(peers: Peers, revision: dict[str, Any]) -> dict[str, Any]:
-    """The revision once it is refused or running. Any peer can say, so the first may fail meanwhile."""
+    """Wait until the revision is refused or running. Any peer can report that, so one may fail meanwhile."""
     deadline = time.monotonic() + TIMEOUT_S
     while time.monotonic() < deadline and revision["stage"] != "refused":
         if revision["stage"] == "applied":
@@ -302,7 +302,7 @@ def _outcome(peers: Peers, revision: dict[str, Any]) -> dict[str, Any]:
     if revision["stage"] not in ("applied", "refused"):
         what = "it has expired, unless the peers accepted it in its first minute"
         if revision["stage"] == "announcing":
-            what = "it is accepted, and comes into force when there is a quorum"
+            what = "it is accepted, and comes into force when there is a majority"
         fail(
             f"the outcome of revision {revision['number']} is not known yet: {what}. "
             "See `watchtower config history`"
@@ -316,7 +316,7 @@ def _outcome_lines(revision: dict[str, Any], took_s: float) -> Iterator[str]:
     yield f"{what}{where} after {took_s:.1f} s (revision {revision['number']}, by {revision['by']})"
     for peer in revision["away"]:
         if peer not in revision["running_on"]:
-            yield f"{peer} is away, and gets it when it is back"
+            yield f"{peer} is offline and will get it when it returns"
     for peer in revision["waiting_for"]:
         yield f"{peer} has accepted it, but does not report running it yet"
     for channel in revision["unnotified"]:
@@ -340,5 +340,5 @@ def _line(text: str) -> str:
 
 
 def _without_controls(text: str) -> str:
-    """YAML allows none of these, so a valid text stays as it is."""
+    """Remove control characters. YAML allows none of these, so a valid text is not changed."""
     return re.sub(r"[\x00-\x08\x0b-\x1f\x7f-\x84\x86-\x9f]", "", text)

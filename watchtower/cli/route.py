@@ -59,7 +59,7 @@ def route_test(
     Give a service, labels, or both: labels replace those of the service. severity=warning and level=degraded
     can be given like labels.
 
-    Asks the peers while a revision is in force. With --config it reads only that file.
+    While a revision is in force, this queries the peers. With --config it reads only that file.
     """
     cluster, alert = InForce(client), None
     question: dict[str, Any] = {"service": service or "", "level": level or ""}
@@ -167,7 +167,7 @@ def _print_routing(alert: RoutedAlert, timezone: str, *, has_swaps: bool) -> Non
         )
     if any(recipient.rotations for recipient in audience.calls):
         hint = "" if has_swaps else " For swaps see `watchtower oncall`."
-        click.echo(f"\nA step goes to who is on call when it is due.{hint}")
+        click.echo(f"\nEach step goes to whoever is on call when it is due.{hint}")
 
 
 def _after(alert: RoutedAlert, recipient: Recipient) -> str:

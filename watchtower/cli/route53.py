@@ -55,11 +55,11 @@ def policy() -> None:
     help="Audit a plan or state from `terraform show -json`, without AWS; - is stdin.",
 )
 @click.option(
-    "--zone", "zones", multiple=True, help="Read only this hosted zone, by name or id. Repeat it to add more."
+    "--zone", "zones", multiple=True, help="Read only this hosted zone, by name or id. Can be repeated."
 )
 @click.option("--all", "with_hints", is_flag=True, help="Show hints too.")
 @click.option("--rto", type=Duration(1, 86_400), help="Warn of failovers that take longer, e.g. 2m.")
-@click.option("--no-probes", is_flag=True, help="Ask only the AWS API, no nameservers and no endpoints.")
+@click.option("--no-probes", is_flag=True, help="Query only the AWS API, not nameservers or endpoints.")
 @click.option(
     "--timeout", type=Duration(0.1, 300), default=4.0, help="How long to wait for an endpoint.  [default: 4s]"
 )
@@ -80,7 +80,7 @@ def audit(
 
     Credentials are found as the AWS CLI finds them, e.g. by AWS_PROFILE. Nothing is changed.
 
-    Exits with 0 clean (hints at most), 1 findings, 2 called wrongly, 3 not judged.
+    Exits with 0 (clean, or only hints), 1 (findings), 2 (usage error) or 3 (audit incomplete).
     """
     if terraform and zones:
         raise click.UsageError("--zone selects what is read from AWS; leave it out with --terraform")
@@ -107,7 +107,7 @@ def audit(
 
 
 def from_plan_file(file: BinaryIO, read: Callable[[bytes], _Read]) -> _Read:
-    """What `read` makes of the file given to --terraform."""
+    """Parse the file given to --terraform with `read`."""
     try:
         raw = file.read(PLAN_MAX_MIB * 2**20 + 1)
         if len(raw) > PLAN_MAX_MIB * 2**20:
@@ -174,7 +174,7 @@ def _print(report: Report, findings: Sequence[tuple[Subject, Finding]]) -> None:
     types = Counter((one.name, one.type) for one in report.subjects)
 
     def label(subject: Subject) -> str:
-        """Type and zone only where the name is not enough."""
+        """The subject's name, with its type and zone if the name is ambiguous."""
         if subject.type:
             text = f"{subject.name} {subject.type}" if names[subject.name] > 1 else subject.name
         else:

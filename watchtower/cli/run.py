@@ -49,9 +49,9 @@ MACOS_OPEN_MAX: Final = 10_240
     show_default=True,
     help="text, logfmt (key=value), or auto: text on a terminal, else logfmt.",
 )
-@click.option("--no-history", is_flag=True, help="Do not store probe results, whatever storage.history says.")
+@click.option("--no-history", is_flag=True, help="Do not store probe results, regardless of storage.history.")
 @click.option("--end-with-parent", is_flag=True, hidden=True, help="Stop when the starting process dies.")
-@click.option("--parent-pid", type=int, hidden=True, help="That process, which may have died already.")
+@click.option("--parent-pid", type=int, hidden=True, help="PID of that process, which may have died already.")
 def run(
     *,
     config_path: Path,

@@ -21,7 +21,7 @@ from watchtower.core.formatting import clean, listed, local_time, plural
 
 NAMES_SHOWN_MAX: Final = 12
 DURATION: Final = "1h"
-"""As in amtool: short enough that a forgotten silence does little harm."""
+"""The same default as amtool's, short enough that a forgotten silence does little harm."""
 _STATES: Final = {"active": Cell("active", "warn"), "waits": Cell("pending"), "over": Cell("ended", "dim")}
 """Text for each value of `state` in the API."""
 
@@ -29,7 +29,9 @@ _add_options = combine(
     click.argument("matchers", nargs=-1, required=True),
     click.option("--for", "duration", default="", help=f"Duration, e.g. 2h or 1h30m.  [default: {DURATION}]"),
     click.option(
-        "--until", default="", help="End time instead, e.g. '18:00' or '2026-11-01 18:00 Europe/Berlin'."
+        "--until",
+        default="",
+        help="End time instead of --for, e.g. '18:00' or '2026-11-01 18:00 Europe/Berlin'.",
     ),
     click.option("--starts", default="", help="Start time, written like --until.  [default: now]"),
     click.option("--reason", default="", help="Shown with every muted incident."),
@@ -67,7 +69,7 @@ def preview(*, matchers: tuple[str, ...], client: Client, as_json: bool) -> None
 
 
 @silence.command("list")
-@click.option("--all", "with_ended", is_flag=True, help="Include ended ones.")
+@click.option("--all", "with_ended", is_flag=True, help="Include ended silences.")
 @client_options
 def list_silences(*, with_ended: bool, client: Client, as_json: bool) -> None:
     """List silences, active ones first."""
@@ -94,7 +96,7 @@ def maintenance() -> None:
 @maintenance.command("add")
 @_add_options
 def add_maintenance(**options: Any) -> None:
-    """Start maintenance of what matches all MATCHERS. Shows what they match now.
+    """Start maintenance for everything that matches all MATCHERS. Shows what they match now.
 
     Matchers are written as in `watchtower silence add`. Needs a token of scope write.
     """
@@ -105,7 +107,7 @@ def add_maintenance(**options: Any) -> None:
 @click.option("--all", "with_ended", is_flag=True, help="Include ended maintenance.")
 @client_options
 def list_maintenance(*, with_ended: bool, client: Client, as_json: bool) -> None:
-    """List maintenance. Includes what the configuration schedules, with the next time."""
+    """List maintenance. Includes the next occurrence of each window in the configuration."""
     doc = client.read("/api/v1/maintenance")
     if as_json:
         print_json(doc)
@@ -138,7 +140,7 @@ def _add(
         raise click.UsageError("give either --for DURATION, e.g. --for 2h, or --until TIME")
     for option, text in (("--until", until), ("--starts", starts)):
         if text:
-            timestamp(text, option, "UTC")  # a typing error is reported also when no peer answers
+            timestamp(text, option, "UTC")  # a typo is reported even if no peer answers
     body["matchers"] = matchers_of(body["matchers"])
     timezone = InForce(client, client.writer).timezone()
     body |= {"until": timestamp(until, "--until", timezone)} if until else {"for": duration or DURATION}

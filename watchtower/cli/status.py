@@ -1,7 +1,7 @@
 """`watchtower status`: one Nagios line and a table of services, from any peer; once, or continuously.
 
 A peer that is not active is a WARNING: services are still monitored, but may not be
-after the next failure. Without a quorum, and without services, the state is UNKNOWN.
+after the next failure. Without a majority, and without services, the state is UNKNOWN.
 """
 
 from __future__ import annotations
@@ -73,13 +73,13 @@ _EXCLUSIONS: Final = {
     "not joined": "not joined",
     "leaving": "drained",
     "silent": "not reporting",
-    "config": "runs another configuration",
+    "config": "runs a different configuration",
     "clock": "clock is off",
 }
 
 
 class Reading(Struct, frozen=True):
-    """The outcome of asking the peers once. `doc` is None if they gave no status."""
+    """The result of querying the peers once. `doc` is None if they returned no status."""
 
     health: Health
     text: str
@@ -95,7 +95,7 @@ class Reading(Struct, frozen=True):
 def status(*, services: tuple[str, ...], client: Client, watch: bool, as_json: bool) -> None:
     """Show the status of services and peers, failing ones first.
 
-    With SERVICES, only those count. Give names or matchers: shop, 'shop-*', group=web.
+    With SERVICES, only those are considered. Give names or matchers: shop, 'shop-*', group=web.
 
     The first line and the exit code follow the Nagios convention: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.
     """
@@ -125,7 +125,7 @@ def _read(peers: Peers, matchers: Sequence[str] = (), *, only_failing: bool = Fa
     except NoAnswerError as error:
         return Reading(Health.UNKNOWN, failure_text(error))
     except (KeyError, TypeError, AttributeError):
-        return Reading(Health.UNKNOWN, "the answer is not from a watchtower peer of this version")
+        return Reading(Health.UNKNOWN, "the response is not from a watchtower peer of this version")
 
 
 def _print(reading: Reading, *, as_json: bool) -> None:
@@ -185,7 +185,7 @@ def summarize(doc: dict[str, Any], details: dict[str, dict[str, Any]] | None = N
         names = [peer["name"] for peer in doc["peers"] if peer["link"] is False]
         unreachable = f" ({doc['peer']} cannot reach {', '.join(names)})" if names else ""
         why = f" ({doc['stall']})" if doc.get("stall") else unreachable
-        return health, f"no quorum{why}; last known: {watched}{_revision_text(doc)}"
+        return health, f"no majority{why}; last known: {watched}{_revision_text(doc)}"
     notes = "; ".join(absent + problems)
     parts = [watched, f"{len(active)} of {plural(len(peers), 'peer')} active"]
     parts[-1] += f" ({notes})" if notes else ""
@@ -195,7 +195,7 @@ def summarize(doc: dict[str, Any], details: dict[str, dict[str, Any]] | None = N
 
 
 def _summarize_selection(doc: dict[str, Any]) -> tuple[Health, str]:
-    """As `summarize`, for some services. A missing peer does not count, and a mistyped name is never OK."""
+    """Like `summarize`, for some services. A missing peer does not count, and a mistyped name is never OK."""
     services, hint = doc["services"], doc.get("hint", "")
     health = worst([Health.OK, *(_HEALTH_OF.get(one["verdict"], Health.UNKNOWN) for one in services)])
     if (hint or not services or not doc["quorum"]) and health is not Health.CRITICAL:
@@ -205,21 +205,21 @@ def _summarize_selection(doc: dict[str, Any]) -> tuple[Health, str]:
         text = _one_service_text(services[0], doc["incidents"])
     paused = doc.get("paused") and f"paused: {listed(doc['paused'], _NAMED_MAX)}"
     text = "; ".join(filter(None, (text, paused, hint))) or "no service matches"
-    return health, text if doc["quorum"] else f"no quorum; last known: {text}"
+    return health, text if doc["quorum"] else f"no majority; last known: {text}"
 
 
 def _one_service_text(service: dict[str, Any], incidents: list[dict[str, Any]]) -> str:
     """`shop down, incident 4, caused by redis`."""
     parts = [f"{service['name']} {service['verdict']}"]
-    for one in (one for one in incidents if one["service"] == service["name"]):
-        parts.append(f"incident {one['number']}")
-        parts += [one["withheld"]["text"]] if one["withheld"] else []
-        parts += [f"acknowledged by {one['ack']['by']}"] if one["ack"] else []
+    for incident in (incident for incident in incidents if incident["service"] == service["name"]):
+        parts.append(f"incident {incident['number']}")
+        parts += [incident["withheld"]["text"]] if incident["withheld"] else []
+        parts += [f"acknowledged by {incident['ack']['by']}"] if incident["ack"] else []
     return ", ".join(parts)
 
 
 def _alert_levels(doc: dict[str, Any]) -> list[str]:
-    """Of the alerts from Prometheus that have a route."""
+    """The statuses of the Prometheus alerts that have a route."""
     alerts = (one for one in doc["incidents"] if is_posted(one["service"]))
     return [one["level"] for one in alerts if (one["withheld"] or {}).get("why") != "unrouted"]
 
@@ -316,7 +316,7 @@ def _print_services(doc: dict[str, Any]) -> None:
 def _title(doc: dict[str, Any]) -> str:
     alerter = f"{doc['alerter']} sends alerts" if doc["alerter"] else "no peer sends alerts"
     seen = f"Cluster {doc['cluster']}, seen from peer {doc['peer']}"
-    return clean(f"{seen}; {alerter if doc['quorum'] else 'no quorum'}")
+    return clean(f"{seen}; {alerter if doc['quorum'] else 'no majority'}")
 
 
 def _row(service: dict[str, Any]) -> Row:
@@ -363,7 +363,7 @@ def _print_changes(readings: Iterator[Reading], *, as_json: bool) -> None:
 
 
 def _state(reading: Reading) -> object:
-    """What counts as a change. The text does not: it has ages in it, and names only the first services."""
+    """The values whose change is printed. The text is left out: it has ages, and omits some services."""
     if (doc := reading.doc) is None:
         return None
     verdicts = {service["name"]: service["verdict"] for service in doc["services"]}
@@ -379,7 +379,7 @@ def _state(reading: Reading) -> object:
 def _redraw(readings: Iterator[Reading]) -> None:
     from rich.live import Live  # noqa: PLC0415 - slow, and not needed by a Nagios check
 
-    with Live("Asking the peers ...", screen=True, auto_refresh=False) as live:
+    with Live("Querying the peers ...", screen=True, auto_refresh=False) as live:
         for reading in readings:
             live.update(screen(reading, live.console), refresh=True)
 

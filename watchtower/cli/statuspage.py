@@ -36,7 +36,7 @@ _affects_option = click.option(
 _impact_option = click.option(
     "--impact",
     type=click.Choice([impact.value for impact in Impact], case_sensitive=False),
-    help="What those rows show until it is resolved.  [default: unchanged, at first degraded]",
+    help="What those rows show until it is resolved.  [default: unchanged, initially degraded]",
 )
 
 
@@ -51,7 +51,7 @@ def statuspage() -> None:
 @click.option(
     "--status",
     type=_STATUSES,
-    help="A notice is an announcement without an incident.  [default: unchanged, at first investigating]",
+    help="A notice is an announcement without an incident.  [default: unchanged, initially investigating]",
 )
 @click.option("--title", default="", help="Heading of the incident.  [default: its first line]")
 @click.option("--incident", default="", metavar="ID|new", help="Incident to update.  [default: the open one]")
@@ -163,7 +163,9 @@ def _checked(options: dict[str, Any]) -> dict[str, Any]:
     """The body of a request. It has only what was given, because older peers refuse unknown fields."""
     text, rows = options["text"], options["affected"]
     if (text is not None and not 1 <= len(text) <= TEXT_MAX) or len(options["title"]) > TITLE_MAX:
-        raise click.UsageError(f"a post has 1 to {TEXT_MAX} characters, its title at most {TITLE_MAX}")
+        raise click.UsageError(
+            f"a post must have 1 to {TEXT_MAX} characters, and its title at most {TITLE_MAX}"
+        )
     body = options | {"affected": [row for row in rows if row] if rows else None}
     return {key: value for key, value in body.items() if value is not None}
 

@@ -1,6 +1,6 @@
 """The revision that a peer on this host runs in place of a file, for the commands that read that file.
 
-It is read from the data folder, so no token is needed. Where that cannot be read, there is only the file.
+It is read from the data folder, so no token is needed. If that cannot be read, the file is used.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def running_settings(path: Path) -> Settings:
 
 
 def running_access(path: Path) -> Settings:
-    """As `running_settings`, but only with what `load_access` reads."""
+    """Like `running_settings`, but only with what `load_access` reads."""
     return _running(path, lambda text: load_access(path, os.environ, text))
 
 
@@ -68,7 +68,10 @@ def stored_number(path: Path, local: Settings) -> int:
 
 
 def _stored(path: Path, local: Settings) -> tuple[int, str]:
-    """Number and text; 0 if there is none. Commands are not told which peer this host is."""
+    """The number and text of the revision that runs on this host, or 0 and "".
+
+    Commands do not know which peer this host is, so the folders of all peers are tried.
+    """
     stores = [TextStore(located(replace(local, me=name), path)) for name in local.cluster.peer_names]
     store = max(stores, key=lambda one: one.current().number)
     current = store.current()

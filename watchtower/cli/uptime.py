@@ -1,4 +1,4 @@
-"""`watchtower uptime`: percentages, error budgets and outages by the verdicts of the cluster."""
+"""`watchtower uptime`: percentages, error budgets and outages by the status that the cluster agreed on."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def uptime(*, service: str | None, window: str, at: str, client: Client, as_json
     """Show uptime and error budgets. With SERVICE, also its outages.
 
     Every peer gives the same figures. Maintenance, unknown status and time without data count neither as up
-    nor as down. `-`: too little of the window is known.
+    nor as down. A `-` means that there is too little data for the window.
     """
     doc = client.read("/api/v1/uptime" + (f"/{quote(service)}" if service else ""), window=window, at=at)
     if as_json:

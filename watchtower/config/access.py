@@ -1,4 +1,4 @@
-"""Parts of a configuration: what a command needs to reach the peers, and whom a peer lets in.
+"""Loads parts of a configuration: how a command reaches the peers, and a peer's access rules.
 
 The other sections are not validated, and the long ones are not even parsed.
 """
@@ -46,7 +46,7 @@ def load_access(path: Path, environ: Mapping[str, str], revision: str | None = N
 
 
 def load_rules(path: Path, environ: Mapping[str, str], revision: str | None) -> AccessRules:
-    """The rules of access of a text that has errors. A key or token that cannot be read grants nothing.
+    """The access rules of a text that has errors. A key or token that cannot be read grants nothing.
 
     Raises ConfigError if a file is not YAML.
     """
@@ -61,7 +61,7 @@ def load_rules(path: Path, environ: Mapping[str, str], revision: str | None) -> 
         values = FILE.read({"http": {key: value}}, (), [])
         return without_placeholders(values["http"]) if values else HttpSettings(anonymous_read=False)
 
-    # A misspelled key may have been meant to close it.
+    # A misspelled key may have been meant to restrict access.
     is_clear = (
         content.get("http", {}) == http
         and http.keys() <= HTTP.keys.keys()
@@ -104,13 +104,13 @@ def _mapping(content: object) -> dict[str, Any]:
 
 
 def parse_short_sections(text: str, file: int) -> tuple[Tree | None, list[Problem]]:
-    """As `parse`, but `services` and `components` may be empty."""
+    """Like `parse`, but `services` and `components` may be empty."""
     short = _without_long_sections(text, file)
     return (short, []) if short else parse(text, file)
 
 
 def _needed_sections(text: str, file: int) -> tuple[Tree | None, list[Problem]]:
-    """Unknown keys stay, since one may be a misspelled `cluster`."""
+    """Parse only the needed sections. Unknown keys are kept, since one may be a misspelled `cluster`."""
     tree, problems = parse_short_sections(text, file)
     if isinstance(tree, Table):
         entries = {key: one for key, one in tree.entries.items() if key in _NEEDED or key not in FILE.keys}

@@ -1,7 +1,7 @@
 """Which programs a revision may run on this host, and which files it may read.
 
-Allowed is what the local file does itself, in exactly that way, and what it lists under `allow:`. A program
-that the file only names is not allowed with other arguments or variables: it may be a shell.
+A revision may do exactly what the local file does, and what that file lists under `allow:`. A program that
+the file merely uses is not allowed with other arguments or variables, because it may be a shell.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _FILE_OPTIONS: Final = ("template", "keyfile", "subfile", "pgpkey", "pgppub", "p
 """The options of apprise URLs that name a file."""
 _TEMPLATE_IS_AN_ID: Final = re.compile(r"(?:sendgrid|sendpulse|whatsapp|msg91|onesignal)://(?!.*://)")
 _PLAIN_PATH: Final = re.compile(r"(?:/[\w.-]+)+")
-"""What apprise, which decodes the value and parses it as a URL, takes for the same path as we do."""
+"""A path that apprise, which decodes the value and parses it as a URL, reads in the same way as we do."""
 
 
 def _read_path(text: str) -> str:
@@ -49,14 +49,14 @@ def _read_path(text: str) -> str:
 _PATHS: Final = ListOf(Value(_read_path, "file or folder"), 1000)
 ALLOW: Final = Section(
     None,
-    Key(_PATHS, "programs that it may run, with any arguments", name="exec", default=[]),
+    Key(_PATHS, "programs that a revision may run, with any arguments", name="exec", default=[]),
     Key(
         ListOf(line(label="name"), 1000),
-        "variables that it may set for these programs",
+        "variables that a revision may set for these programs",
         name="env",
         default=[],
     ),
-    Key(_PATHS, "files that it may read", name="files", default=[]),
+    Key(_PATHS, "files that a revision may read", name="files", default=[]),
 )
 
 
@@ -67,7 +67,7 @@ class Use(Struct, frozen=True):
     listed_in: str
     path: str
     exactly: Hashable
-    """Equal for two uses that do the same."""
+    """A key that is equal for two uses that do exactly the same."""
     variables: tuple[str, ...] = ()
 
 
@@ -128,7 +128,7 @@ class Allowance:
     def _is_listed(self, key: str, path: str) -> bool:
         if not path.startswith("/") or "\0" in path:
             return False
-        # A program such as busybox acts by the name of its link, so the name has to be listed as well.
+        # A program such as busybox behaves according to the name of its link, so that must be listed too.
         named = _resolved(Path(path).parent) / Path(path).name
         listed = [self._folder / at_home(one) for one in self._lists[key]]
         roots = [root for one in listed for root in (_resolved(one), _resolved(one.parent) / one.name)]

@@ -59,7 +59,12 @@ _EXPERIMENT: Final = Section(
         secret=True,
         unset="the built-in experiment of that name",
     ),
-    Key(ActionType(), "command or HTTP call that undoes one; it may run twice", name="restore", secret=True),
+    Key(
+        ActionType(),
+        "command or HTTP call that undoes the action; it may run twice",
+        name="restore",
+        secret=True,
+    ),
     Key(ActionType(), "command or HTTP call that succeeds once the fault is gone", name="check", secret=True),
     Key(
         Value(read_place, "ssh:// or agent:// URL"),
@@ -74,22 +79,22 @@ _EXPERIMENT: Final = Section(
     ),
     Key(
         ListOf(line(label="name"), 20),
-        "services and components that the action takes away",
+        "services and components that the action takes down",
         name="breaks",
         unset="the one that the experiment names",
     ),
     Key(
         Value(read_name, "name"),
-        "any other than `staging` asks for the cluster's name",
+        "outside `staging`, a run must be confirmed by typing the cluster's name",
         name="environment",
         unset="`staging`, if not built in",
     ),
     Key(
         duration(1, FAULT_MAX_S),
-        "how long the fault stays",
+        "how long the fault lasts",
         name="for",
         field="duration_s",
-        unset="until the probes can have seen it, at least 30s",
+        unset="long enough for the probes to detect it, at least 30s",
     ),
     Key(
         duration(2, 2 * FAULT_MAX_S),
@@ -107,7 +112,7 @@ _EXPERIMENT: Final = Section(
     ),
     Key(
         duration(0, 86_400),
-        "least time since the last run of any experiment",
+        "minimum time since the last run of any experiment",
         name="pause",
         field="pause_s",
         unset="`30s`",
@@ -120,7 +125,7 @@ _EXPERIMENT: Final = Section(
     ),
     Key(
         HarmType(),
-        "how many other services may suffer, by the map and during the run",
+        "how many other services may be affected, both as predicted by the map and during the run",
         name="at_most",
         unset="no limit",
     ),
@@ -197,7 +202,7 @@ def _with_defaults(given: Experiment, entry: Keys, settings: Settings) -> Experi
 
 
 def _broken_part(experiment: Experiment, settings: Settings) -> tuple[str, ...]:
-    """The part that the name, the action or `expect` point at, unless that leaves several."""
+    """The part that the name, the action or `expect` refer to, unless that is ambiguous."""
     graph, action, expect = map_of(settings), experiment.action, experiment.expect
     levels = {one.service: one.levels for one in expect if isinstance(one, LevelExpectation)}
     survivors = {name for name, some in levels.items() if Level.DOWN not in some}
@@ -219,10 +224,10 @@ def _built_in_problems(name: str, action: BuiltIn, entry: Keys, settings: Settin
         yield (), "`action` is missing", "add `action:` here"
         return
     if action.name != name:
-        yield ("action",), "a built-in experiment keeps its name", f"call this entry `{action.name}`"
+        yield ("action",), "a built-in experiment cannot be renamed", f"call this entry `{action.name}`"
     for key in _EXPERIMENT.keys.values():
         if key.field in entry and key.field not in _BUILT_IN_FIELDS:
-            yield (key.name,), f"a built-in experiment has no `{key.name}`", "remove it"
+            yield (key.name,), f"a built-in experiment does not accept `{key.name}`", "remove it"
     channels = (*settings.alert_channels, *settings.rotations)
     known = channels if action.name == "break-channel" else settings.cluster.peer_names
     if action.target and action.target not in known:
@@ -231,23 +236,23 @@ def _built_in_problems(name: str, action: BuiltIn, entry: Keys, settings: Settin
 
 def _step_problems(experiment: Experiment) -> Problems:
     if experiment.name in BUILT_IN:
-        yield (), "a built-in experiment has this name", "choose another"
+        yield (), "a built-in experiment has this name", "choose another name"
     needs_restore = isinstance(experiment.action, Command | HttpCall)
     if needs_restore and not experiment.restore:
-        yield (), "`restore` is missing", "add `restore:` with what undoes the action"
+        yield (), "`restore` is missing", "add `restore:` with a step that undoes the action"
     if experiment.restore and not needs_restore:
         yield ("restore",), "this action has its own restore", "remove it"
     is_http, is_aws = isinstance(experiment.action, HttpCall), isinstance(experiment.action, AwsAction)
     wanted, noun = (HttpCall, "an HTTP call") if is_http else (Command, "a command")
     for key, step in (("restore", experiment.restore), ("check", experiment.check)):
         if step and not is_aws and not isinstance(step, wanted):
-            yield (key,), f"with this action, {noun} belongs here", "to mix the two, use `curl` as a command"
+            yield (key,), f"with this action, this must be {noun}", "to mix the two, use `curl` as a command"
     if is_aws and experiment.check:
         yield ("check",), "this action has its own check", "remove it"
     if (is_http or is_aws) and experiment.on.kind == "ssh":
-        yield ("on",), "HTTP and AWS actions do not run by ssh", "remove it"
+        yield ("on",), "HTTP and AWS actions cannot run over SSH", "remove it"
     if experiment.cron and not experiment.peers_can_run:
-        what = "the alerter runs nothing by ssh://, and no commands on its own host"
+        what = "a scheduled experiment cannot use ssh://, or run commands on the alerter's host"
         yield ("every",), what, "use `on: agent://host:port`, or call `watchtower chaos run` from cron"
     if experiment.deadline_s <= experiment.duration_s:
         yield ("deadline",), "the deadline must be longer than `for`", "raise it, or leave it out"
@@ -258,17 +263,25 @@ def _hypothesis_problems(experiment: Experiment, settings: Settings) -> Problems
         yield (), "`expect` is missing", "add what must hold, as in `expect: [login is up]`"
     services = {*settings.services, *settings.paused}
     channels = (*settings.channels, *settings.rotations)
-    for index, one in enumerate(experiment.expect):
+    for index, expectation in enumerate(experiment.expect):
         path = ("expect", index)
-        if one.service and one.service not in services:
-            yield path, "there is no such service", suggestion(one.service, sorted(services))
-        if isinstance(one, AlertExpectation) and one.channel and one.channel not in channels:
-            yield path, "there is no such channel", suggestion(one.channel, channels)
-        if one.within_s > experiment.duration_s:
+        if expectation.service and expectation.service not in services:
+            yield path, "there is no such service", suggestion(expectation.service, sorted(services))
+        if (
+            isinstance(expectation, AlertExpectation)
+            and expectation.channel
+            and expectation.channel not in channels
+        ):
+            yield path, "there is no such channel", suggestion(expectation.channel, channels)
+        if expectation.within_s > experiment.duration_s:
             yield path, "the fault ends before this time", "shorten `within`, or raise `for` and `deadline`"
     parts = map_of(settings).parts
     for index, name in enumerate(experiment.breaks):
         if name not in parts and name not in settings.paused:
             yield ("breaks", index), "there is no such service or component", suggestion(name, parts)
     if experiment.at_most and not experiment.breaks:
-        yield ("at_most",), "the map cannot predict the harm", "name what the action takes away in `breaks:`"
+        yield (
+            ("at_most",),
+            "the map cannot predict the impact",
+            "name what the action takes down in `breaks:`",
+        )

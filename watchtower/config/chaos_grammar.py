@@ -1,4 +1,4 @@
-"""The values of an experiment: actions, places, expectations and limits of harm."""
+"""The values of an experiment: actions, places, expectations and impact limits."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ _HARM: Final = re.compile(r"([0-9]{1,5})(?: services?)?(?: (down|degraded))?")
 
 
 def read_action(text: str) -> Action:
-    """An action in one line. What is none of the named actions is a command."""
+    """Parse a one-line action. Anything that is not a named action is a command."""
     text = text.strip()
     match text.split():
         case ["block", "port", port]:
@@ -172,12 +172,12 @@ def read_place(text: str) -> Place:
         return Place()
     fix = "write ssh://user@host or agent://host:port, without a password or a path"
     if not text.startswith(("ssh://", "agent://")):
-        raise InvalidValue("not a valid place", fix)
+        raise InvalidValue("not a valid location", fix)
     parts = split_url(text)
     host, user, is_ssh = checked_host(parts), parts.username or "", parts.scheme == "ssh"
     has_more = parts.password is not None or parts.path.strip("/") or parts.query or parts.fragment
     if has_more or host.startswith("-") or (user and not (is_ssh and re.fullmatch(r"\w[\w.@-]{0,99}", user))):
-        raise InvalidValue("not a valid place", fix)
+        raise InvalidValue("not a valid location", fix)
     return Place(kind="ssh" if is_ssh else "agent", host=host, port=parts.port or 0, user=user)
 
 
@@ -209,7 +209,7 @@ def _within_s(text: str | None) -> float:
 
 
 class HarmType(ListOf):
-    """`1 down, 3 degraded`, also as a list. Who allows only degraded services allows none down."""
+    """A limit such as `1 down, 3 degraded`, or a list. If only `degraded` is given, none may be down."""
 
     def __init__(self) -> None:
         super().__init__(line(label="`1 down`, `3 degraded`"), 2, least=1)

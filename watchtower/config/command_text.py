@@ -1,7 +1,7 @@
 """The outline of a command: its words without variables, the paths of URLs and the usual passwords.
 
-It may still hold a password, so only its program is shown. The default of `breaks:` is looked for in it, and
-agents of every release compare its hash with the runner's, so it must not change.
+It may still contain a password, so only its program is shown. The default of `breaks:` is derived from it,
+and agents of every release compare its hash with the runner's, so it must not change.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _BEFORE_SECRET: Final = (
     r"(?<!\S)(?:-H|--header|--cookie|--data[a-z-]*|--json)[ =]*",
     r"(?<!\S)(?:-u|--user)[ =]*(?=\S*:)",
     r"(?<!\S)-[aw] +(?!-)",
-    # Also a port, a protocol, or the folder of `mkdir -p`.
+    # `-p` may also introduce a port, a protocol, or the folder of `mkdir -p`.
     r"(?<!\S)-[pP](?! +(?:[-/]|(?:\d{1,5}|tcp|udp)(?!\S))) *",
 )
 _SECRET: Final = re.compile(f"({'|'.join(_BEFORE_SECRET)}){_WORD}")
@@ -31,7 +31,7 @@ _URL: Final = re.compile(r"""://(?:\S*@)?([^\s/?'"]*)([/?][^\s'"]*)?""")
 
 
 def command_outline(argv: tuple[str, ...], secrets: Iterable[str] = ()) -> str:
-    """Hides `secrets`, what stands where passwords usually do, and all of a URL but its host."""
+    """The command with `secrets`, likely passwords, and all of a URL except its host masked."""
     text = argv[2] if argv[:-1] == SHELL else shlex.join(argv)
     # Splitting the command into words may have taken a secret apart.
     parts = {part for secret in secrets for part in re.findall(r"""[^\s'"\\]+""", secret)}

@@ -53,24 +53,24 @@ _OPERATOR_HINTS: Final = {
     "<>": "write != for not equal",
     "=<": "write <= for at most",
     "=>": "write >= for at least",
-    "lt": "write < for less",
-    "gt": "write > for more",
+    "lt": "write < for less than",
+    "gt": "write > for greater than",
     "=~": "write ~ for a regular expression",
     "matches": "write ~ for a regular expression",
     "!~": "put `not` in front and use ~: `not body ~ ...`",
-    "not": "`not` stands in front of the field: `not status in 200 204`",
-    "does": "`not` stands in front of the field: `not body contains ...`",
+    "not": "`not` goes in front of the field: `not status in 200 204`",
+    "does": "`not` goes in front of the field: `not body contains ...`",
     "includes": "write `contains`",
     "has": "write `contains`",
     "between": "write two lines, one with >= and one with <=",
 }
 _FIELD_HINTS: Final = {
-    "NOT": "write `not` in small letters",
-    "OR": "write `or` in small letters",
+    "NOT": "write `not` in lower case",
+    "OR": "write `or` in lower case",
     "and": "a list of lines means that all of them must hold",
     "AND": "a list of lines means that all of them must hold",
     "not": "write one `not`, in front of the condition, as in `not status == 500`",
-    "or": "`or` stands between two conditions",
+    "or": "`or` goes between two conditions",
 }
 
 _PATTERN_TOKEN = re.compile(
@@ -128,7 +128,7 @@ def parse_condition(text: str, kind: str, *, is_strict: bool = False) -> Conditi
     if len(text) > LENGTH_MAX:
         raise InvalidValue(f"longer than {LENGTH_MAX} characters", "split it into several lines")
     if not text.strip():
-        raise InvalidValue("an empty condition", "write one like `status == 200`, or remove the line")
+        raise InvalidValue("the condition is empty", "write one like `status == 200`, or remove the line")
     declared = kinds.get(kind)
     _check_conjunctions(text, _stems(declared))
     clauses = tuple(_clause(piece, declared, is_strict=is_strict) for piece in _split(text))
@@ -148,7 +148,7 @@ def _clause(piece: _Token, kind: ProbeKind, *, is_strict: bool) -> Clause:
     head = _HEAD.match(piece.text)
     if head is None:
         fix = "put `not` in front" if piece.text.lstrip().startswith("!") else "write it like `status == 200`"
-        raise piece.error("a condition starts with a field", fix)
+        raise piece.error("a condition must start with a field", fix)
     name = _Token(head["field"], piece.start + head.start("field"))
     field = _field(name, kind)
     op = _op(piece, head.end(), name, field)
@@ -171,7 +171,7 @@ def _clause(piece: _Token, kind: ProbeKind, *, is_strict: bool) -> Clause:
 
 
 def _field(token: _Token, kind: ProbeKind) -> Field:
-    """The field that `word` names; a member of a family gets its own name."""
+    """The field that `token` names; a member of a family gets its own name."""
     for field in kind.fields:
         if field.read_name and token.text.startswith(field.name.partition(".")[0]):
             return replace(field, name=token.read(field.read_name))
@@ -198,10 +198,12 @@ def _op(piece: _Token, offset: int, name: _Token, field: Field) -> _Token:
             raise name.error("a comparison is missing", f"follow the field with one of {' '.join(allowed)}")
         hint = _OPERATOR_HINTS.get(found.text.lower()) or suggestion(found.text, ALL_OPERATORS)
         is_list = hint.startswith("allowed")
-        raise found.error("there is no such comparison", f"one of {' '.join(allowed)}" if is_list else hint)
+        raise found.error(
+            "there is no such comparison", f"use one of {' '.join(allowed)}" if is_list else hint
+        )
     op = _Token(match[0], piece.start + offset)
     if op.text not in allowed:
-        raise op.error("this comparison does not work with this field", f"one of {' '.join(allowed)}")
+        raise op.error("this comparison does not work with this field", f"use one of {' '.join(allowed)}")
     return op
 
 
@@ -222,7 +224,7 @@ def _value(token: _Token, op: _Token, field: Field) -> Value:
         return _several(token, field)
     single = _single(token, field)
     if field.type == "ip" and "/" in token.text:
-        raise token.error("an address is in a network, never equal to it", "write `ip in 10.0.0.0/8`")
+        raise token.error("an address cannot be equal to a network", "write `ip in 10.0.0.0/8`")
     if op.text in _ORDER and (isinstance(single, bool) or not isinstance(single, (int, float))):
         raise token.error("this needs a number", "write it like 5 or 2.5")
     return single
@@ -230,7 +232,7 @@ def _value(token: _Token, op: _Token, field: Field) -> Value:
 
 def _several(token: _Token, field: Field) -> Value:
     if token.text.startswith("["):
-        raise token.error("a list of values has no brackets", "write them with spaces between: 200 204")
+        raise token.error("a list of values must not have brackets", "separate them with spaces: 200 204")
     items = tuple(_Token(match[0], token.start + match.start()) for match in _ITEM.finditer(token.text))
     if not items:
         raise token.error("a value is missing", "write what to compare with")
@@ -298,7 +300,7 @@ def _unquoted(token: _Token) -> str:
     if not text.startswith(('"', "'")):
         return text
     if not re.fullmatch(_QUOTED, text):
-        raise token.error("text follows the closing quote, or there is none", "quote the whole value")
+        raise token.error("the closing quote is missing, or text follows it", "quote the whole value")
     return text[1:-1] if text[0] == "'" else re.sub(r"\\(.)", r"\1", text[1:-1])
 
 
@@ -320,10 +322,10 @@ def _check_conjunctions(text: str, stems: set[str]) -> None:
             start, end = match.span("word")
             token = match["word"].lower()
             is_or = token in {"or", "||"}
-            fix = "write ` or ` in small letters" if is_or else "make it two lines: all of a list must hold"
+            fix = "write ` or ` in lower case" if is_or else "write two list items, which must both hold"
             raise InvalidValue(
                 "conditions cannot be joined like this",
-                f"{fix}; in quotes if it is text",
+                f"{fix}; quote it if it is text",
                 start=start,
                 width=end - start,
             )
@@ -331,7 +333,7 @@ def _check_conjunctions(text: str, stems: set[str]) -> None:
         if match["or"]:
             start = match.start("or") + len(match["or"]) - len(match["or"].lstrip())
             raise InvalidValue(
-                "nothing stands beside this `or`",
+                "`or` needs a condition on both sides",
                 "write a condition there, or quote the text",
                 start=start,
                 width=2,
@@ -346,20 +348,20 @@ def _check_value(text: str, start: int, op: str, stems: set[str]) -> None:
         if (match["field"] or match["stem"]) in stems:
             begin, end = match.span("listed" if match["listed"] else "plain")
             raise InvalidValue(
-                "a second condition stands in the value of the first",
-                "write a list, each condition an item of its own: [a, b]; in quotes if it is text",
+                "a second condition is read as part of the value of the first",
+                "write a list with one condition per item: [a, b]; quote it if it is text",
                 start=start + begin,
                 width=end - begin,
             )
     what, fix = "", ""
     if _CURLY.match(text) and _CURLY.search(text[-1:]):
-        what, fix = "these quotes are taken for a part of the text", 'write straight ones, as in "text"'
+        what, fix = "these quotes are read as part of the text", 'use straight quotes, as in "text"'
     elif op == "~" and re.fullmatch(r"/.+/[a-z]*", text, re.DOTALL):
-        what, fix = "the slashes are taken for a part of the expression", "leave them out; (?i) ignores case"
+        what, fix = "the slashes are read as part of the expression", "leave them out; (?i) ignores case"
     elif op in ("==", "!=") and text in _NULLS:
-        what, fix = f"`{text}` is taken for text", "an empty value of JSON is `null`; in quotes if it is text"
+        what, fix = f"`{text}` is read as text", "write `null` for JSON's null; quote it if it is text"
     elif op in ("==", "!=") and text.endswith((",", ";")):
-        what, fix = f"the `{text[-1]}` is taken for a part of the text", "remove it, or quote the text"
+        what, fix = f"the `{text[-1]}` is read as part of the text", "remove it, or quote the text"
     if what:
         raise InvalidValue(what, fix, start=start, width=len(text))
 
@@ -378,7 +380,7 @@ def _check_pattern(pattern: str) -> None:
     """
     if len(pattern) > PATTERN_MAX:
         raise InvalidValue(
-            f"a pattern of more than {PATTERN_MAX} characters", "shorten it", start=0, width=len(pattern)
+            f"the pattern is longer than {PATTERN_MAX} characters", "shorten it", start=0, width=len(pattern)
         )
     try:
         with warnings.catch_warnings():
@@ -386,10 +388,10 @@ def _check_pattern(pattern: str) -> None:
             re.compile(pattern)
     except re.error as error:
         fix = "see Python's `re` for the syntax"
-        raise InvalidValue(f"no regular expression: {error.msg}", fix, start=error.pos or 0) from None
+        raise InvalidValue(f"invalid regular expression: {error.msg}", fix, start=error.pos or 0) from None
     except (RecursionError, OverflowError, Warning):
         raise InvalidValue(
-            "no usable regular expression", "simplify it", start=0, width=len(pattern)
+            "the regular expression is too complex or ambiguous", "simplify it", start=0, width=len(pattern)
         ) from None
     start = _nested_repeat(pattern)
     if start is not None:

@@ -42,7 +42,7 @@ from watchtower.core.keys import KeyPath
 
 DEPTH_MAX: Final = 24
 ALIASED_MAX: Final = 200_000
-"""Most nodes that aliases may add."""
+"""The maximum number of nodes that aliases may add."""
 ALIASED_CHARACTERS_MAX: Final = 2**28
 ENTRIES_MAX: Final = 10_000
 """No key takes a longer list or mapping, so the rest of such a file need not be read."""
@@ -116,7 +116,7 @@ class Table(Struct, frozen=True, array_like=True, tag=True, gc=False):
 
 Tree = Scalar | Sequence | Table
 Parse = Callable[[str, int], tuple[Tree | None, list[Problem]]]
-"""`parse`, or that of a TreeCache."""
+"""The function `parse`, or the method of a TreeCache."""
 _PACKED_BYTES_MAX: Final = 8 * 2**20
 _PACKED_TEXT_MIN: Final = 1_000
 _PACKED_CHARACTERS_MAX: Final = 2**24
@@ -157,7 +157,7 @@ class TreeCache:
         self._lock = threading.Lock()
 
     def parse(self, text: str, file: int = 0) -> tuple[Tree | None, list[Problem]]:
-        """As the function `parse`."""
+        """Like the function `parse`."""
         key = hashlib.sha256(text.encode(errors="surrogatepass")).digest(), file
         with self._lock:
             packed = self._packed.get(key)
@@ -185,7 +185,7 @@ def find(tree: Tree, path: KeyPath) -> Tree:
 
 
 def locate(tree: Tree, path: KeyPath, *, key: bool = False) -> Span:
-    """Where `path` is written: its key when `key`, else its value; the nearest outer place if it is not.
+    """The position of the value at `path`, or with `key` of its key; else that of its nearest ancestor.
 
     A mapping or block list is shown by its own key, because it has no short text of its own.
     """
@@ -314,7 +314,9 @@ class _Reader:
             if type(event) is DocumentStartEvent:
                 if tree is not None:
                     what, at = "a second document starts here (`---`)", self._span(event, event)
-                    raise InvalidYaml(what, "one file is one document; remove the line", at.line, at.column)
+                    raise InvalidYaml(
+                        what, "a file may hold only one document; remove the line", at.line, at.column
+                    )
                 tree = self._tree(next(self._events), ())
         return tree or Table({}, Span(1, 1, 1, 2, self._file)), self._problems, self._aliased_characters
 
@@ -340,7 +342,7 @@ class _Reader:
             tree = self._sequence(event, path, key)
         if (tag := event.tag) and tag != "!" and (not tag.startswith(_PLAIN_TAG) or "python" in tag):
             self._report(
-                tree.span, path, "tags (`!...`) have no meaning here", "quote a value that starts with !"
+                tree.span, path, "tags (`!...`) are not supported", "quote a value that starts with !"
             )
         if event.anchor:
             self._anchored[event] = tree
@@ -386,7 +388,7 @@ class _Reader:
         return Table(entries, span, bool(opening.flow_style), tuple(refused), tuple(refused_keys))
 
     def _key(self, event: Any, path: KeyPath) -> tuple[str | None, Span]:
-        """The text of a key, or None if it is no scalar."""
+        """The text of a key, or None if it is not a scalar."""
         named = self._anchors[event.anchor] if type(event) is AliasEvent else event
         where = self._span(named, named)
         if type(named) is not ScalarEvent:
@@ -437,7 +439,10 @@ class _Reader:
             return text.encode("utf-16", "surrogatepass").decode("utf-16")
         except UnicodeDecodeError:
             self._report(
-                span, path, "half of a character (`\\ud800` to `\\udfff` come in pairs)", "write it whole"
+                span,
+                path,
+                "incomplete surrogate pair (`\\ud800` to `\\udfff` come in pairs)",
+                "write both halves",
             )
             return _SURROGATE.sub("?", text)
 
@@ -455,7 +460,7 @@ def _key_error(key: str, where: Span, entries: Mapping[str, Entry]) -> tuple[str
         return NBSP_HINT
     if key in entries:
         first = entries[key].key.line
-        what = f"`{shown_key(key)}` is there twice: first on line {first}, again on line {where.line}"
+        what = f"`{shown_key(key)}` is defined twice: first on line {first}, again on line {where.line}"
         return what, "keep one of the two"
     if key == "<<":
         return (

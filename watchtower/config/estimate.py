@@ -1,7 +1,7 @@
 """Estimates for `watchtower check`: the load on each peer, crowded hosts, and the time to detect a failure.
 
-Costs were measured on one machine (docs/performance.md), so the load is only good for finding settings that
-are wrong by a factor.
+Costs were measured on one machine (docs/performance.md), so the estimate only finds settings that are far
+off.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from watchtower.probes import kinds
 from watchtower.probes.kind import ProbeKind
 
 COST_AUTHORITATIVE_MS: Final = 1.5
-"""A DNS probe that asks the parent and three nameservers."""
+"""The CPU time of a DNS probe that queries the parent zone and three nameservers."""
 COST_OVER_TLS_MS: Final = 1.0
 """The CPU that a TLS handshake adds to a probe."""
 IDLE_PERCENT: Final = 1.7
@@ -41,7 +41,7 @@ ENOUGH_S: Final = 0.25
 """A host is crowded when `probe.per_host` leaves each probe less time than this."""
 
 OVERHEAD_S: Final = 1.0
-"""Report, replication and decision, including the half second that a verdict must last."""
+"""The time to report, replicate and decide, including the half second that a status must last."""
 
 
 class Load(Struct, frozen=True, kw_only=True):
@@ -183,13 +183,13 @@ def crowded(settings: Settings) -> list[str]:
     text = (
         f"{count[busiest]} services at {shown} are probed {rate:.0f} times a second by each peer. "
         f"With `probe.per_host` {per_host} probes start late or are skipped, and never count as down, "
-        f"when one takes over {at_most_ms:.0f} ms. Should it, set `probe: {{per_host: {wanted}}}`."
+        f"when one takes over {at_most_ms:.0f} ms. If so, set `probe: {{per_host: {wanted}}}`."
     )
     return [text]
 
 
 def detection_s(service: Service, peers: Sequence[str], everybody: Sequence[str] = ()) -> float:
-    """Worst-case seconds from a failure to its verdict, for a target that hangs and healthy peers.
+    """Worst-case seconds from a failure to its detection, for a target that hangs and healthy peers.
 
     That is the time until the next peer in turn probes, then until a majority has started to, then `failures`
     timeouts with the pauses between them; docs/reference/config.md has the formula. `peers` probe the
@@ -199,7 +199,7 @@ def detection_s(service: Service, peers: Sequence[str], everybody: Sequence[str]
 
 
 def refusal_s(service: Service, peers: Sequence[str], everybody: Sequence[str] = ()) -> float:
-    """The same for a target that fails at once, as by refusing the connection."""
+    """Like `detection_s`, for a target that fails at once, for example by refusing the connection."""
     return _detection_s(service, peers, everybody, 0.0)
 
 

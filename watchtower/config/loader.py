@@ -78,7 +78,7 @@ def load(
 
 
 class _Valid(Struct, frozen=True):
-    """What follows from the texts and the values of their `${}` alone, which `inputs` identifies."""
+    """The result that depends only on the texts and the values of their `${}`. `inputs` is their hash."""
 
     inputs: bytes
     settings: Settings
@@ -88,7 +88,7 @@ class _Valid(Struct, frozen=True):
 
 
 class Loader:
-    """Loads one file again and again, and validates only what has changed. For one thread at a time.
+    """Loads one file repeatedly, and validates only what has changed. It is not thread-safe.
 
     Whatever depends on the host is read every time: the files, the values of `${}`, logos, and what the host
     allows. `inspect` finds errors in the finished settings, which are tolerated in a text that is in force.
@@ -107,7 +107,7 @@ class Loader:
     ) -> None:
         self._inspect = inspect
         self._secrets: set[str] = set()
-        """The cluster's, also those that the file had earlier: the peer uses them until it restarts."""
+        """The cluster's secrets, including former ones: the peer uses them until it restarts."""
         self._path = path
         self._peer = peer or (environ.get(PEER_VARIABLE) if is_peer else None)
         self._environ = environ
@@ -121,7 +121,7 @@ class Loader:
     def load(
         self, revision: str | None = None, *, is_in_force: bool = False
     ) -> tuple[Settings, tuple[Source, ...]]:
-        """As the function `load`; also returns the texts that were read, without their large trees."""
+        """Like the function `load`; also returns the texts that were read, without their large trees."""
         valid, sources = self._unchanged(revision) or self._read(revision, is_in_force=is_in_force)
         files = tuple(replace(one, tree=None) for one in sources.files)
         return _with_logos(valid.settings, sources, self._path.parent), files
@@ -197,7 +197,7 @@ class Loader:
         if values is None or forbidden or not is_runnable():
             raise InvalidConfig(sources.files, problems())
         settings = _settings(values, me, sources, tree, expansion, faults=faults)
-        lacking = {at[:2] for at in faults.paths}  # nothing can be said of a URL with a placeholder
+        lacking = {at[:2] for at in faults.paths}  # a URL with a placeholder cannot be validated
         for fault in self._inspect(settings):
             if fault.path not in lacking:
                 faults.at(fault.path, fault.error, at_key=fault.at_key, is_tolerated=True)
@@ -261,7 +261,7 @@ def expand(sources: Sources, environ: Mapping[str, str]) -> tuple[Table, Expansi
 def _settings(
     values: Keys, me: str, sources: Sources, tree: Table, expansion: Expansion, *, faults: Faults
 ) -> Settings:
-    """An experiment that does not fit the other sections is left out, with an error in `faults`."""
+    """Build the Settings. An experiment that conflicts with them is left out, and reported in `faults`."""
     written, invalid = as_content(tree), list[Fault]()
     settings = build_settings(values, me, fingerprint(written, without=HOST_KEYS))
     chaos = {
@@ -317,10 +317,11 @@ def _cautions(sources: Sources, warnings: list[tuple[KeyPath, str]]) -> tuple[st
 
 def _with_errors(settings: Settings, sources: Sources, problems: list[Problem]) -> Settings:
     cautions = (
-        f"{sources.files[one.file].name}:{one.line}: {one.path}: {one.what}" + f" ({one.fix})" * bool(one.fix)
-        for one in problems
+        f"{sources.files[problem.file].name}:{problem.line}: {problem.path}: {problem.what}"
+        + f" ({problem.fix})" * bool(problem.fix)
+        for problem in problems
     )
-    errors = tuple(f"{one.path}: {one.what}" for one in problems)
+    errors = tuple(f"{problem.path}: {problem.what}" for problem in problems)
     return replace(settings, errors=errors, cautions=(*cautions, *settings.cautions))
 
 
@@ -345,12 +346,12 @@ def own_name(content: Mapping[str, Any], peer: str | None, faults: Faults, *, is
     how = f"start with `--peer NAME` or set {PEER_VARIABLE}"
     if not isinstance(peers, dict):
         if peer and cluster is None and not NAME.fullmatch(peer):
-            faults.at((), InvalidValue("the name given by --peer is no name", f"as in `--peer a`; {how}"))
+            faults.at((), InvalidValue("--peer is not a valid peer name", f"as in `--peer a`; {how}"))
     elif not peer and len(peers) > 1 and is_peer:
         fix = f"{how}; {suggestion('', peers)}"
-        faults.at(("cluster", "peers"), InvalidValue("nothing says which of these peers this is", fix))
+        faults.at(("cluster", "peers"), InvalidValue("cannot determine which of these peers this is", fix))
     elif peer and peer not in peers:
-        what = f"none of these peers is called `{shown_key(peer)}`, as --peer or {PEER_VARIABLE} says"
+        what = f"none of these peers is called `{shown_key(peer)}` (from --peer or {PEER_VARIABLE})"
         faults.at(("cluster", "peers"), InvalidValue(what, suggestion(peer, peers)))
     return peer or next(iter(peers or ()), DEFAULT_PEER)
 
@@ -399,7 +400,7 @@ def _unexpanded(conditions: tuple[Condition, ...], tree: Tree, path: KeyPath) ->
 
 
 def _ineffective_conditions(tree: Tree, settings: Settings) -> Iterator[tuple[KeyPath, str]]:
-    """Conditions whose text value is probably a mistake. Only warnings: release 0.1.0 accepted them."""
+    """Conditions whose text value is probably a mistake. They only warn, since 0.1.0 accepted them."""
     strict_error = cache(_strict_error)
     for service in settings.watched:
         for key, conditions in (("expect", service.expect), ("warn", service.warn)):
@@ -408,7 +409,7 @@ def _ineffective_conditions(tree: Tree, settings: Settings) -> Iterator[tuple[Ke
                     continue
                 node = find(tree, path := ("services", service.name, key, index))
                 if isinstance(node, Scalar) and (error := strict_error(node.text or "", service.kind)):
-                    yield path, f"this condition judges nothing: {error}"
+                    yield path, f"this condition is probably a mistake: {error}"
 
 
 def _strict_error(text: str, kind: str) -> str:

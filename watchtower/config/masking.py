@@ -33,7 +33,7 @@ _OTHER_WORDS: Final = ("not", "or", "never", "day", "monday")
 _HARMLESS: Final = re.compile(r"[\d.]{1,6}(?:ms|s|m|h|d|w|%)?|true|false|on|off|yes|no|null")
 _REFERENCE: Final = re.compile(r"\$\{(?:file:[^{}]*|[A-Za-z0-9_]*)\}")
 _URL: Final = re.compile(r"(?:[A-Za-z][\w+.-]*://)(?P<user>.*@)?[^?#]*(?P<query>[?#].*)?", re.DOTALL)
-"""Greedy on purpose: anything before the last @ may be a password with special characters."""
+"""This is greedy on purpose: anything before the last @ may be a password with special characters."""
 _QUERY_MARK: Final = re.compile("[?#]")
 _AT_IN_OPTION: Final = re.compile(r"(?:\[[^\]@?#]*\]|:(?=\d+[,/]|\$\{)|[^:@\[?#])*[?#][^=@]*=")
 """Hosts, ports and a path without a login, then the name of an option."""
@@ -69,7 +69,7 @@ class InvalidConfig(ConfigError):  # noqa: N818 - like InvalidValue
 
 
 def _with_invisible(files: list[Source], problems: list[Problem]) -> list[Problem]:
-    """Text from a web page or a chat has characters that nobody can see in the line that is shown."""
+    """Name the invisible character near each problem. Text from a web page or a chat often has one."""
     lines_of = cache(lambda file: files[file].text.split("\n"))
 
     @cache
@@ -104,14 +104,14 @@ def parsed(text: str, parse: Parse = parse) -> Table:
 def secret_ranges(path: KeyPath, value: str, *, as_before: bool = False) -> list[tuple[int, int]]:
     """The parts of the unexpanded `value` at `path` that may be literal secrets, in order.
 
-    `as_before`: as in the backups of earlier releases, for which an @ in a query ended the user info.
+    With `as_before`, an @ in a query ends the user info, as in the backups of earlier releases.
     """
     if not FILE.is_public([part for part in path if isinstance(part, str)]):
         key = {"services": path[2:], "notify": path[2:], "watchdog": path[1:]}.get(str(path[0]))
         is_path = key in _PATH_KEYS and re.fullmatch(r"/[\w./-]+", value)
         ranges = [] if is_path else [(len(_scheme(value)), len(value))]
     elif _may_hold_secrets(value):
-        # The ? stays, so that what replaces a query is still one.
+        # The ? is kept, so that the replacement of a query is still a query.
         ranges = [
             (low + (value[low] in "?#"), high) for low, high in _credentials(value, as_before=as_before)
         ]
@@ -213,7 +213,7 @@ class Masks:
         if isinstance(tree, Scalar):
             self._content(tree.span)
         elif tree.flow:
-            # Only the closing bracket: lines before it may end in comments.
+            # Record only the closing bracket: lines before it may end in comments.
             end = tree.span
             self._content(Span(end.end_line, end.end_column - 1, end.end_line, end.end_column))
 
@@ -324,7 +324,7 @@ def _credentials(text: str, *, as_before: bool = False) -> list[tuple[int, int]]
 
 
 def _around_references(text: str, ranges: list[tuple[int, int]]) -> list[tuple[int, int]]:
-    """The ranges without the `${VAR}` in them; of `${VAR:-default}` the default is not left out."""
+    """The ranges without the `${VAR}` in them. The default in `${VAR:-default}` remains covered."""
     kept = [match.span() for match in _REFERENCE.finditer(text)]
     out = []
     for low, high in ranges:

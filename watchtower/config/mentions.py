@@ -11,7 +11,7 @@ from watchtower.core.schema.routes import Mention
 
 NAMED_MAX: Final = 20
 _ID: Final = "(?:[A-Z]{8}|(?=[A-Z]*[0-9])[A-Z0-9]{8,20})"
-"""After the letter of its kind. A longer word without a digit is a name in capitals."""
+"""A Slack ID after its type letter. A longer word without a digit is a name in capitals."""
 _LABEL: Final = r"(?:\|[^<>]*)?"
 _FORMS: Final = re.compile(
     rf"@?(here|channel|[UWS]{_ID})|<(?:!(here|channel)|@([UW]{_ID})|!subteam\^(S{_ID})){_LABEL}>"
@@ -32,7 +32,7 @@ def read_mention(text: str) -> str:
         raise InvalidValue("the whole workspace cannot be mentioned", 'write "@channel"')
     if re.fullmatch(f"[CDG]{_ID}", text):
         raise InvalidValue("this is the ID of a conversation, not of a person or user group", _WHERE)
-    raise InvalidValue("Slack mentions by ID, not by name or address", _WHERE)
+    raise InvalidValue("Slack mentions need an ID, not a name or an address", _WHERE)
 
 
 class _BySeverity(Section):
@@ -40,7 +40,7 @@ class _BySeverity(Section):
         self, content: object, path: KeyPath, faults: list[Fault], known: KnownValues | None = None
     ) -> dict[str, Any]:
         if not isinstance(content, dict):
-            raise InvalidValue("nothing says for which severity", 'write it like {critical: ["@here"]}')
+            raise InvalidValue("the severity is missing", 'write it like {critical: ["@here"]}')
         return super().parse(content, path, faults, known)
 
 

@@ -34,16 +34,25 @@ def _read_day(text: str) -> date:
 
 _ROTATION: Final = Section(
     Rotation,
-    Key(ListOf(CHANNEL, 200, least=1), "channels in the order of their turns", name="people"),
-    Key(Value(_read_handover, "`monday 09:00` or `day 09:00`"), "the handover", name="every", required=True),
+    Key(ListOf(CHANNEL, 200, least=1), "channels in the order of their shifts", name="people"),
+    Key(
+        Value(_read_handover, "`monday 09:00` or `day 09:00`"),
+        "time of the handover",
+        name="every",
+        required=True,
+    ),
     Key(TIMEZONE, "time zone of the handover", name="tz", field="timezone", unset="`alerting.timezone`"),
-    Key(Value(_read_day, "date"), "a day at whose end the first of `people` is on call", name="start"),
+    Key(
+        Value(_read_day, "date"),
+        "start date: the first of `people` is on call at the end of this day",
+        name="start",
+    ),
     build=lambda every, **fields: Rotation(weekday=every[0], minute=every[1], **fields),
 )
 
 ROTATIONS: Final = Key(
     MapOf(_ROTATION, 100, noun="rotation", check_name=read_name, build=dict),
-    "[who is on call](../guide/on-call.md#rotations). A rotation is named in place of a channel",
+    "[who is on call](../guide/on-call.md#rotations). A rotation can be used in place of a channel",
     name="rotations",
     default={},
 )

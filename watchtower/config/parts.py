@@ -70,7 +70,7 @@ def build_parts(services: Mapping[str, Keys], components: Mapping[str, Keys]) ->
 
 
 def add_needs(parts: dict[str, Part], needs: Mapping[str, Need], dependents: Iterable[str]) -> None:
-    """Gives `dependents` the need for each part, unless their own needs name it: they know better."""
+    """Add each need to the `dependents`, unless they name that part in their own needs, which win."""
     for name in dependents if needs else ():
         part = parts[name]
         own = {one for need in part.needs for one in need.names}
@@ -89,7 +89,7 @@ def all_services(parts: Mapping[str, Part], common: Iterable[str]) -> list[str]:
 
 
 def alerting_needs(parts: Mapping[str, Part], components: Mapping[str, Keys]) -> dict[str, tuple[Need, ...]]:
-    """The needs of each service on services alone: a component has no status to explain a failure with.
+    """The needs of each service on other services only, since a component has no status.
 
     A component that is needed outright is replaced by its own needs. In a group it counts as up.
     """

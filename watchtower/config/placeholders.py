@@ -1,7 +1,8 @@
 """Replaces the literal secrets of a configuration text by placeholders, and puts them back after an edit.
 
-A placeholder is derived from the key at which the secret stood, so it says nothing about the secret, and it
-still works after its entry was moved or renamed. The cluster's secret is never put back: no revision has it.
+A placeholder is derived from the key that held the secret, so it reveals nothing about the secret, and it
+still works after its entry has been moved or renamed. The cluster's secret is never put back, because no
+revision contains it.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ def mask(text: str, parse: Parse = parse) -> str:
 
 
 def masked_values(tree: Table, part: Tree) -> dict[Scalar, str]:
-    """What `mask` makes of those scalars of `part` that have a secret."""
+    """The masked values of the scalars in `part` that contain a secret."""
     return {one.scalar: one.value for one in _masked(tree, {scalar for _, scalar in scalars(part)})}
 
 
@@ -86,7 +87,7 @@ def _is_cluster_secret(paths: list[KeyPath]) -> bool:
 
 
 def _put_back(edited: str, tree: Table, original: str, masked: list[_Masked]) -> tuple[str, list[Problem]]:
-    """`edited` with the secrets in `masked`, and a problem for each placeholder that stays and matters."""
+    """`edited` with the secrets in `masked`, and the problems of the placeholders that remain."""
     secrets = {name: secret for one in masked for name, secret in one.secrets.items()}
     before, rewriter = Rewriter(original), Rewriter(edited)
     spellings = {one.value: before.spelling(one.scalar) for one in masked}
@@ -117,7 +118,7 @@ def _error(value: str, names: list[str], paths: list[KeyPath], secrets: dict[str
 
 
 def mask_for_backup(text: str, salt: str, parse: Parse = parse) -> str:
-    """As `mask`, but the placeholder of a token or the ping key is a slow hash of its value.
+    """Like `mask`, but the placeholder of a token or the ping key is a slow hash of its value.
 
     The file from which a restore takes the secrets may have a revoked token under the same name.
     """
@@ -136,8 +137,8 @@ def restored(masked: str, salt: str, local: str, is_original: Callable[[str], bo
     for secrets in (by_value, known + by_value):
         if is_original(whole := _put_back(masked, tree, local, secrets)[0]):
             return whole
-    # Nothing proves them. A password must at least not go to another address than in the local file, nor
-    # an old command run with the other keys of a changed experiment.
+    # The secrets cannot be verified. At least ensure that a password goes only to the address in the local
+    # file, and that an old command does not run with the other keys of a changed experiment.
     written, own = {scalar.written for _, scalar in scalars(tree)}, parsed(mask(local))
 
     def fits(one: _Masked) -> bool:
@@ -149,20 +150,20 @@ def restored(masked: str, salt: str, local: str, is_original: Callable[[str], bo
     return _put_back(masked, tree, local, list(filter(fits, by_value)))[0]
 
 
-def _named_by_value(one: _Masked, salt: str) -> _Masked:
-    if not any(path[:2] in (("http", "tokens"), ("http", "ping_key")) for path in one.paths):
-        return one
-    value, secrets = one.value, {}
-    for name, secret in one.secrets.items():
+def _named_by_value(masked: _Masked, salt: str) -> _Masked:
+    if not any(path[:2] in (("http", "tokens"), ("http", "ping_key")) for path in masked.paths):
+        return masked
+    value, secrets = masked.value, {}
+    for name, secret in masked.secrets.items():
         digest = hashlib.scrypt(secret.encode(), salt=salt.encode(), n=2**13, r=8, p=1, dklen=6)
-        # One that an earlier restore could not replace keeps its name.
+        # A placeholder that an earlier restore could not replace keeps its name.
         new = secret if PLACEHOLDER.fullmatch(secret) else f"__secret_{digest.hex()}__"
         value, secrets[new] = value.replace(name, new), secret
-    return _Masked(one.scalar, one.paths, value, secrets)
+    return _Masked(masked.scalar, masked.paths, value, secrets)
 
 
 def _by_scalar(tree: Table, only: set[Scalar] | None = None) -> dict[Scalar, list[KeyPath]]:
-    """Aliases give one scalar several paths."""
+    """The paths of each scalar. Aliases give one scalar several paths."""
     found: dict[Scalar, list[KeyPath]] = {}
     for path, scalar in scalars(tree):
         if only is None or scalar in only:

@@ -37,7 +37,7 @@ _OWN_KEYS: Final = {"service": "", "severity": "severity:", "level": "", "group"
 
 _ONCE: Final = ("start", "end")
 _RECURRING: Final = ("cron", "for")
-_BOTH: Final = "once is `start:` and `end:`, again and again is `cron:` and `for:`"
+_BOTH: Final = "use `start:` and `end:` for a one-time window, or `cron:` and `for:` for a recurring one"
 T = TypeVar("T")
 
 
@@ -85,7 +85,7 @@ def _check_parts(content: Mapping[str, Any], faults: Faults) -> None:
     for section, name, entry in _parts(content):
         if section == "components" and name in _mapping(content, "services"):
             fix = "move these keys to the service: components are for what cannot be probed"
-            faults.at((section, name), InvalidValue("a service has this name already", fix), at_key=True)
+            faults.at((section, name), InvalidValue("a service already has this name", fix), at_key=True)
         if any(other == ALL for _, other in _one_or_more(entry.get("needed_by"), ())):
             common += 1
             if common == NEEDED_BY_ALL_MAX + 1:
@@ -177,7 +177,9 @@ def _check_graph(graph: Mapping[str, Mapping[str, KeyPath]], faults: Faults) -> 
                 stack.append(following)
                 seen.add(following)
         if depths[start] == DEPTH_MAX + 1:  # longer chains contain this one
-            what = InvalidValue(f"needs go {depths[start]} services deep", f"at most {DEPTH_MAX}")
+            what = InvalidValue(
+                f"the chain of needs is {depths[start]} services deep", f"the limit is {DEPTH_MAX}"
+            )
             faults.at(next(iter(graph[start].values())), what, at_key=True)
 
 
@@ -256,7 +258,7 @@ def _check_escalations(content: Mapping[str, Any], channels: list[str], faults: 
         path: KeyPath = ("escalation", name)
         if name in channels:
             what = (
-                f"a {'channel' if name in _mapping(content, 'notify') else 'rotation'} has this name already"
+                f"a {'channel' if name in _mapping(content, 'notify') else 'rotation'} already has this name"
             )
             faults.at(path, InvalidValue(what, "give the escalation a name of its own"), at_key=True)
         before_s = -1.0
@@ -278,12 +280,12 @@ def _check_after(step: Mapping[str, Any], path: KeyPath, before_s: float, faults
         return before_s
     if before_s < 0 and after_s > 0:
         what = "nobody would be notified before this step"
-        faults.at((*path, "after"), InvalidValue(what, "let the first step be `after: 0m`"))
+        faults.at((*path, "after"), InvalidValue(what, "start the first step with `after: 0m`"))
     elif after_s <= before_s:
         what = f"this step is not later than the one before it, at {duration_text(before_s)}"
         faults.at(
             (*path, "after"),
-            InvalidValue(what, "times count from the announcement, not from the step before"),
+            InvalidValue(what, "times count from the first notification, not from the previous step"),
         )
     return after_s
 
@@ -298,7 +300,7 @@ def _check_receivers(
         if isinstance(name, str) and name not in names:
             here = path if index is None else (*path, index)
             what = "there is no such channel under `notify:`"
-            what += ", nor an escalation" if escalations else ""
+            what += ", and no such escalation" if escalations else ""
             faults.at(
                 here,
                 InvalidValue(
@@ -322,7 +324,7 @@ def _check_labels(content: Mapping[str, Any], faults: Faults) -> None:
             if label in matching.BUILT_IN:
                 own = _OWN_KEYS[label]
                 fix = f"write `{own}` beside `labels:` instead" if own else "choose another name"
-                what = f"`{label}` in a matcher is the {label} itself, so no label may be called that"
+                what = f"`{label}` is reserved in matchers, so it cannot be the name of a label"
                 faults.at(("services", name, "labels", label), InvalidValue(what, fix), at_key=True)
 
 
@@ -334,7 +336,7 @@ def _check_reached(routes: list[Any], faults: Faults) -> None:
             what = "the route before this one matches everything, so this one is never used"
             faults.at(
                 ("routes", index + 1),
-                InvalidValue(what, "put it last, or give it a `match:` or `continue: true`"),
+                InvalidValue(what, "move that route to the end, or give it a `match:` or `continue: true`"),
             )
             return
 
@@ -355,7 +357,7 @@ def _check_times(window: Mapping[str, Any], path: KeyPath, faults: Faults) -> No
         what = f"`{once[0]}` and `{recurring[0]}` exclude each other"
         faults.at((*path, recurring[0]), InvalidValue(what, _BOTH), at_key=True)
     elif len(once) + len(recurring) == 0:
-        faults.at(path, InvalidValue("nothing says when", _BOTH))
+        faults.at(path, InvalidValue("the window has no time", _BOTH))
     elif len(once) + len(recurring) == 1:
         given, pair = (*once, *recurring)[0], _ONCE if once else _RECURRING
         missing = next(key for key in pair if key != given)
@@ -369,7 +371,10 @@ def _check_times(window: Mapping[str, Any], path: KeyPath, faults: Faults) -> No
 def _check_order(window: Mapping[str, Any], path: KeyPath, faults: Faults) -> None:
     start, end = (_read(window.get(key), read_local_time) for key in _ONCE)
     if start and end and end <= start:
-        faults.at((*path, "end"), InvalidValue("it ends before it starts", "both are times in the same zone"))
+        faults.at(
+            (*path, "end"),
+            InvalidValue("the window ends before it starts", "both are times in the same zone"),
+        )
 
 
 def _check_pause(window: Mapping[str, Any], path: KeyPath, faults: Faults) -> None:
@@ -377,8 +382,8 @@ def _check_pause(window: Mapping[str, Any], path: KeyPath, faults: Faults) -> No
     cron, for_s = _read(window.get("cron"), read_times), _read(window.get("for"), parse_duration)
     timezone = _read(window.get("tz", "UTC"), read_timezone)
     if cron and for_s and timezone and for_s >= (pause_s := schedules.longest_pause_s(cron, timezone)):
-        what = f"it starts again every {duration_text(pause_s)} or sooner, before it has ended"
-        fix = "shorten it; a service that never alerts has `alert: []`"
+        what = f"the window recurs every {duration_text(pause_s)} or sooner, before it has ended"
+        fix = "shorten it; to turn off the alerts of a service, use `alert: []`"
         faults.at((*path, "for"), InvalidValue(what, fix))
 
 
@@ -390,7 +395,7 @@ def _check_flap(content: Mapping[str, Any], faults: Faults) -> None:
     low = _read(flap["low"], FLAP_SHARE.convert) if "low" in flap else default.low
     if high and low and low >= high:
         key = "low" if "low" in flap else "high"
-        what = "flapping would be over before it begins: `low` is not below `high`"
+        what = "`low` must be below `high`, or flapping would end before it begins"
         faults.at(("alerting", "flap", key), InvalidValue(what, "as in `high: 50%` and `low: 25%`"))
 
 
@@ -431,7 +436,7 @@ def _check_rotations(content: Mapping[str, Any], faults: Faults) -> None:
     channels = list(_mapping(content, "notify"))
     for path, people in _people(content):
         if path[1] in channels:
-            error = InvalidValue("a channel has this name already", "give the rotation a name of its own")
+            error = InvalidValue("a channel already has this name", "give the rotation a name of its own")
             faults.at(path[:2], error, at_key=True)
         _check_receivers(people, path, channels, faults)
 
@@ -483,15 +488,20 @@ def _check_addresses(peers: Mapping[str, Any], faults: Faults) -> None:
             address = _mapping(peers, name).get(key)
             first = owners.setdefault(address, name) if isinstance(address, str) else name
             if first != name:
-                what = f"peer `{shown_key(first)}` has this very address"
-                faults.at(("cluster", "peers", name, key), InvalidValue(what, "each peer has its own"))
+                what = f"peer `{shown_key(first)}` has the same address"
+                faults.at(
+                    ("cluster", "peers", name, key), InvalidValue(what, "give each peer its own address")
+                )
 
 
 def _check_witnesses(peers: Mapping[str, Any], faults: Faults) -> None:
     """At least one peer probes."""
     if peers and all(_mapping(peers, name).get("witness") == "true" for name in peers):
         what = "every peer is a witness, so no peer probes the services"
-        faults.at(("cluster", "peers"), InvalidValue(what, "let at least one be no witness; two make sense"))
+        faults.at(
+            ("cluster", "peers"),
+            InvalidValue(what, "remove `witness` from at least one peer, preferably two"),
+        )
 
 
 def _check_route53(content: Mapping[str, Any], faults: Faults) -> None:
@@ -514,7 +524,7 @@ def _check_ping_key(content: Mapping[str, Any], faults: Faults) -> None:
     services = _mapping(content, "services")
     for name in services:
         if "heartbeat" in _mapping(services, name):
-            what = "heartbeats call a URL that holds `http.ping_key`, and there is none"
+            what = "heartbeats need `http.ping_key` for their URL, and it is not set"
             faults.at(
                 ("services", name, "heartbeat"),
                 InvalidValue(what, "add `ping_key: ${PING_KEY}` under `http:`"),
@@ -544,7 +554,7 @@ def _check_former_names(content: Mapping[str, Any], faults: Faults) -> None:
                 fix = "name one that is no longer under `services:`"
                 faults.at(here, InvalidValue("a service still has this name", fix))
             elif heirs.setdefault(former, name) != name:
-                what = f"this is a former name of `{shown_key(heirs[former])}` already"
+                what = f"this is already a former name of `{shown_key(heirs[former])}`"
                 faults.at(here, InvalidValue(what, "keep it for one service"))
 
 
@@ -559,7 +569,7 @@ def _check_status_pages(content: Mapping[str, Any], faults: Faults) -> None:
         path: KeyPath = ("status_pages", name)
         for here, channel in _one_or_more(_mapping(page).get("notify"), (*path, "notify")):
             if channel in _mapping(content, "rotations"):
-                what = "the people of a rotation get alerts, which the channels of a status page never do"
+                what = "a status page cannot notify a rotation, because its people receive alerts"
                 faults.at(here, InvalidValue(what, "name a channel that customers read"))
             else:
                 _check_receivers(channel, here, list(_mapping(content, "notify")), faults)
@@ -585,11 +595,14 @@ def _check_public_channels(content: Mapping[str, Any], faults: Faults) -> None:
     for channel in pages:
         if "fallback" in _mapping(content, "notify", channel):
             error = InvalidValue(
-                "a channel of a status page has no fallback", "remove it: posts wait until it works"
+                "a channel of a status page cannot have a fallback",
+                "remove it: posts wait until the channel works",
             )
             faults.at(("notify", channel, "fallback"), error, at_key=True)
         if "mention" in _mapping(content, "notify", channel):
-            error = InvalidValue("a channel of a status page mentions nobody", "remove it: customers read it")
+            error = InvalidValue(
+                "a channel of a status page cannot mention anybody", "remove it: customers read it"
+            )
             faults.at(("notify", channel, "mention"), error, at_key=True)
 
 

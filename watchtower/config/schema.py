@@ -112,7 +112,7 @@ def parse_reference(text: str) -> str:
         host_and_port(text, None)
     elif kind != "http" or parse_http_url(text)[1] is not None:
         raise InvalidValue(
-            "a reference is tcp://host:port or a plain http(s) URL", "write it like tcp://1.1.1.1:53"
+            "a reference must be tcp://host:port or a plain http(s) URL", "write it like tcp://1.1.1.1:53"
         )
     return text
 
@@ -144,7 +144,7 @@ _CLUSTER: Final = Section(
     ),
     Key(
         MapOf(_PEER, PEERS_MAX, least=1, noun="peer", check_name=read_name, build=_sorted_by_name),
-        "use three or five: a majority must run to confirm outages",
+        "use three or five: a majority must be running to confirm outages",
         name="peers",
     ),
     Key(
@@ -155,7 +155,7 @@ _CLUSTER: Final = Section(
     ),
     Key(
         one_of(*PROFILES),
-        "timeouts between the peers; `wan` is three times as long, for peers more than some 50 ms "
+        "timeouts between the peers; `wan` is three times as long, for peers more than about 50 ms "
         "apart. Use the same on all peers",
         name="profile",
         field="timing",
@@ -184,7 +184,7 @@ def _channel(url: tuple[str, Secret], **fields: Any) -> Channel:
     if login is not None or headers:
         url = with_credentials(*url, login, headers)
     channel = Channel(name="", schema=url[0], url=url[1], **fields)
-    # Its groups cannot share a digest, so the usual rate would make a storm late.
+    # Alertmanager groups cannot share a digest, so the usual rate would delay a storm of alerts.
     return (
         replace(channel, rate=Rate(every_s=0.0))
         if channel.is_alertmanager and "rate" not in fields
@@ -250,7 +250,7 @@ _INHIBITION: Final = Section(
             name=name,
             required=True,
         )
-        for name, what in (("source", "what mutes"), ("target", "what is muted"))
+        for name, what in (("source", "alerts that mute others"), ("target", "alerts that are muted"))
     ),
     build=dict,
 )
@@ -359,7 +359,7 @@ FILE: Final = _File(
     ),
     Key(
         DEFAULTS,
-        "for services that do not set these keys; a default timeout is cut to a shorter interval",
+        "for services that do not set these keys; the default timeout is capped at the interval",
         name="defaults",
         default={},
     ),
@@ -378,7 +378,7 @@ FILE: Final = _File(
             check_name=read_name,
             build=dict,
         ),
-        "further channels to notify while nobody acknowledges. An escalation is named wherever a "
+        "further channels to notify while nobody acknowledges. An escalation can be used wherever a "
         "channel can be, so no channel may have the same name",
         name="escalation",
         field="escalations",
@@ -436,7 +436,7 @@ def json_schema() -> JsonSchema:
 
 
 def file_content(tree: Table, faults: Faults) -> dict[str, Any]:
-    """The sections as dicts, lists and text, without those that may be and are empty."""
+    """The sections as dicts, lists and text. Sections that may be empty are left out if they are."""
     return {
         key: _content(entry.value, (key,), faults)
         for key, entry in tree.entries.items()
@@ -445,13 +445,13 @@ def file_content(tree: Table, faults: Faults) -> dict[str, Any]:
 
 
 def _content(tree: Tree, path: KeyPath, faults: Faults) -> Any:
-    """The tree as dicts, lists and text. A key without a value is an error, mostly of indentation."""
+    """The tree as dicts, lists and text. A key without a value is an error, usually in the indentation."""
     if isinstance(tree, Table):
         return {key: _content(entry.value, (*path, key), faults) for key, entry in tree.entries.items()}
     if isinstance(tree, Sequence):
         return [_content(item, (*path, index), faults) for index, item in enumerate(tree.items)]
     if tree.text is None:
-        fix = "give it one, or remove the line; what belongs to it is indented deeper"
+        fix = "add a value or remove the line; nested keys must be indented further"
         faults.at(path, InvalidValue("there is no value here", fix), at_key=True)
         faults.drop(path)
     return tree.text or ""

@@ -82,7 +82,7 @@ DEFAULTS: Final = Section(
 
 
 class ValidService(Struct, frozen=True):
-    """Stands in the content for an entry that has been read already."""
+    """Replaces an entry of the content that has already been validated."""
 
     values: Keys
 
@@ -140,7 +140,7 @@ class ServiceType(Type):
             return content.values
         given = {"url": content} if isinstance(content, str) else content
         if not isinstance(given, dict):
-            raise InvalidValue("a service is a URL or a mapping", "write `name: https://...`")
+            raise InvalidValue("a service must be a URL or a mapping", "write `name: https://...`")
         try:
             form = _select(given)
         except InvalidValue as error:
@@ -149,7 +149,7 @@ class ServiceType(Type):
         return form.parse(given, path, faults, self._known)
 
     def is_public(self, path: Sequence[str]) -> bool:
-        """The kind may be what is wrong, so the key must be public in every kind that has it."""
+        """The kind itself may be wrong, so the key must be public in every kind that has it."""
         key = path[0] if path else "url"
         if key not in self._forms_by_key:
             return False
@@ -241,11 +241,13 @@ class Form(Section):
         kind = self.kind
         owners = list(dict.fromkeys(form.kind.name for form in forms() if name in form.keys))
         if kind.name in owners:
-            what = f"`{name}` does not go with {kind.article} {kind.name}: URL"
+            what = f"`{name}` cannot be used with {kind.article} {kind.name}: URL"
             return InvalidValue(what, f"write {{{kind.name}: ..., {name}: ...}} instead")
         if owners:
             which = "all other" if len(owners) == len(kinds.REGISTRY) - 1 else ", ".join(owners)
-            return InvalidValue(f"`{name}` belongs to {which} services, this one is {kind.name}", "remove it")
+            return InvalidValue(
+                f"`{name}` belongs to {which} services, but this one is {kind.name}", "remove it"
+            )
         if name == "replicas":  # components have this key
             fix = "write `warn: replicas >= 1` for a database or broker, or else list its zones in `zone:`"
             return InvalidValue("the replicas of a service are probed, not declared", fix)
@@ -280,7 +282,8 @@ def _select(given: Mapping[str, Any]) -> Form:
     ]
     if len(selectors) > 1:
         raise InvalidValue(
-            f"`{'` and `'.join(selectors)}` exclude each other", "keep one, and make the other a service"
+            f"`{'` and `'.join(selectors)}` exclude each other",
+            "keep one, and make the other a separate service",
         )
     if not selectors:
         _explain_missing_selector(given)
@@ -300,7 +303,7 @@ def _explain_missing_selector(given: Mapping[str, Any]) -> None:
     if any(suggestion(name, examples).startswith("did") for name in given):
         return
     *others, last = examples.values()
-    raise InvalidValue("nothing says what to probe", f"add `{'`, `'.join(others)}` or `{last}`")
+    raise InvalidValue("the service has nothing to probe", f"add `{'`, `'.join(others)}` or `{last}`")
 
 
 def kind_of_url(url: str) -> ProbeKind:
@@ -310,14 +313,14 @@ def kind_of_url(url: str) -> ProbeKind:
     match = re.match(r"([A-Za-z][A-Za-z0-9+._-]*):(?=//|[^\d]|\w+[.:])", url)  # not host:port
     if match is None:
         raise InvalidValue(
-            "a URL starts with its scheme", "write it like https://shop.example.com or tcp://host:port"
+            "a URL must start with a scheme", "write it like https://shop.example.com or tcp://host:port"
         )
     scheme = match[1].lower()
     if found := kinds.by_scheme(scheme):
         return found
     known = [name for kind in kinds.every() for name in kind.schemes or (kind.name,)]
     meant = next((kind.name for kind in kinds.every() if scheme in kind.mistaken_schemes), scheme)
-    raise InvalidValue("no probe knows this scheme", suggestion(meant, known))
+    raise InvalidValue("unsupported URL scheme", suggestion(meant, known))
 
 
 def build_service(name: str, values: Keys, defaults: Keys, voters: tuple[str, ...]) -> Service:

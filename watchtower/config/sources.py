@@ -49,7 +49,7 @@ _PASSWORD_OPTION: Final = re.compile(
 _BOM: Final = "\ufeff"
 """The byte order mark."""
 _VERBATIM: Final = ("cluster", "secret")
-"""Not trimmed: peers derive their keys from it, and must read it as earlier releases did."""
+"""This value is not trimmed: peers derive their keys from it, and must read it as earlier releases did."""
 _VARIABLE: Final = re.compile(r"([A-Za-z_][A-Za-z0-9_]*)(?::-(.*))?", re.DOTALL)
 
 FILE_BYTES_MAX: Final = 4_194_304
@@ -119,7 +119,7 @@ class Sources:
 
     def _revision(self, text: str) -> Table | None:
         if len(text.encode(errors="replace")) > FILE_BYTES_MAX:
-            raise ConfigError("a revision is at most 4 MiB, with all included files")
+            raise ConfigError("a revision must not exceed 4 MiB, with all included files")
         tree = self._added(REVISION, self._path.parent, normalized(text))
         if tree is not None and INCLUDE in tree.entries:
             fix = "write their entries here, or use `watchtower apply`, which joins the files"
@@ -146,7 +146,7 @@ class Sources:
             with path.open("rb") as handle:
                 raw = handle.read(FILE_BYTES_MAX + 1)
             if len(raw) > FILE_BYTES_MAX:
-                raise ConfigError(f"{path}: larger than 4 MiB; `include:` takes it in several files")
+                raise ConfigError(f"{path}: larger than 4 MiB; split it into several files with `include:`")
             self._bytes += len(raw)
             return normalized(raw.decode())
         except OSError as error:
@@ -195,8 +195,8 @@ class Sources:
     def _add(self, entries: dict[str, Entry], key: str, entry: Entry) -> None:
         """Merge one section of an included file into `entries`."""
         if key not in SHARED:
-            fix = f"write it into {self._path}; here belong {', '.join(SHARED)}"
-            what = f"`{shown_key(key)}` has no place in an included file"
+            fix = f"move it to {self._path}; an included file may have {', '.join(SHARED)}"
+            what = f"`{shown_key(key)}` is not allowed in an included file"
             self.problems.append(problem_at(entry.key, (key,), what, fix))
             return
         first, second = entries.get(key, entry).value, entry.value
@@ -205,9 +205,8 @@ class Sources:
         elif first is not second and isinstance(first, Table) and isinstance(second, Table):
             for name in second.entries.keys() & first.entries.keys():
                 known = first.entries[name].key
-                what = (
-                    f"`{shown_key(name)}` is there twice: first in {self.files[known.file].name}:{known.line}"
-                )
+                place = f"{self.files[known.file].name}:{known.line}"
+                what = f"`{shown_key(name)}` is defined twice: first in {place}"
                 self.problems.append(
                     problem_at(second.entries[name].key, (key, name), what, "keep one of the two")
                 )
@@ -288,7 +287,7 @@ class Expansion:
         self.inserted: list[tuple[KeyPath, Path | str]] = []
         """The files and variables that `${}` names."""
         self.values: list[tuple[KeyPath, str]] = []
-        """What each `${}` stood for."""
+        """The value of each `${}`."""
         self._environ = environ
         self._folders = folders
         self._suggestions = Suggestions()
@@ -396,7 +395,10 @@ def _content(path: Path, start: int, width: int) -> str:
             raw = handle.read(SECRET_FILE_BYTES_MAX + 1)
         if len(raw) > SECRET_FILE_BYTES_MAX:
             raise InvalidValue(
-                "the file is larger than 64 KiB", "a secret is a short text", start=start, width=width
+                "the file is larger than 64 KiB",
+                "name a file that holds only the secret",
+                start=start,
+                width=width,
             )
         return raw.decode().rstrip("\r\n")
     except OSError as error:
@@ -405,7 +407,7 @@ def _content(path: Path, start: int, width: int) -> str:
         raise InvalidValue(f"the file cannot be read: {reason}", fix, start=start, width=width) from error
     except UnicodeDecodeError as error:
         raise InvalidValue(
-            "the file is not UTF-8 text", "store text in it", start=start, width=width
+            "the file is not UTF-8 text", "save it as UTF-8", start=start, width=width
         ) from error
 
 

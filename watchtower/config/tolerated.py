@@ -1,4 +1,4 @@
-"""Errors for which a text is refused, but with which one that is in force goes on running.
+"""Errors that cause a new text to be refused, but are tolerated in a text that is already in force.
 
 Such a text was accepted by an earlier release, names a peer that has left since, or comes from a backup
 without its secrets. Monitoring nothing, or what an old file says, would be worse than running the rest of it.
@@ -22,7 +22,7 @@ from watchtower.core.settings import HttpSettings
 
 IS_PLACEHOLDER: Final = "this is a placeholder, not the secret"
 _FOR_ALERTS: Final = ("notify", "watchdog", "cluster")
-"""Without a secret of these, alerts would be lost or false. The local file is the better choice then."""
+"""If a secret in these sections is missing, alerts would be lost or false, so the local file is better."""
 _DESCRIPTIVE: Final = frozenset(
     (
         "title",
@@ -51,7 +51,7 @@ def check_placeholders(sources: Sources, tree: Table, content: dict[str, Any], f
         is_needed = sources.has_revision and not _DESCRIPTIVE.intersection(path[2:3])
         fix = "write the secret itself, or ${VAR}"
         if is_needed and _leave_out(path, content):
-            fix += "; until then what needs it is paused"
+            fix += "; until then, whatever needs it is paused"
         is_tolerated = not (is_needed and path[0] in _FOR_ALERTS)
         faults.at(path, InvalidValue(IS_PLACEHOLDER, fix), is_tolerated=is_tolerated)
         faults.drop(path)
@@ -74,14 +74,14 @@ def _leave_out(path: KeyPath, content: dict[str, Any]) -> bool:
 
 
 def without_placeholders(http: HttpSettings) -> HttpSettings:
-    """Anybody can compute a placeholder, so none is ever a token or a key."""
+    """Remove the tokens and the ping key if they are placeholders, because anybody can compute those."""
     tokens = tuple(one for one in http.tokens if not PLACEHOLDER.search(one.token.reveal()))
     has_key = http.ping_key and not PLACEHOLDER.search(http.ping_key.reveal())
     return replace(http, tokens=tokens, ping_key=http.ping_key if has_key else None)
 
 
 def uses_of_secrets(tree: Table, expansion: Expansion, secrets: Collection[str]) -> Iterator[KeyPath]:
-    """Where a revision has a secret of the cluster, by whichever variable, file or alias it got there."""
+    """The paths at which a revision uses a cluster secret, through any variable, file or alias."""
     texts = ((path, scalar.text or "") for path, scalar in scalars(tree))
     for path, text in (*expansion.values, *texts) if secrets else ():
         for secret in secrets:

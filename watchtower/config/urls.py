@@ -35,8 +35,8 @@ _NTFY_TOKEN: Final = re.compile(r"(?i:ntfys?)://[^?]*\?(?:.*&)?auth=token(?:&.*)
 """ntfy takes a login or a token, and this option says that it is a token."""
 
 CHANNEL_OPTIONS_REFUSED: Final = {
-    "retry": "watchtower repeats failed sends itself, and knows when not to",
-    "wait": "watchtower repeats failed sends itself, and knows when not to",
+    "retry": "watchtower retries failed deliveries itself, and knows when not to",
+    "wait": "watchtower retries failed deliveries itself, and knows when not to",
     "optional": "it would report an alert that nobody got as delivered",
 }
 _CHANNEL: Final = re.compile(r"(?P<scheme>[A-Za-z][A-Za-z0-9+.-]*)://(?P<rest>.+)", re.DOTALL)
@@ -52,8 +52,8 @@ def parse_channel_url(text: str) -> tuple[str, Secret]:
     try:
         urlsplit(text)
     except ValueError:
-        fix = "write [ and ] as %5B and %5D where they are no part of an IPv6 address"
-        raise InvalidValue("the host in this channel URL is none", fix) from None
+        fix = "write [ and ] as %5B and %5D unless they are part of an IPv6 address"
+        raise InvalidValue("invalid host in this channel URL", fix) from None
     # Split like apprise: options end at & or ;, and names are unquoted and stripped.
     for option in re.split("[&;]", text.partition("?")[2]):
         name, _, value = option.partition("=")
@@ -71,7 +71,7 @@ def webhook_url(url: str, headers: Mapping[str, object]) -> str:
 
 
 def _option(sign: str, name: str, value: str) -> str:
-    """These values are unescaped twice by apprise."""
+    """Format one option of a webhook URL. apprise unescapes these values twice."""
     kept = _ESCAPES.sub(lambda run: run[0].replace("%", "%25"), value)
     return f"{sign}{quote(name)}={_quoted(kept, '')}"
 
@@ -84,13 +84,13 @@ def as_webhook(schema: str, url: Secret) -> tuple[str, Secret]:
 def with_credentials(
     schema: str, url: Secret, login: Secret | None, headers: Mapping[str, Secret]
 ) -> tuple[str, Secret]:
-    """The URL of a webhook with these written into it, where they are sent and masked like the rest."""
+    """The URL of a webhook with the login and headers added, so that they are sent and masked with it."""
     if schema not in ("json", "jsons"):
         raise InvalidValue("`login` and `headers` are for json:// and jsons:// webhooks", "remove them")
     text = url.reveal()
     if login is not None:
         if _AUTHORITY.match(text):
-            raise InvalidValue("the URL has a login too", "remove it, or `login`")
+            raise InvalidValue("the URL already has a login", "remove either that or `login`")
         user, _, password = login.reveal().partition(":")
         text = text.replace("://", f"://{_quoted(user, '')}:{_quoted(password, '')}@", 1)
     for name, value in headers.items():
@@ -103,7 +103,7 @@ def _check_channel_option(name: str, value: str) -> None:
         raise InvalidValue(f"the option `{name}` is refused: {CHANNEL_OPTIONS_REFUSED[name]}", "remove it")
     if name == "overflow" and value == "split":
         what = "the option `overflow=split` is refused: half a message could get lost"
-        raise InvalidValue(what, "remove it; long messages are cut")
+        raise InvalidValue(what, "remove it; long messages are truncated")
 
 
 def escaped(value: str) -> str:
@@ -116,7 +116,7 @@ def escaped(value: str) -> str:
 
 
 def escaped_login(value: str) -> str:
-    """The same for a value that is all of the user info: its first colon ends the user."""
+    """Like `escaped`, for a value that is the whole user info: its first colon ends the user name."""
     user, colon, password = value.partition(":")
     return escaped(user) + colon + escaped(password)
 

@@ -20,12 +20,12 @@ from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 from watchtower.core.values import line, parse_count, read_name, read_timezone
 
 BITS_MIN: Final = 128
-_GENERATE_FIX: Final = "`watchtower init` makes one; so does `openssl rand -hex 32`"
+_GENERATE_FIX: Final = "generate one with `watchtower init` or `openssl rand -hex 32`"
 _COMMON_WORDS: Final = re.compile(
     r"changeme|change-me|password|passwort|passphrase|watchtower|example|letmein|qwert|secret", re.IGNORECASE
 )
 _RUN_MAX: Final = 2 / 3
-"""Of random secrets with 32 hexadecimal digits, fewer than one in a billion has more (see `_steps`)."""
+"""Fewer than one in a billion random secrets of 32 hex digits exceed this (see `_adjacent_share`)."""
 _DISTINCT_MIN: Final = 8
 
 _WHOLE_LINE: Final = 400
@@ -57,7 +57,7 @@ def weakness(secret: str, bits_min: int) -> str:
     """Why `secret` seems to have fewer than `bits_min` bits, as in `repeats itself`; else ""."""
     bits = int(len(secret) * _bits_per_character(secret))
     if bits < bits_min:
-        return f"is too weak: about {bits} bits, needed are {bits_min}"
+        return f"is too weak: about {bits} bits, but {bits_min} are required"
     if _COMMON_WORDS.search(secret):
         return "contains a common word; it must be random"
     if len(set(secret)) < _DISTINCT_MIN or _is_periodic(secret) or _steps(secret) > _RUN_MAX:
@@ -90,12 +90,14 @@ def read_service_name(text: str) -> str:
     """The name of a service: `cluster` and `peer/...` are subjects of the cluster's own incidents."""
     if text == CLUSTER_SUBJECT or text.startswith(PEER_PREFIX):
         raise InvalidValue(
-            "this name is reserved for incidents about the cluster and its peers", "choose another"
+            "this name is reserved for incidents about the cluster and its peers", "choose another name"
         )
     try:
         return read_name(text)
     except InvalidValue as error:
-        raise InvalidValue("not a valid name for a service", f"{error.fix}; `title:` is for people") from None
+        raise InvalidValue(
+            "not a valid name for a service", f"{error.fix}; use `title:` for a display name"
+        ) from None
 
 
 def read_secret(text: str) -> Secret:
@@ -114,9 +116,7 @@ def read_storage_path(text: str) -> str:
 def read_local_time(text: str) -> datetime:
     """A local date and time, without a zone."""
     if not re.fullmatch(r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d(:\d\d)?", text, re.ASCII):
-        raise InvalidValue(
-            "not a valid time", "write it like 2026-12-01 22:00; the zone is another key, `tz:`"
-        )
+        raise InvalidValue("not a valid time", "write it like 2026-12-01 22:00; set the time zone with `tz:`")
     try:
         return datetime.fromisoformat(text)
     except ValueError:
@@ -144,7 +144,12 @@ def read_hours(text: str) -> Hours:
         word = re.sub(r"\s+", "", written).replace("\u2013", "-")
         kind = _kind(word)
         if kind in seen:
-            raise InvalidValue("there are two of the same here", _HOURS_FIX, start=start, width=len(written))
+            raise InvalidValue(
+                "days, times and zone may each be given only once",
+                _HOURS_FIX,
+                start=start,
+                width=len(written),
+            )
         seen += kind
         try:
             if kind == "d":
@@ -156,7 +161,7 @@ def read_hours(text: str) -> Hours:
         except InvalidValue as error:
             raise InvalidValue(error.what, error.fix, start=start, width=len(written)) from None
     if not {"d", "t"} & set(seen):
-        raise InvalidValue("neither days nor times", _HOURS_FIX)
+        raise InvalidValue("days or times are required", _HOURS_FIX)
     return Hours(days=days, from_minute=times[0], until_minute=times[1], timezone=timezone)
 
 
@@ -188,10 +193,12 @@ def _day(word: str) -> int:
 def _times(word: str) -> tuple[int, int]:
     match = _TIMES.fullmatch(word)
     if match is None:
-        raise InvalidValue("these are no times", "write them like 08:00-18:00, or 22:00-06:00 over midnight")
+        raise InvalidValue(
+            "not a valid time range", "write it like 08:00-18:00, or 22:00-06:00 across midnight"
+        )
     start, end = _minute(match["from"]), _minute(match["until"])
     if start in {_MIDNIGHT, end}:
-        raise InvalidValue("nothing lies between these times", "leave them out for the whole day")
+        raise InvalidValue("this time range is empty", "leave it out for the whole day")
     return start, end % _MIDNIGHT
 
 
@@ -230,7 +237,7 @@ def read_need(value: object) -> Need:
     if isinstance(value, str):
         return Need(names=(value,))
     if not isinstance(value, dict):
-        raise InvalidValue("this is nothing that can be needed", _NEED_FIX)
+        raise InvalidValue("not a valid entry of `needs`", _NEED_FIX)
     unknown = [key for key in value if key not in (*NEED_FORMS, "degraded")]
     if unknown:
         raise InvalidValue(
@@ -238,7 +245,7 @@ def read_need(value: object) -> Need:
         )
     kinds = [key for key in NEED_FORMS if key in value]
     if len(kinds) != 1:
-        raise InvalidValue("one of service, any_of and k_of belongs here", _NEED_FIX)
+        raise InvalidValue("exactly one of service, any_of and k_of is required", _NEED_FIX)
     names, at_least = _group(kinds[0], value[kinds[0]])
     return Need(names=names, at_least=at_least, degraded=_degraded(value.get("degraded", "")))
 
@@ -247,30 +254,32 @@ def _group(kind: str, content: object) -> tuple[tuple[str, ...], int]:
     """The names, and how many of them are needed."""
     if kind == "service":
         if not isinstance(content, str):
-            raise InvalidValue("`service` names one service", "of several, write any_of or k_of")
+            raise InvalidValue("`service` must name one service", "for several, use any_of or k_of")
         return (content,), 1
     at_least = 1
     if kind == "k_of":
         if not isinstance(content, dict) or len(content) != 1:
-            raise InvalidValue("k_of says how many of which", "write {k_of: {2: [a, b, c]}}")
+            raise InvalidValue(
+                "`k_of` must map one number to a list of services", "write {k_of: {2: [a, b, c]}}"
+            )
         ((number, content),) = content.items()
         at_least = parse_count(number)
     if not isinstance(content, list) or not content or not all(isinstance(name, str) for name in content):
-        raise InvalidValue(f"`{kind}` has a list of services", _NEED_FIX)
+        raise InvalidValue(f"`{kind}` needs a list of services", _NEED_FIX)
     if len(content) > MEMBERS_MAX:
         raise InvalidValue("too many services in one group", f"at most {MEMBERS_MAX}")
     if len(set(content)) < len(content):
         raise InvalidValue("a service is in this group twice", "name each once")
     if not 1 <= at_least <= len(content):
         raise InvalidValue(
-            f"there are {len(content)} services in this group", f"from 1 to {len(content)} of them"
+            f"there are {len(content)} services in this group", f"require 1 to {len(content)} of them"
         )
     return tuple(content), at_least
 
 
 def _degraded(text: object) -> str:
     if not isinstance(text, str):
-        raise InvalidValue("`degraded` says in a few words how the service is without", "as in `no sessions`")
+        raise InvalidValue("`degraded` must be a short text that describes the effect", "as in `no sessions`")
     if len(text) > DEGRADED_MAX:
         raise InvalidValue("`degraded` is too long", f"at most {DEGRADED_MAX} characters")
     if not is_line(text):

@@ -1,1 +1,1 @@
-"""`watchtower doctor`: tests from each peer, their exchange over HTTP, and the pure rules that judge them."""
+"""`watchtower doctor`: tests from each peer, their exchange over HTTP, and the rules that evaluate them."""

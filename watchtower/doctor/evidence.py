@@ -1,4 +1,4 @@
-"""What one run of `watchtower doctor` has gathered, sorted for the rules, and the lines that they give."""
+"""The evidence that one run of `watchtower doctor` has gathered, and the type of its findings."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _Key = TypeVar("_Key")
 
 
 class Status(StrEnum):
-    """In the order in which the lines are printed."""
+    """The status of a finding, in the order in which findings are printed."""
 
     OK = "ok"
     FAIL = "fail"
@@ -35,7 +35,11 @@ class Finding(Struct, frozen=True):
 
 
 class Evidence:
-    """`visits`: by the peer that has made them, or HERE. `full_folders`: by peer, those on this machine."""
+    """The results of all visits, indexed for the rules.
+
+    `visits` is keyed by the peer that made them, or HERE. `full_folders` maps a peer to its data folder on
+    this machine, if that disk is full.
+    """
 
     def __init__(
         self, visits: Mapping[str, Sequence[Visit]], full_folders: Mapping[str, str] | None = None
@@ -47,7 +51,7 @@ class Evidence:
         reports.sort(key=lambda one: (one.peer, one.is_examined, bool(one.links), one.running_s or 0.0))
         self.reports = {one.peer: one for one in reports}
         self.examined = {name: one for name, one in self.reports.items() if one.is_examined}
-        # The peers know better than a file here, which may be outdated.
+        # The peers' own lists take precedence over the local file, which may be outdated.
         named = {name for one in reports for name in (one.peer, *one.links)}
         self.peers = sorted(named if self.examined else named | self.direct.keys())
         self.running = sorted(
@@ -64,7 +68,7 @@ class Evidence:
         )
 
     def troubles(self, peer: str) -> dict[str, str]:
-        """By caller, why a visit to `peer` has brought less than it could."""
+        """The reason why each caller's visit to `peer` failed or was incomplete."""
         return {
             caller: visit.trouble for caller, visit in self.visits if visit.peer == peer and visit.trouble
         }
@@ -84,5 +88,5 @@ def grouped(pairs: Iterable[tuple[_Key, str]]) -> dict[_Key, tuple[str, ...]]:
 
 
 def they(names: Sequence[str], singular: str, plural: str) -> str:
-    """`a does`, `a and b do`."""
+    """The names followed by the matching verb form: `a does`, `a and b do`."""
     return f"{joined(names)} {plural if names[1:] else singular}"

@@ -26,13 +26,13 @@ TRIALS_S: Final = TEST_S + 0.5
 VISITS_S: Final = TRIALS_S + 1.5
 KEPT_S: Final = 1.0
 NAMES_MAX: Final = 100
-"""Thousands of lookups at once could make a resolver turn the probes away."""
+"""Thousands of lookups at once could make a resolver reject the probes' queries."""
 
 _T = TypeVar("_T")
 
 
 class _Shared(Generic[_T]):
-    """Work that runs once for all who ask meanwhile or within KEPT_S, so that asking often adds no load."""
+    """Work whose result is shared by concurrent callers and for KEPT_S, so that more calls add no load."""
 
     def __init__(self, work: Callable[[], Awaitable[_T]]) -> None:
         self._work = work
@@ -101,7 +101,7 @@ class PeerExaminer:
         tests, free = await asyncio.gather(self._tests(settings), free_bytes(folder))
         snap = self._snapshot()
         cluster, rows = snap.cluster, snap.state.channels
-        # The ledger has only what has lasted, and not the lag of a moment.
+        # The ledger records only lasting problems, not a momentary lag.
         is_lasting = snap.state.row(settings.me).unhealthy_reason or snap.is_only_resolver_at_fault
         return PeerReport(
             peer=settings.me,
@@ -135,7 +135,7 @@ class PeerExaminer:
 
 
 def _named_services(settings: Settings) -> Iterator[Service]:
-    """Those that this peer looks up itself, up to NAMES_MAX names."""
+    """The services whose host names this peer resolves itself, up to NAMES_MAX names."""
     hosts = set[str]()
     for service in settings.probed_by(settings.me):
         host = service.target.hostname()
@@ -149,8 +149,8 @@ def _named_services(settings: Settings) -> Iterator[Service]:
 def _warnings(snap: Snapshot) -> Iterator[str]:
     yield from (snap.foreign_data, snap.settings.storage_warning, snap.mismatch, snap.revision.warning)
     if snap.reload_error:
-        yield "the latest reload was refused, and `watchtower check` says why"
+        yield "the latest reload was refused; run `watchtower check` for the reason"
     if snap.waits_for_start:
-        yield f"a change of {listed(snap.waits_for_start, 5)} waits for a restart"
+        yield f"a change of {listed(snap.waits_for_start, 5)} requires a restart"
     if not snap.settings.alert_channels:
         yield "no channel is configured under `notify:`, so no alert is sent"

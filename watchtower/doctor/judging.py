@@ -1,7 +1,7 @@
-"""From the evidence to the lines of `watchtower doctor`. Pure.
+"""The pure rules that turn the evidence into the findings of `watchtower doctor`.
 
-There is one line for one cause. So the rules for causes come first, and those for symptoms leave out what
-these explain. What a busy or starting peer can show is never more than a warning.
+Each cause gets one line. The rules for causes therefore run first, and the rules for symptoms skip whatever
+those explain. A symptom that a busy or starting peer can show is never more than a warning.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ _STOPPING: Final = ("peers", "secret", "port", "packets", "namesake", "disk", "r
 
 
 class _Offset(NamedTuple):
-    """How far a clock is ahead of this machine's. The most exact one is the least."""
+    """How far a clock is ahead of this machine's. The most precise reading sorts first."""
 
     error_s: float
     ahead_s: float
 
     def gap_s(self, other: _Offset) -> float:
-        """The least that the two clocks differ by."""
+        """The minimum difference between the two clocks."""
         return abs(self.ahead_s - other.ahead_s) - self.error_s - other.error_s
 
 
 def judge(seen: Evidence) -> list[Finding]:
-    """What is well, then the failures, then the warnings."""
+    """The findings: first the summary, then the failures, then the warnings."""
     offsets, resolvers = _offsets(seen), [*_resolvers(seen)]
     found = [
         *network_rules.absent_peers(seen),
@@ -74,7 +74,7 @@ def _stopping(found: Sequence[Finding]) -> Iterator[Finding]:
 
 
 def _summary(seen: Evidence, found: Sequence[Finding], offsets: Mapping[str, _Offset]) -> Iterator[Finding]:
-    """It claims only what is known of all that run."""
+    """The OK line, which states only what is known about all running peers."""
     count, is_whole = len(seen.running), seen.running == seen.peers
     if not count or not (is_whole or seen.has_quorum):
         return
@@ -104,24 +104,27 @@ def _spread_s(seen: Evidence, offsets: Mapping[str, _Offset]) -> float:
 
 def _disks(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
     is_stalled = not seen.has_quorum and not any(_stopping(found))
-    for name, one in seen.reports.items():
+    for name, report in seen.reports.items():
         folder, free = (
-            one.folder or "its data folder",
-            NEARLY_FULL_BYTES if one.free_bytes is None else one.free_bytes,
+            report.folder or "its data folder",
+            NEARLY_FULL_BYTES if report.free_bytes is None else report.free_bytes,
         )
-        status, step = Status.FAIL, f"Free space for {folder}."
-        if free < FULL_BYTES or "no space" in one.disk_error or "quota" in one.disk_error:
+        status, step = Status.FAIL, f"Free up space for {folder}."
+        if free < FULL_BYTES or "no space" in report.disk_error or "quota" in report.disk_error:
             text = "is full"
-        elif one.disk_error:
+        elif report.disk_error:
             text, step = (
-                f"cannot be written ({one.disk_error})",
+                f"cannot be written ({report.disk_error})",
                 f"Check the mount and the owner of {folder}.",
             )
-        elif one.sync_s >= HANGING_S:
-            text, step = f"hangs: a write waits for {one.sync_s:.0f} s", f"Check the mount of {folder}."
-        elif one.sync_s >= SLOW_SYNC_S:
+        elif report.sync_s >= HANGING_S:
+            text, step = (
+                f"hangs: a write has been waiting for {report.sync_s:.0f} s",
+                f"Check the mount of {folder}.",
+            )
+        elif report.sync_s >= SLOW_SYNC_S:
             status = Status.FAIL if is_stalled and not seen.is_younger(name, STARTING_S) else Status.WARN
-            text = f"is slow: a sync takes {one.sync_s:.1f} s"
+            text = f"is slow: a sync takes {report.sync_s:.1f} s"
             step = f"Move {folder} to a faster disk, or stop what keeps this one busy."
         elif free < NEARLY_FULL_BYTES:
             status, text = Status.WARN, f"is nearly full: {free >> 20} MiB are free"
@@ -144,7 +147,10 @@ def _resolvers(seen: Evidence) -> Iterator[Finding]:
 
 
 def _resolver_fault(seen: Evidence, report: PeerReport) -> str:
-    """A name that is slow everywhere, among quick ones, is the fault of its zone."""
+    """What is wrong with the peer's resolver, or "".
+
+    If one name is slow on every peer while others are fast, its zone is at fault, not the resolver.
+    """
     names = [one for one in report.tests if one.kind == Kind.NAME]
     bad = [one for one in names if one.trouble in (Why.SLOW, Why.RESOLVER)]
     quick = {one.subject for peer, one in seen.tests(Kind.NAME) if peer != report.peer and not one.trouble}
@@ -175,7 +181,7 @@ def _offsets(seen: Evidence) -> dict[str, _Offset]:
 
 
 def _clocks(offsets: Mapping[str, _Offset]) -> Iterator[Finding]:
-    """The right time is the one that most peers have. Among equals, this machine's clock decides."""
+    """Report clocks that differ from those of most peers. This machine's clock breaks a tie."""
 
     def doubt(offset: _Offset) -> tuple[bool, int, float]:
         against = sum(offset.gap_s(other) > CLOCK_WARN_S for other in offsets.values())
@@ -183,7 +189,10 @@ def _clocks(offsets: Mapping[str, _Offset]) -> Iterator[Finding]:
 
     if not offsets:
         return
-    right, step = min(offsets.values(), key=doubt), "Synchronize the wrong one: `timedatectl set-ntp true`."
+    right, step = (
+        min(offsets.values(), key=doubt),
+        "Synchronize the clock that is off: `timedatectl set-ntp true`.",
+    )
     wrong = {name: one for name, one in offsets.items() if one.gap_s(right) > CLOCK_WARN_S}
     if not wrong and right.gap_s(_Offset(0.0, 0.0)) > CLOCK_OFFSET_MAX_S:
         wrong = {HERE: _Offset(0.0, 0.0)}
@@ -196,7 +205,7 @@ def _clocks(offsets: Mapping[str, _Offset]) -> Iterator[Finding]:
 
 
 def _versions(seen: Evidence) -> Iterator[Finding]:
-    """Builds between two releases have the same number, but may differ in routes and commands."""
+    """Report mixed versions. Builds with the same number may still differ in routes and commands."""
 
     def version(one: PeerReport) -> str:
         same = [other for other in seen.reports.values() if other.version == one.version]
@@ -215,7 +224,7 @@ def _is_old(seen: Evidence, peer: str) -> bool:
     return peer not in seen.examined and Why.OLD in seen.troubles(peer).values()
 
 
-# What those causes may explain
+# Symptoms that those causes may explain
 
 
 def _channels(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
@@ -249,12 +258,12 @@ def _channels(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
     for why, names in grouped(
         (one.trouble, name) for name, one in seen.tests(Kind.AWS) if one.trouble
     ).items():
-        step = "Run `watchtower check --connect` there; `watchtower route53 policy` prints the rights."
+        step = "Run `watchtower check --connect` there; `watchtower route53 policy` lists the permissions."
         yield Finding(Status.WARN, "aws", names, f"{joined(names)} cannot read from AWS: {why}", step)
 
 
 def _names(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
-    """The name of a peer or a channel that does not resolve is in the line about that."""
+    """Report names that resolve slowly or not at all, unless a peer's or channel's finding covers them."""
     failed = ((name, one) for name, one in seen.tests(Kind.RAFT, Kind.HTTP) if one.trouble)
     shown = {(name, one.address.rpartition(":")[0]) for name, one in failed}
     resolvers, channels = _named(found, "resolver"), _named(found, "channel")
@@ -277,7 +286,7 @@ def _configurations(seen: Evidence, found: Sequence[Finding]) -> Iterator[Findin
     for text, names in grouped(
         (text, name) for name, one in seen.reports.items() for text in one.warnings
     ).items():
-        step = f"See to that there; {LOG} has more."
+        step = f"Fix it there; see {LOG} for details."
         yield Finding(Status.WARN, "configuration", names, f"on {joined(names)}, {text.rstrip('.')}", step)
     # A peer without the ledger cannot know the revision in force.
     cut_off = {name for one in _stopping(found) for name in one.peers if seen.has_quorum} | _named(
@@ -292,9 +301,9 @@ def _configurations(seen: Evidence, found: Sequence[Finding]) -> Iterator[Findin
     for names in groups[1:]:
         usual, own = seen.reports[groups[0][0]].sections, seen.reports[names[0]].sections
         sections = listed(sorted({key for key, _ in usual.items() ^ own.items()}), 5)
-        text = f"{they(names, 'has', 'have')} another configuration than {joined(groups[0])}"
+        text = f"{they(names, 'has', 'have')} a different configuration from {joined(groups[0])}"
         text += sections and f", in {sections}"
-        step = "Give all the same file and reload them, or run `watchtower apply FILE`."
+        step = "Give all peers the same file and reload them, or run `watchtower apply FILE`."
         yield Finding(Status.WARN, "configuration", names, text, step)
 
 
@@ -316,7 +325,7 @@ def _majority(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
         return
     for why, names in grouped((why, name) for name, why in reasons.items()).items():
         text = f"{they(names, 'is', 'are')} not ready: {why}"
-        step = f"Read `watchtower cluster members`, and {LOG} there."
+        step = f"Check `watchtower cluster members`, and {LOG} there."
         yield Finding(Status.WARN if seen.has_quorum else Status.FAIL, "majority", names, text, step)
 
 
@@ -327,22 +336,22 @@ def _outside(report: PeerReport, causes: Collection[str]) -> str:
     return (
         report.unready
         or (unlinked and f"no link to {unlinked}")
-        or ("" if report.has_quorum else "no quorum")
+        or ("" if report.has_quorum else "no majority")
     )
 
 
 def _health(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
     if drained := tuple(name for name, one in seen.reports.items() if one.is_drained):
-        step = "After the maintenance, end that with `watchtower drain --undo --peer NAME`."
+        step = "After the maintenance, run `watchtower drain --undo --peer NAME`."
         yield Finding(Status.WARN, "health", drained, f"{they(drained, 'is', 'are')} drained", step)
-    # Unless `cluster.reference` is set, a peer that reaches no other doubts its own network.
+    # Unless `cluster.reference` is set, a peer that reaches no other suspects its own network.
     explained = {
         "resolver": _named(found, "resolver"),
         "clock": _named(found, "clock"),
         "cluster.reference": _named(found, "port")
         if seen.running[1:]
         else set(seen.running if seen.peers[1:] else ()),
-        " late": seen.reports.keys() - seen.examined.keys(),  # these also show the lag of a moment
+        " late": seen.reports.keys() - seen.examined.keys(),  # these also show a momentary lag
     }
     reasons = (
         (one.unhealthy, name)
@@ -352,11 +361,11 @@ def _health(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
     )
     for why, names in grouped(reasons).items():
         text = f"{they(names, 'is', 'are')} unhealthy: {why}"
-        yield Finding(Status.WARN, "health", names, text, f"Look at the load, the network and {LOG} there.")
+        yield Finding(Status.WARN, "health", names, text, f"Check the load, the network and {LOG} there.")
 
 
 def _unexamined(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
-    """Silence must not pass for health."""
+    """Report the peers that ran no tests, so that missing results are not mistaken for health."""
     reasons = []
     for name in sorted({*seen.running} - seen.examined.keys() - _named(found, "secret", "access", "port")):
         # A peer that only others know of was left out for the same reason as they were.

@@ -1,4 +1,4 @@
-"""The rules of `watchtower doctor` about who runs and who reaches whom. Pure."""
+"""The pure rules of `watchtower doctor` about which peers are running and can reach each other."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ def absent_peers(seen: Evidence) -> Iterator[Finding]:
     absent = {name: _absence(seen, name) for name in seen.peers if name not in seen.running}
     if (absent or not seen.running) and [*seen.full_folders] == [HERE]:
         text = f"the disk of {HERE} is full, so no peer can start here"
-        yield Finding(Status.FAIL, "disk", (), text, f"Free space for {seen.full_folders[HERE]}.")
+        yield Finding(Status.FAIL, "disk", (), text, f"Free up space for {seen.full_folders[HERE]}.")
     for name in sorted(absent.keys() & seen.full_folders.keys()):
         del absent[name]
-        text = f"the disk of {name} is full, and {name} does not run"
+        text = f"the disk of {name} is full, and {name} is not running"
         yield Finding(
-            Status.FAIL, "disk", (name,), text, f"Free space for {seen.full_folders[name]}, and start it."
+            Status.FAIL, "disk", (name,), text, f"Free up space for {seen.full_folders[name]}, and start it."
         )
     for why, names in grouped((why, name) for name, (why, _) in absent.items()).items():
         where = joined(address for name in names for address in absent[name][1])
@@ -42,7 +42,7 @@ def absent_peers(seen: Evidence) -> Iterator[Finding]:
 
 
 def _absence(seen: Evidence, name: str) -> tuple[str, list[str]]:
-    """Why and where. A host that has answered to anybody is up."""
+    """Why the peer cannot be reached, and at which addresses. A host that answered any caller is up."""
     tried = [(one.trouble, one.address) for _, one in seen.tests(Kind.RAFT) if one.subject == name]
     tried = tried or [(one.trouble, one.url) for _, one in seen.visits if one.peer == name]
     by_trouble = grouped(tried) or {"no link": ()}
@@ -52,28 +52,30 @@ def _absence(seen: Evidence, name: str) -> tuple[str, list[str]]:
 
 def _start(why: str) -> str:
     if why == Why.REFUSED:
-        return f"Install or start watchtower there; if it ends, {LOG} says why. If it runs, allow that port."
+        return (
+            f"Install or start watchtower there; if it exits, see {LOG}. If it is running, allow that port."
+        )
     if why == Why.SILENT:
-        return f"Look at the load and at {LOG} there, and restart watchtower."
+        return f"Check the load and {LOG} there, and restart watchtower."
     if why in _OF_NAMES or why.startswith(Why.STRANGER):
         return "Check that address in cluster.peers, and in DNS."
     return "Check that the host is up and runs watchtower, and allow its ports in cluster.peers."
 
 
 def secrets(seen: Evidence) -> Iterator[Finding]:
-    """The peer whose secret differs from most. Among equals, the file here decides."""
+    """Report the peer whose secret differs from that of most others. The local file breaks a tie."""
     pairs = [(name, one.subject) for name, one in seen.tests(Kind.RAFT) if one.trouble == Why.SECRET]
     # Both have the same secret if one has examined the other. The certificate is then another program's.
     pairs = [pair for pair in pairs if not _has_examined(seen, *pair)]
     pairs += [(by, one.peer) for by, one in seen.visits if one.trouble == Why.SECRET and by != HERE]
     unlike_here = tuple(name for name, one in seen.direct.items() if one.trouble == Why.SECRET)
     for name, others in _hubs(pairs, unlike_here):
-        text = f"{name} has another cluster secret or cluster name than {joined(others)}"
-        step = "Give all the same cluster.secret and cluster.name, and restart those that you change."
+        text = f"{name} has a different cluster secret or cluster name from {joined(others)}"
+        step = "Give all peers the same cluster.secret and cluster.name, and restart those that you change."
         yield Finding(Status.FAIL, "secret", (name,), text, step)
     if unlike_here and not pairs:
-        text = f"the file here has another cluster secret or cluster name than {joined(unlike_here)}"
-        yield Finding(Status.WARN, "access", unlike_here, text, "Use the file and the secrets that they run.")
+        text = f"the local file has a different cluster secret or cluster name from {joined(unlike_here)}"
+        yield Finding(Status.WARN, "access", unlike_here, text, "Use the same file and secrets as the peers.")
 
 
 def _has_examined(seen: Evidence, caller: str, peer: str) -> bool:
@@ -83,7 +85,7 @@ def _has_examined(seen: Evidence, caller: str, peer: str) -> bool:
 
 
 def ports(seen: Evidence, bad_resolvers: Collection[str]) -> Iterator[Finding]:
-    """The ports of running peers that another does not reach."""
+    """Report the ports of running peers that another peer cannot reach."""
     closed: dict[tuple[str, str], list[Tried]] = {}
     for name, test in _failed_ports(seen):
         if not (test.trouble == Why.RESOLVER and name in bad_resolvers):
@@ -99,7 +101,7 @@ def ports(seen: Evidence, bad_resolvers: Collection[str]) -> Iterator[Finding]:
             for test in closed[pair]
         ]
         numbers = joined(one.address.rpartition(":")[2] for _, one in tests)
-        text = f"{name} does not reach {joined(others)}, nor the other way ({tests[0][1].trouble})"
+        text = f"{name} cannot reach {joined(others)}, and vice versa ({tests[0][1].trouble})"
         ends = joined(one.source or end for end, one in tests)
         step = f"Check the routes, and allow the ports {numbers} between {ends}."
         yield Finding(Status.FAIL, "port", (name, *others), text, step)
@@ -109,7 +111,7 @@ def ports(seen: Evidence, bad_resolvers: Collection[str]) -> Iterator[Finding]:
         if (name, target) not in mutual
     )
     for (target, where, why), names in alike.items():
-        text = f"{they(names, 'does', 'do')} not reach {target} at {where} ({why})"
+        text = f"{joined(names)} cannot reach {target} at {where} ({why})"
         sources = joined(closed[name, target][0].source or name for name in names)
         yield Finding(
             Status.FAIL, "port", (*names, target), text, _open(seen, closed[names[0], target], sources)
@@ -161,7 +163,7 @@ def packets(seen: Evidence) -> Iterator[Finding]:
 
 
 def namesakes(seen: Evidence) -> Iterator[Finding]:
-    """Two processes under one name."""
+    """Report two processes that run under the same peer name."""
     for name, address in dict(
         pair for one in seen.reports.values() for pair in one.namesakes.items()
     ).items():

@@ -40,7 +40,7 @@ from watchtower.probes.probe import SLOW_LOOKUP_S
 
 TIMEOUT_S: Final = 4.0
 TEST_S: Final = 6.0
-"""For a lookup and a connection together."""
+"""The time limit for a lookup and a connection together."""
 CONCURRENCY: Final = 20
 PACKET_ROUNDS: Final = 2
 
@@ -100,7 +100,7 @@ class Trials:
             yield partial(_port, peer, Kind.HTTP, url.hostname or "", http_port, None)
 
     async def _packets(self) -> None:
-        """Several times in a row: a busy peer may answer one request in time, and the other just too late."""
+        """Test for the loss of large packets. It is repeated, since a busy peer may just answer late."""
         others, settings = OtherPeers(), replace(self._settings, me=self._me)
         only_small = {one.name for one in self._others}
         for _ in range(PACKET_ROUNDS):
@@ -136,7 +136,7 @@ class Trials:
         trouble: str | None = await in_thread(
             partial(destinations.try_connection, self._settings, channel, TIMEOUT_S), Why.TIMEOUT
         )
-        untried = f"{channel.schema}:// cannot be tried without a message"
+        untried = f"{channel.schema}:// cannot be tested without sending a message"
         text = untried if trouble is None else trouble or "connected, and sent nothing"
         what = f"connection to {channel.name}"
         return Tried(what, trouble == "" or None, text, Kind.CHANNEL, channel.name, trouble or "")
@@ -175,7 +175,7 @@ def trouble_of(error: BaseException) -> str:
 
 
 async def free_bytes(folder: str) -> int | None:
-    """The room on the disk of `folder`; None if that cannot be found out."""
+    """The free space on the disk of `folder`; None if that cannot be found out."""
     with suppress(OSError):
         usage = await in_thread(partial(shutil.disk_usage, folder), None, WAIT_S)
         # Some network file systems report no size at all.
@@ -232,7 +232,7 @@ async def _port(peer: PeerSettings, kind: Kind, host: str, port: int, trust: Tru
 
 
 def _connect(addresses: tuple[str, ...], port: int, peer: str, trust: Trust | None) -> str:
-    """In small packets, so that the loss of large ones is not taken for a closed port."""
+    """Connect with small packets, so that the loss of large ones is not mistaken for a closed port."""
     try:
         with sockets.connect(addresses, port, TIMEOUT_S, sockets.SMALL_SEGMENT_BYTES) as sock:
             return _shake_hands(sock, peer, trust) if trust else ""
@@ -241,7 +241,7 @@ def _connect(addresses: tuple[str, ...], port: int, peer: str, trust: Trust | No
 
 
 def _shake_hands(sock: socket.socket, peer: str, trust: Trust) -> str:
-    """Without a handshake, the peer would count and log a refused caller. No link is asked for."""
+    """Complete the TLS handshake, or the peer would count and log a refused caller. No link is opened."""
     try:
         with trust.client.wrap_socket(sock) as tls:
             return "" if trust.peer_name(tls) == peer else Why.STRANGER
@@ -254,7 +254,7 @@ def _shake_hands(sock: socket.socket, peer: str, trust: Trust) -> str:
 
 
 def _source(addresses: Iterable[str], port: int) -> str:
-    """The own address on the route to the first that has one. Connecting by UDP sends nothing."""
+    """The local address on the route to the first routable address. Connecting by UDP sends nothing."""
     for address in addresses:
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as sock:

@@ -1,8 +1,8 @@
-"""Asks one peer over HTTP for its report. The command does so, and each peer for the others.
+"""Fetches one peer's report over HTTP. The command does this, and so does each peer for the others.
 
-The question is sealed with the cluster secret, or else comes with a token. Where neither is accepted, or the
-release is older, the report is made from what the peer shows to any reader. All goes in small packets, so
-that a link which loses large ones can be named.
+The request is sealed with the cluster secret, or else carries a token. If neither is accepted, or the peer
+runs an older release, the report is built from what the peer shows to any reader. Everything is sent in small
+packets, so that a link that drops large ones can be diagnosed.
 """
 
 from __future__ import annotations
@@ -52,14 +52,14 @@ class Wanted(StrEnum):
 
 
 class Question(Struct, frozen=True):
-    """The reply repeats `nonce`, so that an earlier one cannot pass for it."""
+    """A sealed request. The reply repeats `nonce`, so that an earlier reply cannot be replayed."""
 
     nonce: str
     wanted: Wanted
 
 
 class Reply(Struct, frozen=True):
-    """`wall` is the host's time of day, also while the peer still keeps to the one from before a step."""
+    """A sealed reply. `wall` is the host's time, even if the peer has not yet adopted a clock step."""
 
     nonce: str
     wall: Seconds
@@ -99,7 +99,7 @@ class _Response(NamedTuple):
 
 
 def seal_of(cluster: ClusterSettings) -> Seal | None:
-    """None for a single peer without a secret."""
+    """The seal for the doctor's requests, or None for a single peer without a secret."""
     return Seal(cluster, "doctor") if cluster.secrets else None
 
 
@@ -182,7 +182,7 @@ class Visitor:
         return report
 
     async def _read_clock(self) -> bool:
-        """False if the peer answers no sealed question."""
+        """Measure the offset of the peer's clock. Returns False if it does not answer sealed requests."""
         until_s = time.monotonic() + CLOCK_READINGS_S
         for _ in range(CLOCK_READINGS):
             began_wall = time.time()
@@ -200,7 +200,7 @@ class Visitor:
             self._note(offset_s=their_wall - began_wall - half_s, error_s=half_s + rounding_s)
 
     async def _sealed(self, wanted: Wanted) -> Reply | None:
-        """Without a secret the question is empty, and only shows whether the peer has the route."""
+        """Send a sealed request. Without a secret it is empty, and only shows whether the route exists."""
         question, seal = Question(secrets.token_hex(8), wanted), self._seal
         body = seal.seal(msgspec.json.encode(question)) if seal else b""
         response = await self._request(self.visit.url + SEALED_PATH, body, {"Content-Type": SEALED})
@@ -221,11 +221,11 @@ class Visitor:
         if response.status == 200:
             return msgspec.json.decode(response.body, type=Examination)
         if self.visit.trouble != Why.SECRET:
-            self._note(trouble=f"the token is answered with HTTP {response.status}")
+            self._note(trouble=f"the request with the token returned HTTP {response.status}")
         return None
 
     async def _api(self, path: str, body: bytes | None = None) -> _Response:
-        """Unlike the routes for peers, these are only below the base path, which the peer names."""
+        """Request an API route. Unlike the routes for peers, it exists only below the peer's base path."""
         headers = {"Authorization": f"Bearer {self._token}"} if self._token else {}
         response = await self._request(self.visit.url + path, body, headers)
         if response.status == 404 and (base := response.headers.get("X-Watchtower-Base-Path")):

@@ -27,22 +27,22 @@ from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 
 SECRETS: Final = "secrets"
-"""Packed whole if `allow.files` lists it: a revision may read files that the local file does not name."""
+"""This folder is packed whole if `allow.files` lists it: a revision may read any file in it."""
 BYTES_MAX: Final = 64 * 2**20
 FILES_MAX: Final = 20_000
 _TOO_LARGE: Final = f"a bundle holds at most {FILES_MAX:,} files and {BYTES_MAX // 2**20} MiB"
 
 
 class Contents(Struct, frozen=True):
-    """`files` by their names in the bundle. `left_out`: the files and variables that a host needs besides."""
+    """The `files` of a bundle by name. `left_out` lists other files and variables that a host needs."""
 
     files: dict[str, bytes]
     left_out: list[str]
 
 
 def gather(config: Path, settings: Settings, environ: Mapping[str, str]) -> Contents:
-    """What a valid file names by relative paths within its folder. Raises ConfigError and OSError."""
-    # From a relative start, only those paths are absolute that are written so.
+    """Collect the files that a valid configuration names by relative paths. Raises ConfigError, OSError."""
+    # Starting from a relative path, a path is absolute only if it is written that way.
     config = Path(os.path.relpath(config))
     files, left_out, size = {installed.CONFIG.name: config.read_bytes()}, [], 0
     for source in dict.fromkeys(needs(config, settings, environ)):
@@ -114,7 +114,7 @@ def _files(archive: tarfile.TarFile, path: Path) -> Iterator[tuple[str, bytes]]:
 
 def _is_allowed(name: str) -> bool:
     path = PurePosixPath(name)
-    # The agent of experiments runs what its two files say, as root.
+    # The chaos agent runs the commands in its two files as root.
     reserved = (installed.VARIABLES.name, installed.CHECKSUMS.name, "agent.yaml", "agent.env")
     is_inside = bool(path.parts) and not path.is_absolute() and ".." not in path.parts
     return is_inside and name.isprintable() and path.parts[0] not in reserved

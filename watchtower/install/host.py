@@ -107,7 +107,7 @@ class Host:
         ]
 
     def preview(self, steps: list[Step], folder: Path) -> None:
-        """Fill `folder` with what the configuration's folder holds after `steps`; links for what stays."""
+        """Fill `folder` with the configuration folder as it is after `steps`. Unchanged files are links."""
         present = self.at(installed.CONFIG).parent
         if present.exists():
             shutil.copytree(
@@ -131,7 +131,7 @@ class Host:
         return self.can_have_user and self._id("passwd") < 0
 
     def is_closed_to_peer(self, file: Path) -> bool:
-        """Whether `file`, as this process names it, was put among the peer's by hand, unreadable for it."""
+        """Whether `file`, a path of this process, was added by hand and cannot be read by the peer."""
         if not file.is_relative_to(self.at(installed.FOLDER)) or self._id("passwd") < 0:
             return False
         status = file.stat()
@@ -165,7 +165,7 @@ class Host:
             link.symlink_to(installed.UNIT)
 
     def _share_with(self, group: int) -> None:
-        """Let the peer read installed files, also those that were there before its user."""
+        """Let the peer read the installed files, including those that predate its user."""
         # systemd reads the variables as root, so their file may have been closed on purpose.
         unedited = filter(self._is_as_installed, {*map(Path, self._checksums)} - {installed.VARIABLES})
         files = [*unedited, installed.FOLDER / SECRETS]
@@ -225,7 +225,7 @@ class Host:
         # After a plain `su`, root's PATH has no sbin.
         found = shutil.which(program) or f"/usr/sbin/{program}"
         command = [found, *prefix, "--system", *options, installed.USER]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 - our own words
+        done = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 - our own arguments
         if done.returncode:
             raise ConfigError(f"the user {installed.USER} cannot be created: {clean(done.stderr.strip())}")
 

@@ -1,6 +1,6 @@
 """What an installation will do: which peer the host is, and which files change.
 
-The files are judged as they will be, before any is written.
+The resulting files are validated before any of them is written.
 """
 
 from __future__ import annotations
@@ -100,7 +100,7 @@ def _judge(host: Host, steps: list[Step], variables: Mapping[str, str], peer: st
 def _check_secret_arrives(
     host: Host, steps: list[Step], cluster: ClusterSettings, variables: Mapping[str, str]
 ) -> None:
-    """A rotation that an edited file holds up must not seem to have succeeded."""
+    """Refuse a secret rotation that an edited file would block, so that it does not appear to succeed."""
     if not (kept := [str(step.path) for step in steps if step.action == "keep"]):
         return
     meant, whole = cluster, [replace(step, action="replace") for step in steps if step.action != "remove"]
@@ -109,7 +109,7 @@ def _check_secret_arrives(
     if [one.reveal() for one in meant.secrets] != [one.reveal() for one in cluster.secrets]:
         raise ConfigError(
             f"the bundle's cluster secret would not be used, because of edits in {joined(kept)}. "
-            "Make the same change there, or move that away. Nothing was changed."
+            "Make the same change there, or move the edited files away. Nothing was changed."
         )
 
 
@@ -119,9 +119,9 @@ def _own_name(cluster: ClusterSettings) -> str:
         names = [peer.name for peer, is_here in zip(cluster.peers, found, strict=True) if is_here]
     if len(names) == 1:
         return names[0]
-    why = "the addresses of several peers" if names else "the address of no peer, as happens behind NAT"
+    why = "the addresses of several peers" if names else "none of the peers' addresses, as happens behind NAT"
     choices = "".join(f"\n  --peer {peer.name}   for {peer.raft_host}" for peer in cluster.peers)
-    raise ConfigError(f"this host has {why}. Say which one it is:{choices}")
+    raise ConfigError(f"this host has {why}. Specify which peer it is:{choices}")
 
 
 def _is_this_machine(host: str) -> bool:
@@ -134,19 +134,19 @@ def _is_this_machine(host: str) -> bool:
 def _check_same_cluster(
     host: Host, new: ClusterSettings, variables: Mapping[str, str], *, is_new_secret: bool
 ) -> None:
-    """A second `init` makes a bundle of the same name that would cut this peer off from the others."""
+    """Refuse a bundle that would cut this peer off from the others, such as one from a second `init`."""
     old = new
     with suppress(ConfigError):  # a missing or broken file is what a bundle repairs
         old = load_access(host.at(installed.CONFIG), variables).cluster
     if old.name != new.name:
         raise ConfigError(
-            f"this host belongs to the cluster {old.name}, and the bundle to {new.name}. To begin anew, stop "
+            f"this host belongs to the cluster {old.name}, and the bundle to {new.name}. To start over, stop "
             f"the peer and move {installed.FOLDER} and {installed.DATA} away."
         )
     common = {one.reveal() for one in old.secrets} & {one.reveal() for one in new.secrets}
     if old.secrets and not common and not is_new_secret:
         raise ConfigError(
-            "the bundle has another cluster secret than this host, and peers with different secrets refuse "
+            "the bundle's cluster secret differs from this host's, and peers with different secrets refuse "
             "each other. If all hosts get this bundle, add --new-secret."
         )
 

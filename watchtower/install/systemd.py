@@ -17,7 +17,7 @@ from watchtower.errors import ConfigError
 
 NAME: Final = installed.UNIT.name
 _HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")  # noqa: S108 - only compared
-"""By ProtectHome and PrivateTmp."""
+"""The folders that ProtectHome and PrivateTmp hide."""
 _STARTED: Final = "watchtower monitoring peer.\n"
 """The end of systemd's own line about a start."""
 _TIMEOUT_S: Final = 180.0
@@ -37,7 +37,7 @@ def is_hidden(path: Path) -> bool:
 
 
 def is_running() -> bool:
-    """False in a chroot, in most containers, and under another init system."""
+    """Whether systemd is running. It is not in a chroot, most containers, or with another init system."""
     if not shutil.which("systemctl"):
         return False
     return _run("systemctl", "is-system-running", may_fail=True) not in ("offline", "unknown")
@@ -82,11 +82,11 @@ def recent_log() -> str:
 
 def _run(*command: str, may_fail: bool = False) -> str:
     try:
-        done = subprocess.run(  # noqa: S603 - our own words
+        done = subprocess.run(  # noqa: S603 - our own arguments
             command, capture_output=True, text=True, errors="replace", timeout=_TIMEOUT_S, check=False
         )
     except subprocess.TimeoutExpired:
-        raise ConfigError(f"`{' '.join(command)}` did not end within {_TIMEOUT_S:.0f} s") from None
+        raise ConfigError(f"`{' '.join(command)}` did not finish within {_TIMEOUT_S:.0f} s") from None
     if done.returncode and not may_fail:
         raise ConfigError(f"`{' '.join(command)}` failed: {clean(done.stderr.strip(), 500)}")
     return done.stdout.strip()

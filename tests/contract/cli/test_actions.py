@@ -149,7 +149,10 @@ def test_silence_takes_start_and_end_times() -> None:
     assert command.silence.starts_wall == begin.replace(second=0, microsecond=0).timestamp()
     assert command.silence.ends_wall == end.replace(second=0, microsecond=0).timestamp()
     done = run(made, "silence", "add", "team=shop", "--until", "next week")
-    assert (done.returncode, "--until: 'next week' is no time; write it like" in done.stderr) == (2, True)
+    assert (done.returncode, "--until: 'next week' is not a valid time; write it like" in done.stderr) == (
+        2,
+        True,
+    )
 
 
 def test_incidents_show_muting_and_acknowledgement() -> None:

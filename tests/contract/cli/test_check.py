@@ -246,7 +246,7 @@ def test_settings_without_effect_are_warnings(folder: Path) -> None:
     assert done.returncode == 0, done.stderr
     assert json.loads(done.stdout)["warnings"][:-1] == [
         "services.web: `status == 301` fails while redirects are followed: add `follow_redirects: false`.",
-        "no channel is notified when lost is down, though that is critical: see `routes` and `alert`.",
+        "no channel is notified when lost is down, although its severity is critical: see `routes` and `alert`.",
         (
             "notify.chat.rate.hour: after 50 messages in an hour no more are sent until the next hour. "
             "Name a `fallback`, or remove `hour`: then the channel is only slowed down."

@@ -84,7 +84,7 @@ def test_result_is_a_line_and_an_exit_code(
 @pytest.mark.parametrize(
     ("arguments", "says"),
     [
-        (("ftp://127.0.0.1",), "no probe knows this scheme"),
+        (("ftp://127.0.0.1",), "unsupported URL scheme"),
         (("http://127.0.0.1", "--expect", "staus == 200"), "did you mean `status`?"),
         (("http://127.0.0.1", "--set", "timeout=1s"), "--set timeout: use the option --timeout instead"),
         (("http://127.0.0.1", "--set", "expect"), "--set expect: the value is missing"),
@@ -240,4 +240,4 @@ def test_unknown_key_is_reported_as_in_a_file() -> None:
     """`--set` knows the keys of the kind."""
     done = in_process("probe", "ssh://127.0.0.1", "--set", "starttls=true")
     assert done.returncode == 3
-    assert "`starttls` belongs to tls, smtp, imap services, this one is ssh" in done.stdout
+    assert "`starttls` belongs to tls, smtp, imap services, but this one is ssh" in done.stdout

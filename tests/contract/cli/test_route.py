@@ -102,7 +102,10 @@ def test_alert_key_of_a_service_overrides_the_routes(folder: Path) -> None:
         (("severity=urgent",), "nothing has the severity `urgent`; allowed: critical, info, warning"),
         (("team",), "'team' is not a label; write it like team=payments"),
         (("team!=payments",), "is not a label"),
-        (("team=payments", "--at", "noon"), "--at: 'noon' is no time; write it like '2026-03-29 02:30'"),
+        (
+            ("team=payments", "--at", "noon"),
+            "--at: 'noon' is not a valid time; write it like '2026-03-29 02:30'",
+        ),
         (("team=payments", "--at", "2026-03-01 12:00 Berlin"), "no such time zone"),
     ],
 )

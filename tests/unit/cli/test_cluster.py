@@ -85,7 +85,7 @@ def test_a_new_peer_must_answer_and_be_linked() -> None:
     assert missing(newcomer()) == ""
     assert missing(None).startswith("d to answer: start it with an empty data folder")
     assert missing(newcomer(peers=[])) == "d to connect to the leader a"
-    assert missing(newcomer(counted=[], quarantine="")) == "d to finish its start", (
+    assert missing(newcomer(counted=[], quarantine="")) == "d to finish starting", (
         "it has not read its disk yet"
     )
 
@@ -93,9 +93,9 @@ def test_a_new_peer_must_answer_and_be_linked() -> None:
 @pytest.mark.parametrize(
     ("changes", "words"),
     [
-        ({"quarantine": "", "members": ["a", "b", "d"]}, "d has data of another cluster"),
-        ({"quarantine": ""}, "d has data of another cluster"),
-        ({"peer": "e"}, "at the address of d answers peer e"),
+        ({"quarantine": "", "members": ["a", "b", "d"]}, "d has data from another cluster"),
+        ({"quarantine": ""}, "d has data from another cluster"),
+        ({"peer": "e"}, "the address of d belongs to peer e"),
         ({"cluster": "y"}, "answers peer d of cluster y"),
     ],
 )

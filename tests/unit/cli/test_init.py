@@ -180,7 +180,7 @@ def test_each_answer_is_checked_when_it_is_given(tmp_path: Path) -> None:
         main, ["init", "--no-test", "--output", str(file)], input="\n".join([*typed, "no url", "", ""])
     )
     assert done.exit_code == 0, done.output
-    for words in ("try `my-team`", "[my-team]", "use an odd number of peers", "starts with its scheme"):
+    for words in ("try `my-team`", "[my-team]", "use an odd number of peers", "must start with a scheme"):
         assert words in done.output
     assert load(file, peer="a", environ={}).cluster.name == "my-team"
     again = CliRunner().invoke(main, ["init", "--output", str(file)])

@@ -164,8 +164,8 @@ def cluster(count: int, *witnesses: str) -> ClusterSettings:
 @pytest.mark.parametrize(
     ("made", "words"),
     [
-        (cluster(2), "2 peers tolerate 0 failed, the same as 1; 3 would tolerate 1."),
-        (cluster(4), "4 peers tolerate 1 failed, the same as 3; 5 would tolerate 2."),
+        (cluster(2), "2 peers tolerate the loss of 0, the same as 1; 3 would tolerate 1."),
+        (cluster(4), "4 peers tolerate the loss of 1, the same as 3; 5 would tolerate 2."),
         (cluster(3, "c"), "2 peers probe services (c only votes in Raft): 2 must agree, so none of them may"),
         (
             cluster(5, "d", "e"),

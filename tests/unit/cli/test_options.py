@@ -71,17 +71,17 @@ def test_a_time_is_read_as_it_is_typed(text: str, at: str, zone: str) -> None:
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("noon", "'noon' is no time; write it like"),
-        ("tomorow 08:00", "is no time; write it like"),
-        ("UTC", "'UTC' is no time"),
-        ("2h", "'2h' is no time"),
+        ("noon", "'noon' is not a valid time; write it like"),
+        ("tomorow 08:00", "is not a valid time; write it like"),
+        ("UTC", "'UTC' is not a valid time"),
+        ("2h", "'2h' is not a valid time"),
         ("2026-12-18 25:00", "there is no such day or time"),
         ("2026-02-30 10:00", "there is no such day or time"),
         ("18:00 Berlin", "'Berlin': no such time zone is known here; did you mean `Europe/Berlin`?"),
     ],
 )
 def test_invalid_time_is_refused_with_the_cause(text: str, says: str) -> None:
-    """A wrong zone is not a wrong time, nor the other way round."""
+    """A wrong zone is not a wrong time, and vice versa round."""
     with pytest.raises(ConfigError) as caught:
         parse_time(text, "UTC", "--until", now=NOW)
     assert str(caught.value).startswith("--until: ")

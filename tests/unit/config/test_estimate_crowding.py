@@ -23,7 +23,7 @@ def test_a_crowded_host_is_reported_with_the_time_that_is_left_and_the_setting()
     (said,) = crowded(settings(*farm(400, 10.0), service("other")))
     assert said == (
         "400 services at h.example:443 are probed 40 times a second by each peer. With `probe.per_host` 4 "
-        "probes start late or are skipped, and never count as down, when one takes over 100 ms. Should it, "
+        "probes start late or are skipped, and never count as down, when one takes over 100 ms. If so, "
         "set `probe: {per_host: 11}`."
     )
 

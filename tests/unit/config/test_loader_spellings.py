@@ -67,7 +67,7 @@ def test_tabs_that_yaml_allows(tmp_path: Path, text: str) -> None:
 @pytest.mark.parametrize("text", ["services:\n\ta: https://127.0.0.1/\n", "services:\n  a:\n  \turl: x\n"])
 def test_tabs_that_indent(tmp_path: Path, text: str) -> None:
     """YAML forbids tabs in indentation."""
-    with pytest.raises(ConfigError, match="a tab where YAML wants spaces"):
+    with pytest.raises(ConfigError, match="YAML does not allow tabs in indentation"):
         load_text(tmp_path, text)
 
 
@@ -90,7 +90,7 @@ def test_a_file_that_a_program_wrote(tmp_path: Path) -> None:
     target = load_text(tmp_path, json.dumps(content)).services["a"].target
     assert isinstance(target, HttpTarget)
     assert target.body == "\U0001f600 x"
-    with pytest.raises(ConfigError, match="half of a character"):
+    with pytest.raises(ConfigError, match="incomplete surrogate pair"):
         load_text(tmp_path, json.dumps(content).replace("\\ude00", ""))
 
 
@@ -119,14 +119,17 @@ def test_titles_in_every_language(tmp_path: Path, title: str, is_fine: bool) -> 
 @pytest.mark.parametrize(
     ("condition", "why"),
     [
-        ("json.state != \u201cfailed\u201d", "these quotes are taken for a part of the text"),
+        ("json.state != \u201cfailed\u201d", "these quotes are read as part of the text"),
         ("not body contains `failed`", "these quotes"),
-        ("json.state != failed, status == 200", "a second condition stands in the value of the first"),
+        (
+            "json.state != failed, status == 200",
+            "a second condition is read as part of the value of the first",
+        ),
         ("not body contains failed\nstatus == 200", "a second condition"),
         ("json.state != failed status == 200", "a second condition"),
-        ("not body ~ /failed/", "the slashes are taken for a part of the expression"),
-        ("json.error != None", "`None` is taken for text"),
-        ("json.state != failed,", "the `,` is taken for a part of the text"),
+        ("not body ~ /failed/", "the slashes are read as part of the expression"),
+        ("json.error != None", "`None` is read as text"),
+        ("json.state != failed,", "the `,` is read as part of the text"),
         ("json.state != failed", ""),
         ("body contains a, b", ""),
         ('json.state != "failed, status == 200"', ""),
@@ -142,7 +145,7 @@ def test_conditions_that_check_nothing(tmp_path: Path, condition: str, why: str)
     if why:
         (caution,) = settings.cautions
         assert caution.startswith(
-            f"{tmp_path}/watchtower.yaml:4: services.shop.expect[0]: this condition judges"
+            f"{tmp_path}/watchtower.yaml:4: services.shop.expect[0]: this condition is probably a mistake"
         )
         assert why in caution
 
@@ -287,9 +290,9 @@ class TestSeveralFiles:
         with pytest.raises(ConfigError) as caught:
             load(path, peer=None, environ={})
         text = str(caught.value)
-        assert f"{tmp_path}/services/b.yaml:2:3: services.a: `a` is there twice: first in {path}:3" in text
+        assert f"{tmp_path}/services/b.yaml:2:3: services.a: `a` is defined twice: first in {path}:3" in text
         assert f"{tmp_path}/services/b.yaml:3:6: services.b:" in text
-        assert f"{tmp_path}/more.yaml:1:1: http: `http` has no place in an included file" in text
+        assert f"{tmp_path}/more.yaml:1:1: http: `http` is not allowed in an included file" in text
 
     def test_must_be_there(self, tmp_path: Path) -> None:
         """An empty folder may be one that is not mounted."""

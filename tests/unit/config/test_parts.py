@@ -104,7 +104,7 @@ def test_the_audit_section(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("rest", "error"),
     [
-        ("components: {shop: {}}", "a service has this name already"),
+        ("components: {shop: {}}", "a service already has this name"),
         ("components: {nat: {needed_by: shpo}}", "did you mean `shop`"),
         ("components: {nat: {failover_needs: [x]}}", "no such service or component"),
         ("components: {nat: {needed_by: nat}}", "a component cannot need itself"),

@@ -118,6 +118,6 @@ def test_an_annotation_is_the_whole_declaration() -> None:
 
 
 def test_watchdog_peers_are_sorted_by_name() -> None:
-    """Their order in the file does not reach the settings."""
+    """Their order in the file cannot reach the settings."""
     values = FILE.read({"watchdog": {"peers": {"b": "https://h/b", "a": "https://h/a"}}}, (), [])
     assert list(values["watchdog"].peer_pings) == ["a", "b"]

@@ -163,8 +163,8 @@ def test_a_url_is_a_service_for_one_probe(url: str, target: object) -> None:
     ("url", "expected"),
     [
         ("htps://shop.example.com", "did you mean `https`"),
-        ("shop.example.com", "starts with its scheme"),
-        ("redundancy://u:hunter2@h/db", "no probe knows this scheme"),
+        ("shop.example.com", "must start with a scheme"),
+        ("redundancy://u:hunter2@h/db", "unsupported URL scheme"),
         ("https://u:hunter2@h:99999/", "no such port"),
         ("https://u:hunter2@h:port/", "not a valid URL"),
         ("https://u:p@hunter2/x@h/", "an @ behind the host"),

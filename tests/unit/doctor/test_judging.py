@@ -54,7 +54,7 @@ def lines(changes: dict[str, Changes | str], full: dict[str, str] | None = None)
     return [f"{one.status} {one.text}. {one.next_step}".strip() for one in found]
 
 
-ALONE = {"has_quorum": False, "unready": "no quorum", "links": {}}
+ALONE = {"has_quorum": False, "unready": "no majority", "links": {}}
 SHOWN = {"is_examined": False, "running_s": None, "tests": ()}
 UNTRUSTED = "the certificate is not trusted"
 CASES: list[tuple[dict[str, Changes | str], str]] = [
@@ -78,7 +78,7 @@ CASES: list[tuple[dict[str, Changes | str], str]] = [
     ),
     (
         {"b": {"tests": (port("c", Why.TIMEOUT),)}},
-        "fail b does not reach c at host-c:7700 (timeout). Allow that port from 10.0.2.10.",
+        "fail b cannot reach c at host-c:7700 (timeout). Allow that port from 10.0.2.10.",
     ),
     (
         {"ab": {"tests": (port("c", Why.REFUSED, Kind.HTTP),)}, "c": {"listens_on_loopback": True}},
@@ -89,13 +89,13 @@ CASES: list[tuple[dict[str, Changes | str], str]] = [
             "ab": {"tests": ports("c", Why.TIMEOUT)},
             "c": ALONE | {"tests": ports("a", Why.TIMEOUT) + ports("b", Why.TIMEOUT)},
         },
-        "fail c does not reach a and b, nor the other way *",
+        "fail c cannot reach a and b, and vice versa *",
     ),
     (
         {"a": {"tests": (*ports("c", Why.NO_NAME), name("host-c", Why.NO_NAME))}},
-        "fail a does not reach c *(the name does not resolve). Check that address*",
+        "fail a cannot reach c *(the name does not resolve). Check that address*",
     ),
-    ({"a": {"tests": (port("c", Why.STRANGER),)}}, "fail a does not reach c *another program or peer*"),
+    ({"a": {"tests": (port("c", Why.STRANGER),)}}, "fail a cannot reach c *another program or peer*"),
     ({"a": {"tests": (port("c", Why.SILENT),)}}, ""),
     ({"a": {"tests": ports("c", Why.REFUSED)}, "c": {"running_s": 0.5}}, ""),
     (
@@ -103,9 +103,9 @@ CASES: list[tuple[dict[str, Changes | str], str]] = [
             "ab": SHOWN | {"trouble": Why.SECRET},
             "c": ALONE | {"tests": (port("a", Why.SECRET), port("b", Why.SECRET))},
         },
-        "fail c has another cluster secret or cluster name than a and b. *",
+        "fail c has a different cluster secret or cluster name from a and b. *",
     ),
-    ({"abc": SHOWN | {"trouble": Why.SECRET}}, "warn the file here has another cluster secret *"),
+    ({"abc": SHOWN | {"trouble": Why.SECRET}}, "warn the local file has a different cluster secret *"),
     ({"abc": SHOWN | {"trouble": Why.OLD}}, "warn nothing was tested from a, b and c (an older release)*"),
     ({"c": Why.TIMEOUT}, "warn nothing was tested from c (timeout). *"),
     ({"c": SHOWN | {"trouble": Why.OLD}}, "warn mixed versions: a and b run 1.0; c runs an older build *"),
@@ -150,7 +150,7 @@ CASES: list[tuple[dict[str, Changes | str], str]] = [
     ({"abc": {"rejections": {"chat": "HTTP 404"}}}, "fail the channel chat rejects all messages (HTTP 404)*"),
     ({"a": {"config_hash": "x", "sections": {"notify": "1"}}}, "warn a has another * b and c, in notify. *"),
     ({"abc": ALONE | {"running_s": 2.0}}, "warn a, b and c have just started*"),
-    ({"abc": ALONE}, "fail a, b and c are not ready: no quorum. *"),
+    ({"abc": ALONE}, "fail a, b and c are not ready: no majority. *"),
     ({"a": {"is_drained": True, "unready": "drained"}}, "warn a is drained. *"),
     ({"ab": {"namesakes": {"c": "10.0.0.9"}}}, "fail two peers run under the name c, *"),
 ]

@@ -50,7 +50,7 @@ _change_options = combine(
         type=click.Path(path_type=Path, file_okay=False),
         help="Folder of the demo, if several are running.  [default: that of the newest]",
     ),
-    click.option("--wait/--no-wait", default=True, show_default=True, help="Show what follows from it."),
+    click.option("--wait/--no-wait", default=True, show_default=True, help="Wait and show the effects."),
     json_option,
 )
 
@@ -90,7 +90,7 @@ def _listen_address(_: click.Context, __: click.Parameter, text: str | None) -> 
     envvar="WATCHTOWER_DEMO_LISTEN",
     show_envvar=True,
     callback=_listen_address,
-    help="Serve the pages at this address, and not on a free port of 127.0.0.1.",
+    help="Serve the pages at this address instead of a free port of 127.0.0.1.",
 )
 @json_option
 def demo(
@@ -151,7 +151,7 @@ def demo(
 
 
 def _entry_points(sandbox: Sandbox) -> dict[str, str]:
-    """What a user needs in the browser. The token is shown because it is worth nothing outside this demo."""
+    """The addresses and the token for the browser. The token is useless outside this demo."""
     url = sandbox.proxy.url
     return {"overview": url, "customers": f"{url}/status/customers", "token": sandbox.token}
 
@@ -168,7 +168,7 @@ def _end_tour(reports: Sequence[Report], *, is_live: bool, as_json: bool) -> Non
 @click.argument("part")
 @_change_options
 def break_(*, part: str, folder: Path | None, wait: bool, as_json: bool) -> None:
-    """Break PART of the running demo, and show what follows.
+    """Break PART of the running demo, and show the effects.
 
     PART is redis, shop, login, database, www, nightly-backup, or a side of the failover pair: primary,
     secondary.
@@ -188,7 +188,7 @@ def repair(*, part: str | None, folder: Path | None, wait: bool, as_json: bool) 
 @click.argument("peer")
 @_change_options
 def kill(*, peer: str, folder: Path | None, wait: bool, as_json: bool) -> None:
-    """Kill PEER of the running demo, and show what follows.
+    """Kill PEER of the running demo, and show the effects.
 
     PEER is a, b, c, alerter (the peer that sends the alerts) or leader (the Raft leader).
     """
@@ -308,7 +308,7 @@ def _report(
     if names != expected:
         problem = f"expected {', '.join(expected) or 'nothing'}, received {', '.join(names) or 'nothing'}"
     elif any(len(message.voters) < voters for message in received):
-        problem = f"probe results of fewer than {voters} peers"
+        problem = f"the message has probe results from fewer than {voters} peers"
     shown = tuple(f"{message.subject} (sent by {message.sender})" for message in received)
     return Report(title=title, expected=expected, received=shown, seconds=seconds, problem=problem)
 
@@ -343,7 +343,7 @@ def _screen(sandbox: Sandbox, reports: Sequence[Report], events: Sequence[Event]
         panels.append(_tour_panel(reports))
     changes = [event.text for event in tuple(events) if event.kind in ("change", "failover")]
     progress = [] if reports else [Text("; ".join(changes[-2:]) or _BREAK_HINT)]
-    # First, because a small terminal cuts off the end.
+    # These come first, because a small terminal cuts off the end.
     entries = [Text.assemble((f"{name:11}", "dim"), value) for name, value in _entry_points(sandbox).items()]
     entries[0].append("  open it in a browser; Ctrl-C stops the demo", style="dim")
     return Group(*entries, *progress, *panels)
@@ -364,8 +364,8 @@ def _peers_panel(status: dict[str, Any], sandbox: Sandbox) -> Panel:
         roles += ["serves the page"] if sandbox.proxy.serving == name else []
         shown = ", ".join(roles) if name in sandbox.running else ""
         table.add_row(Text(name, style="bold"), Text(state, style=style), Text(shown))
-    quorum = "quorum" if status.get("quorum") else "no quorum"
-    return _panel(f"peers · {quorum}", table)
+    majority = "majority" if status.get("quorum") else "no majority"
+    return _panel(f"peers · {majority}", table)
 
 
 def _services_panel(status: dict[str, Any]) -> Panel:
@@ -409,7 +409,7 @@ def _tour_panel(reports: Sequence[Report]) -> Panel:
 
 
 def _table(columns: int, *, widest: int) -> Table:
-    """Without column heads, so that the view fits in 24 lines."""
+    """A table without column headings, so that the view fits in 24 lines."""
     table = Table(box=None, expand=True, padding=(0, 2, 0, 0), show_header=False)
     for column in range(columns):
         table.add_column(ratio=1 if column == widest else None, overflow="ellipsis", no_wrap=True)

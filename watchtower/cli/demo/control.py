@@ -1,4 +1,4 @@
-"""Changes to a running demo that a second terminal asks for, and what follows from them."""
+"""Applies the changes that a second terminal requests from a running demo, and reports their effects."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ NOTIFICATION_S: Final = 12.0
 
 
 class Control:
-    """The demo's end of the socket. A context manager; clients that come before `serve` wait for it."""
+    """The demo's end of the socket, as a context manager. Early clients wait until `serve` is called."""
 
     def __init__(self, sandbox: Sandbox) -> None:
         self.events: deque[Event] = deque(maxlen=EVENTS_KEPT)
@@ -147,7 +147,7 @@ class Control:
             state = "stopped" if is_kill else "running"
             yield Event("unchanged", f"peer {name} is already {state}" if name else f"all peers are {state}")
             return
-        done = "is killed; `watchtower demo start` brings it back" if is_kill else "is starting"
+        done = "was killed; `watchtower demo start` brings it back" if is_kill else "is starting"
         yield from (Event("change", f"peer {peer} {done}") for peer in changed)
         if not request.wait:
             yield Event("end")
@@ -158,7 +158,7 @@ class Control:
         sandbox, start = self._sandbox, time.monotonic()
         running, seen = sandbox.running, len(sandbox.sink.messages)
         if len(running) < MAJORITY:
-            yield Event("status", f"no quorum: {len(running)} of {len(PEERS)} peers running")
+            yield Event("status", f"no majority: {len(running)} of {len(PEERS)} peers running")
             return
         is_notified, agreed_s = False, None
         while sandbox.running == running:

@@ -1,7 +1,7 @@
 """The demo's one address: a reverse proxy over its peers, in the place of nginx or HAProxy.
 
-It stays with one peer until that fails, so it does not turn to a peer that is still starting. It answers in
-HTTP/1.0, where the event stream of a killed peer simply ends and the browser reconnects without an error.
+It uses one peer until that peer fails, so it never switches to a peer that is still starting. It responds
+with HTTP/1.0, so the event stream of a killed peer simply ends and the browser reconnects without an error.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Final
 from watchtower.cli.demo.services import BODY_BYTES_MAX, LOOPBACK, ThreadingServer
 
 SILENCE_S: Final = 60.0
-"""Longer than the pause between two keep-alives of an event stream."""
+"""This is longer than the pause between two keep-alives of an event stream."""
 _HOP_BY_HOP: Final = frozenset({"connection", "keep-alive", "transfer-encoding", "upgrade", "expect"})
 
 

@@ -52,15 +52,15 @@ class Part(Struct, frozen=True):
 
 
 class Sandbox:
-    """The demo's peers, services and sink. A context manager: leaving it stops them all."""
+    """The demo's peers, services and sink, as a context manager that stops them all on exit."""
 
     def __init__(self, folder: Path, port_base: int | None, listen: tuple[str, int] | None = None) -> None:
         self.folder = folder
         self.config = folder / "watchtower.yaml"
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
-        # A peer ends with the thread that started it (PR_SET_PDEATHSIG), so that one has to stay.
+        # A peer exits with the thread that started it (PR_SET_PDEATHSIG), so that thread must stay alive.
         self._starter = ThreadPoolExecutor(1)
-        # First, so that no other socket of the demo is given one of the ports that the user chose.
+        # Reserve the ports first, so that no other socket of the demo gets one that the user chose.
         with ExitStack() as taken:
             ports = []
             for port in range(port_base, port_base + 6) if port_base else [0] * 6:
@@ -157,7 +157,7 @@ class Sandbox:
             peer = self._exited_peer() or PEERS[0]
             tail = "\n".join(self._log(peer).read_text(errors="replace").splitlines()[-LOG_TAIL:])
             raise ClusterError(f"the demo's cluster did not start; the log of peer {peer}:\n{tail}")
-        # So that killing the alerter also kills the peer that serves the page.
+        # This way, killing the alerter also kills the peer that serves the page.
         self.proxy.serving = self.holder("alerter") or PEERS[0]
 
     def status(self) -> dict[str, Any]:

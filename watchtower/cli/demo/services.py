@@ -70,7 +70,7 @@ class ReservedPort:
 
 
 class ThreadingServer(socketserver.ThreadingTCPServer):
-    """Serves in threads from its creation on. Unlike http.server's, it does not look up its own name."""
+    """A server that starts its threads at once. Unlike http.server's, it does not look up its name."""
 
     allow_reuse_address = True
     daemon_threads = True
@@ -88,7 +88,7 @@ class ThreadingServer(socketserver.ThreadingTCPServer):
 
 
 class Breakable:
-    """Something that `watchtower demo break` can break. `symptom` says what it does then."""
+    """Something that `watchtower demo break` can break. `symptom` describes it while it is broken."""
 
     symptom: str
     is_broken = False
@@ -277,8 +277,9 @@ class _HostName(Breakable):
 class FailoverPair:
     """Two sides behind one name, and a nameserver that chooses between them as Route 53 does.
 
-    `values` are the sides as DNS answers them. They are probed on the same port, so two servers need two
-    addresses. Where 127.0.0.1 is the only one, as on macOS, they are two host names of one server.
+    `values` holds the DNS answer for each side. The sides are probed on the same port, so two servers need
+    two addresses. Where 127.0.0.1 is the only address, as on macOS, the sides are two host names of one
+    server.
     """
 
     def __init__(self) -> None:

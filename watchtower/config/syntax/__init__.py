@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 def read(text: str, build: Callable[[Iterator[Any]], T]) -> T:
-    """What `build` makes of the events of `text`; it may be called twice. Both raise InvalidYaml."""
+    """Call `build` with the events of `text`, possibly twice. Raises InvalidYaml, as may `build`."""
     reading = libyaml.Reading(text)
     try:
         result = build(reading.events())
@@ -32,7 +32,7 @@ def read(text: str, build: Callable[[Iterator[Any]], T]) -> T:
 
 
 def _raise_error(excerpt: libyaml.Excerpt | None) -> None:
-    """Let ruamel explain what libyaml has refused. Returns if it is no error in YAML 1.2."""
+    """Let ruamel explain what libyaml has refused. Returns normally if the text is valid YAML 1.2."""
     if excerpt is not None:
         events = _ruamel_events(excerpt.text, excerpt.anchors)
         for _ in takewhile(lambda event: event.start_mark.line <= excerpt.line, events):

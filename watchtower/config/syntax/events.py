@@ -12,7 +12,7 @@ NBSP: Final = re.compile("[ -]*(?:[^ :#]+:)?[\u00a0\u2007\u202f\u3000]")
 
 
 class InvalidYaml(Exception):  # noqa: N818 - like InvalidValue
-    """An error that ends the reading. Lines and columns count from 1. No text quotes the file."""
+    """An error that ends the reading. Lines and columns count from 1. It never quotes the file."""
 
     def __init__(self, what: str, fix: str = "", line: int = 1, column: int = 1) -> None:
         super().__init__(what)

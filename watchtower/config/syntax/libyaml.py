@@ -36,7 +36,10 @@ _KEY_MARK: Final = re.compile(r"^[^#\n]*\?", re.MULTILINE)
 _SUSPECT: Final = re.compile(r"[?:](?<![^\s\[{,].)|:(?<=[\"'\]}]:)\S")
 """Outside of scalars and comments, an explicit key, or a colon that may be part of a value in YAML 1.2."""
 _TAB_LINE: Final = re.compile(r"\n *\t[ \t]*(?=\n)")
-"""Editors leave such lines behind, and libyaml refuses them. It gets spaces, which differ only in a value."""
+"""A blank line with tabs, which editors leave behind and libyaml refuses.
+
+The tabs are replaced with spaces, which makes a difference only inside a value.
+"""
 _INDENT: Final = re.compile(r" *(?:- +)?")
 
 
@@ -175,7 +178,7 @@ class Excerpt(Struct, frozen=True):
 
 
 def excerpt(text: str) -> Excerpt | None:
-    """What ruamel has to read of a text that libyaml has refused; None if all of it."""
+    """The part of a text refused by libyaml that ruamel has to read, or None if it must read everything."""
     gaps: list[tuple[Any, Any]] = []
     opened: list[tuple[Any, list[Any]]] = [(None, [])]
     anchors: set[str] = set()

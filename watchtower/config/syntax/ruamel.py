@@ -21,16 +21,16 @@ Hint = tuple[str, str]
 """What is wrong, and the fix."""
 
 _QUOTE_BRACES: Final = (
-    "`${` inside [ ] or { } ends up as YAML syntax",
+    "`${` inside [ ] or { } is read as YAML syntax",
     'put the whole value in quotes: "${VAR}", or write it on a line of its own',
 )
-_TABS: Final = ("a tab where YAML wants spaces", "indent with spaces")
+_TABS: Final = ("YAML does not allow tabs in indentation", "indent with spaces")
 _COLON: Final = (
     "a second `: ` in one value",
     "put the whole value in quotes, as in 'body contains \"ok: true\"'",
 )
 _ESCAPE: Final = (
-    "a backslash in double quotes begins an escape, and this is none",
+    "invalid escape sequence after a backslash in double quotes",
     "write it in single quotes, or write the backslash twice",
 )
 _BRACKET_FIRST: Final = (
@@ -39,11 +39,11 @@ _BRACKET_FIRST: Final = (
 )
 _QUOTE_FIRST: Final = (
     "text follows the closing quote",
-    "quotes must go round the whole value, as in '\"a\" == b'",
+    "quotes must go around the whole value, as in '\"a\" == b'",
 )
 _INDENT: Final = (
-    "this line does not fit the indentation above it",
-    "indent keys of one mapping alike; check the line before it, too",
+    "this line does not match the indentation above it",
+    "indent all keys of a mapping equally; check the previous line too",
 )
 _ALIAS: Final = ("a value that starts with * is an alias", 'write it in quotes: "*..."')
 _LIST: Final = (
@@ -76,9 +76,7 @@ def events(text: str, anchors: frozenset[str] = frozenset()) -> Iterator[Any]:
         raise _explain(error, text) from None
     except YAMLError:
         fix = "remove it, or write it as an escape in double quotes"
-        raise ForbiddenCharacter(
-            "a character that YAML does not allow", fix, *_first_forbidden(text)
-        ) from None
+        raise ForbiddenCharacter("YAML does not allow this character", fix, *_first_forbidden(text)) from None
     except (ValueError, OverflowError, AssertionError):
         what = "an escape beyond Unicode, or an unknown version of YAML"
         raise InvalidYaml(what, "correct the `\\U`, or remove the `%YAML` line", line) from None
@@ -214,7 +212,7 @@ def _unclosed(bracket: str, opened: int, found: str, before: str) -> Hint:
     closing = {"[": "]", "{": "}"}[bracket]
     is_text = found == ":" and ":" in before and before.rstrip()[-1:].isalnum()
     return (
-        f"`{closing}` or a comma is missing: the list or mapping opened on line {opened} goes on here",
+        f"`{closing}` or a comma is missing: the list or mapping opened on line {opened} continues here",
         f"close it with {closing}; quote a value that has `: ` in it"
         if is_text
         else f"close it with {closing}, and quote values that contain [ ] {{ }} or a comma",
