@@ -147,19 +147,19 @@ def audit(
     sources += _aws_sources(terraform, regions, with_aws=with_aws)
     if is_typed("urls") and (sources or may_probe):
         raise click.UsageError("--url cannot be combined with --map, --terraform, --aws or --probe")
-    judged, settings, graph = _read(client, map_path, has_sources=bool(sources), may_probe=may_probe)
+    from_peer, settings, graph = _read(client, map_path, has_sources=bool(sources), may_probe=may_probe)
     if without:
-        _what_if(graph or DependencyMap(()), without, form)
+        _print_loss(graph or DependencyMap(()), without, form)
         return
     earlier = _read_report(since) if since else None
     now_wall = time.time()
     outcomes: list[Outcome] = from_plan_file(terraform, judge_plan) if terraform else []
     outcomes += asyncio.run(judge_account(SystemClock(), regions)) if with_aws else ()
-    access = client.settings if judged else settings
+    access = client.settings if from_peer else settings
     uplinks = _uplinks(access, client) if access and len(access.cluster.peers) > 1 else {}
-    if judged:
-        evidence = judged.evidence(now_wall)
-        outcomes += (*judged.outcomes, *(shared_uplinks(access.cluster, uplinks) if access else ()))
+    if from_peer:
+        evidence = from_peer.evidence(now_wall)
+        outcomes += (*from_peer.outcomes, *(shared_uplinks(access.cluster, uplinks) if access else ()))
     elif graph is not None:
         results = asyncio.run(_probe(settings)) if may_probe and settings else {}
         proofs = proofs_of(_runs(settings, client), settings) if settings and settings.chaos else {}
@@ -174,16 +174,16 @@ def audit(
         outcomes += judge(evidence, now_wall)
     if graph is not None and not only_checklist:
         outcomes += double_failures(evidence, find_pairs(graph))
-    accepted = judged.accepted if judged else settings.audit.accepted if settings else ()
+    accepted = from_peer.accepted if from_peer else settings.audit.accepted if settings else ()
     report = report_of(outcomes, accepted, now_wall)
     if only_checklist:
         _print_checklist(report, form, is_complete=is_complete)
         raise click.exceptions.Exit(EXIT_CODES[report.checklist_result])
     # Findings that only running peers can report must not appear resolved while no peer answers.
-    sources_read = ["in force", *client.urls] if judged else sources
+    sources_read = ["in force", *client.urls] if from_peer else sources
     file = access and client.file and str(client.file.resolve())
     inputs = [*sources_read, file, may_probe, *(["peers"] if uplinks else [])]
-    earlier = earlier or _remember(report, inputs)
+    earlier = earlier or _swap_stored_report(report, inputs)
     report = compared(report, earlier) if earlier else report
     # Names from other inputs are of any length, which does not suit a column.
     _print(report, form, is_aligned=not sources, is_complete=is_complete)
@@ -211,8 +211,8 @@ def _read(
     try:
         if has_sources or may_probe:
             cluster.why_not = "--probe and other inputs work only with a file"
-        elif cluster.unless_draft() and (judged := cluster.answer("audit", Judged)):
-            return judged, None, DependencyMap(judged.parts)
+        elif cluster.unless_draft() and (from_peer := cluster.answer("audit", Judged)):
+            return from_peer, None, DependencyMap(from_peer.parts)
         if is_typed("config_path") or may_probe or not has_sources:
             path = cluster.file_instead()
             client.settings = settings = read_settings(path)
@@ -224,7 +224,7 @@ def _read(
         raise click.exceptions.Exit(2) from None  # the usual 1 would mean findings
 
 
-def _what_if(graph: DependencyMap, without: Sequence[str], form: str) -> None:
+def _print_loss(graph: DependencyMap, without: Sequence[str], form: str) -> None:
     known = {cause.partition(":")[2]: cause for cause in graph.causes}
     if len(known) < len(graph.causes):  # a short name is ambiguous
         known = {}
@@ -276,10 +276,12 @@ async def _probe(settings: Settings) -> dict[str, Result]:
         async with slots:
             return service.name, await probe_once(service)
 
-    return dict(await asyncio.gather(*map(probe, filter(None, map(_to_probe, settings.watched)))))
+    return dict(
+        await asyncio.gather(*map(probe, filter(None, map(_with_audit_conditions, settings.watched))))
+    )
 
 
-def _to_probe(service: Service) -> Service | None:
+def _with_audit_conditions(service: Service) -> Service | None:
     """The service with the conditions that the audit needs, or None if a probe would add nothing."""
     if service.kind in REPLICATED_PROBES:
         return replace(service, warn=(*service.warn, _READ_REPLICAS))
@@ -371,7 +373,7 @@ def _read_report(path: Path) -> Report:
     raise click.BadParameter(f"{path}: {why}", param_hint="--since")
 
 
-def _remember(report: Report, inputs: Sequence[object]) -> Report | None:
+def _swap_stored_report(report: Report, inputs: Sequence[object]) -> Report | None:
     """Store `report` for the next run with these inputs, and return the report of the previous run."""
     file = _state_file(inputs)
     if file is None:

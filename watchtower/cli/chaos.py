@@ -95,15 +95,25 @@ def run_experiment(
             plan = _builtin_plan(client, ledger, experiment.action, target)
             _confirm(plan.text, before.cluster, is_needed=not yes)
             check_refusals(experiment, settings, asyncio.run(ledger.observe()), forced)
-            run = _until_done(runner, lambda: runner.run_builtin(plan.run, by=user_name(), forced=forced))
+            run = _run_with_signals(
+                runner, lambda: runner.run_builtin(plan.run, by=user_name(), forced=forced)
+            )
         else:
             assert settings is not None  # noqa: S101 - only built-in experiments need no file
-            _confirm(_intent(experiment), before.cluster, is_needed=experiment.needs_confirmation and not yes)
-            run = _until_done(runner, lambda: runner.run(experiment, settings, by=user_name(), forced=forced))
+            _confirm(
+                _confirmation_text(experiment),
+                before.cluster,
+                is_needed=experiment.needs_confirmation and not yes,
+            )
+            run = _run_with_signals(
+                runner, lambda: runner.run(experiment, settings, by=user_name(), forced=forced)
+            )
     except WatchtowerError as error:
-        _refused(name, str(error), as_json=as_json)
+        _exit_refused(name, str(error), as_json=as_json)
     if not runner.is_recorded:
-        _say("No peer has recorded this result. The cluster will show the run as interrupted.", err=True)
+        _echo_safely(
+            "No peer has recorded this result. The cluster will show the run as interrupted.", err=True
+        )
     if settings:
         remember_run(settings, run)
     _print_result(run, _write_report(run, before.cluster, report_path), as_json=as_json)
@@ -117,7 +127,7 @@ def _note_earlier_failure(ledger: HttpLedger, run: Run) -> None:
         result = conclusive_runs(asyncio.run(ledger.runs())).get(run.experiment, run)
         if result.outcome is RunOutcome.FAILED:
             fix = "Monitor what it breaks, or add `check:`." if run.is_conclusive else "Check the action."
-            _say(
+            _echo_safely(
                 f"The failure of run {clean(result.id)} still counts: nothing detected this fault. {fix}",
                 err=True,
             )
@@ -169,7 +179,7 @@ def _peer_urls(client: Client) -> dict[str, str]:
     return {name: url for name, url in urls.items() if url.startswith(schemes)}
 
 
-def _intent(experiment: Experiment) -> str:
+def _confirmation_text(experiment: Experiment) -> str:
     where = "here" if experiment.on.kind == "local" else f"on {experiment.on.text}"
     return (
         f"In {experiment.environment}, {where}: `{experiment.action.text}`. "
@@ -195,12 +205,12 @@ def _confirm(text: str, cluster: str, *, is_needed: bool) -> None:
         raise RunRefusedError(f"not confirmed: the cluster's name is {cluster}")
 
 
-def _until_done(runner: Runner, start: Callable[[], Awaitable[Run]]) -> Run:
+def _run_with_signals(runner: Runner, start: Callable[[], Awaitable[Run]]) -> Run:
     """Run the experiment, and abort it on a signal. No number of signals interrupts the restore."""
 
     def on_signal(number: signal.Signals) -> None:
         runner.abort(f"stopped by {number.name}")
-        _say("Stopping as soon as the fault is gone.", err=True)
+        _echo_safely("Stopping as soon as the fault is gone.", err=True)
 
     async def with_signals() -> Run:
         for number in _SIGNALS:
@@ -213,10 +223,10 @@ def _until_done(runner: Runner, start: Callable[[], Awaitable[Run]]) -> Run:
 
 def _print_event(event: RunEvent, *, err: bool) -> None:
     if event.kind != FIRST_PEER:  # it would be out of order; the report has it
-        _say(report.event_line(event), err=err)
+        _echo_safely(report.event_line(event), err=err)
 
 
-def _say(text: str, *, err: bool = False) -> None:
+def _echo_safely(text: str, *, err: bool = False) -> None:
     """Print a line. A closed terminal or pipe must neither end the run nor change its exit code."""
     try:
         click.echo(text, err=err)
@@ -224,7 +234,7 @@ def _say(text: str, *, err: bool = False) -> None:
         os.dup2(os.open(os.devnull, os.O_WRONLY), 2 if err else 1)
 
 
-def _refused(name: str, reason: str, *, as_json: bool) -> NoReturn:
+def _exit_refused(name: str, reason: str, *, as_json: bool) -> NoReturn:
     reason = clean(reason, report.TEXT_MAX).rstrip(".")
     if as_json:
         print_json({"experiment": name, "outcome": "refused", "summary": reason})
@@ -242,7 +252,9 @@ def _write_report(run: Run, cluster: str, path: Path | None) -> str:
         with file.open("w" if path else "x", encoding="utf-8") as opened:
             opened.write(report.markdown(run, cluster))
     except OSError as error:
-        _say(f"{file}: {error.strerror}. To print it: watchtower chaos show {run.id} --markdown", err=True)
+        _echo_safely(
+            f"{file}: {error.strerror}. To print it: watchtower chaos show {run.id} --markdown", err=True
+        )
         return ""
     return str(file)
 
@@ -252,10 +264,12 @@ def _print_result(run: Run, file: str, *, as_json: bool) -> None:
         print_json(msgspec.to_builtins(run) | {"report": file or None})
     else:
         for line in report.check_lines(run):
-            _say(line)
-        _say(report.conclusion(run) + (f" Report: {file}" if file else ""))
+            _echo_safely(line)
+        _echo_safely(report.conclusion(run) + (f" Report: {file}" if file else ""))
     if not run.restored.is_done:
-        _say("To try again: watchtower chaos restore. After a repair by hand, add --by-hand.", err=True)
+        _echo_safely(
+            "To try again: watchtower chaos restore. After a repair by hand, add --by-hand.", err=True
+        )
 
 
 @chaos.command("plan")
@@ -376,7 +390,7 @@ def restore_run(*, client: Client, is_by_hand: bool, yes: bool, as_json: bool) -
         return
     if run.outcome is RunOutcome.RUNNING:
         fail(f"{clean(run.experiment)} is still running: watchtower chaos abort")
-    is_checked = is_by_hand or _undo(client, run, yes=yes).has_check
+    is_checked = is_by_hand or _run_restore(client, run, yes=yes).has_check
     detail = "restored by hand" if is_by_hand else "the restore was run again"
     run = asyncio.run(
         HttpLedger(client.peers("admin")).restored(run.id, user_name(), detail, is_checked=is_checked)
@@ -384,18 +398,18 @@ def restore_run(*, client: Client, is_by_hand: bool, yes: bool, as_json: bool) -
     if as_json:
         print_json(msgspec.to_builtins(run))
     else:
-        doubt = ", but not checked" if run.restored is Restored.UNCHECKED else ""
-        click.echo(f"{clean(run.experiment)} is recorded as restored{doubt}.")
+        caveat = ", but not checked" if run.restored is Restored.UNCHECKED else ""
+        click.echo(f"{clean(run.experiment)} is recorded as restored{caveat}.")
 
 
-def _undo(client: Client, run: Run, *, yes: bool) -> Experiment:
+def _run_restore(client: Client, run: Run, *, yes: bool) -> Experiment:
     experiment, settings = _experiment(client, run.experiment, "")
     if settings is None or isinstance(experiment.action, BuiltIn):
         raise click.UsageError(f"restart peer {clean(run.target)} if it is not back, then add --by-hand")
     if run.on != experiment.on.text:
         raise click.UsageError(f"it ran on {clean(run.on)}, but your file says {experiment.on.text}")
-    if doubt := _doubt(client, run, experiment):
-        click.echo(f"Note: {doubt}.", err=True)
+    if caveat := _restore_warning(client, run, experiment):
+        click.echo(f"Note: {caveat}.", err=True)
     # The ledger has chosen the experiment, and a local action may have run on somebody else's machine.
     where = f"{experiment.name}, run by {clean(run.by)}. Restore ({experiment.on.text})"
     confirm("Run it?", f"{where}: {experiment.restore_text}", yes=yes)
@@ -405,7 +419,7 @@ def _undo(client: Client, run: Run, *, yes: bool) -> Experiment:
     return experiment
 
 
-def _doubt(client: Client, run: Run, experiment: Experiment) -> str:
+def _restore_warning(client: Client, run: Run, experiment: Experiment) -> str:
     """Why this restore might not undo the run, or "". Unlike a peer, a person may run an edited restore."""
     try:
         found = asyncio.run(HttpLedger(client.peers("admin")).compare(run.id, experiment))

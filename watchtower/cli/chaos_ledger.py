@@ -70,9 +70,9 @@ class HttpLedger:
 
     async def restored(self, run_id: str, author: str, detail: str, *, is_checked: bool) -> Run:
         """Record that the fault of a run that has ended is gone."""
-        doubt = {} if is_checked or await self._is_older() else {"checked": False}
+        unchecked = {} if is_checked or await self._is_older() else {"checked": False}
         return await self._ask(
-            Run, f"{run_path(run_id)}/restored", {"author": author, "detail": detail, **doubt}
+            Run, f"{run_path(run_id)}/restored", {"author": author, "detail": detail, **unchecked}
         )
 
     async def compare(self, run_id: str, experiment: Experiment) -> Match:

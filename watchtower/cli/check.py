@@ -330,7 +330,7 @@ async def send_test_messages(settings: Settings) -> list[Tried]:
             settings,
             me=settings.me,
             clock=SystemClock(),
-            submit=_no_log,
+            submit=_discard_command,
             new_id=lambda delivery_id=delivery_id: delivery_id,  # type: ignore[misc] # the id is known beforehand
             transport=transport,
             has_lost_lease=lambda _: False,
@@ -358,6 +358,6 @@ async def _test_search(transport: ThreadTransport, channel: Channel, delivery_id
     return Tried(f"search on {channel.name}", is_ok, "works" if is_ok else f"does not work; {detail}")
 
 
-async def _no_log(command: Command, *, timeout_s: float = 2.0) -> Answer | None:  # noqa: ARG001 - the signature of Submit
+async def _discard_command(command: Command, *, timeout_s: float = 2.0) -> Answer | None:  # noqa: ARG001 - the signature of Submit
     """Discard the command: there is no replicated log outside a peer."""
     return None

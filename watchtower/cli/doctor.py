@@ -24,8 +24,8 @@ from watchtower.doctor.visits import Visitor, Wanted, seal_of
 from watchtower.errors import ConfigError
 
 WITHIN_S: Final = 13.5
-_LOOK_S: Final = KEPT_S + VISITS_S + 0.5
-_PASSING: Final = ("peers", "port", "majority")
+_ROUND_S: Final = KEPT_S + VISITS_S + 0.5
+_TRANSIENT_CHECKS: Final = ("peers", "port", "majority")
 """The checks that can fail briefly during a start or an election."""
 _LABELS: Final = {Status.OK: ("ok  ", "green"), Status.WARN: ("WARN", "yellow"), Status.FAIL: ("FAIL", "red")}
 
@@ -66,7 +66,9 @@ async def _examine(client: Client) -> list[Finding]:
         await asyncio.gather(*(one.run(Wanted.ALL, until_s - time.monotonic()) for one in visitors))
         visits = {one.visit.peer: one.others for one in visitors if one.others}
         findings = judge(Evidence({HERE: [one.visit for one in visitors], **visits}, full))
-        if until_s - time.monotonic() < _LOOK_S or not any(one.check in _PASSING for one in findings):
+        if until_s - time.monotonic() < _ROUND_S or not any(
+            one.check in _TRANSIENT_CHECKS for one in findings
+        ):
             return findings
         await asyncio.sleep(KEPT_S)  # noqa: TID251 - until then the peers give the same answer
 

@@ -92,8 +92,8 @@ class InForce:
         """Say whose configuration the output is about."""
         if outline := self.outline:
             what = f"revision {outline.revision}" if outline.revision else "the file"
-            doubt = "" if outline.quorum else "; it has no majority, so there may be a newer revision"
-            note(f"using {what} on peer {outline.peer}{doubt}{hint}")
+            caveat = "" if outline.quorum else "; it has no majority, so there may be a newer revision"
+            note(f"using {what} on peer {outline.peer}{caveat}{hint}")
 
     def local_experiments(self) -> Settings | None:
         """The local settings, the only ones whose actions are run. Prints a note if the peers' differ."""

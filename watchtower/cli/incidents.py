@@ -83,7 +83,7 @@ def incidents(
             _print_incident(incident)
         return
     query["service"] = which or query["service"]
-    query |= {key: _past(query[key], f"--{key}", client) for key in ("since", "until") if query[key]}
+    query |= {key: _past_time(query[key], f"--{key}", client) for key in ("since", "until") if query[key]}
     doc = client.read(
         "/api/v1/incidents", state="open" if only_open else "", severity=",".join(severities), **query
     )
@@ -151,7 +151,7 @@ def _number(which: int | str, client: Client, state: str = "") -> int:
     return int(doc["incidents"][0]["number"])
 
 
-def _past(text: str, option: str, client: Client) -> str:
+def _past_time(text: str, option: str, client: Client) -> str:
     """Convert a duration or a past time to the form that the API accepts."""
     try:
         parse_duration(text)

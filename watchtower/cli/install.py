@@ -100,10 +100,10 @@ def install(
         starts = is_managed and _needs_start(plan)
         must_return = starts and not (dry_run or new_secret) and _is_ready(plan.settings)
         if dry_run:
-            lines = _planned(host, plan, starts=starts)
+            lines = _dry_run_lines(host, plan, starts=starts)
         else:
             outcome = _install_and_run(host, plan, starts=starts) if is_managed else _install_only(host, plan)
-            lines = [*_done(host, plan), outcome]
+            lines = [*_change_lines(host, plan), outcome]
     except OSError as error:
         fail(_os_error_text(error))
     if as_json:
@@ -158,8 +158,8 @@ def _needs_start(plan: Plan) -> bool:
     return any(step.changes for step in plan.steps) or not systemd.has_started_after(read_at_start)
 
 
-def _planned(host: Host, plan: Plan, *, starts: bool) -> list[str]:
-    rows = [("create", f"the user {installed.USER}")] * host.lacks_user
+def _dry_run_lines(host: Host, plan: Plan, *, starts: bool) -> list[str]:
+    rows = [("create", f"the user {installed.USER}")] * host.needs_user
     data = host.at(installed.DATA)
     rows.append(("unchanged" if data.exists() else "create", str(data)))
     rows += ((one.action, f"{host.at(one.path)}{' (edited)' * (one.action == 'keep')}") for one in plan.steps)
@@ -171,7 +171,7 @@ def _planned(host: Host, plan: Plan, *, starts: bool) -> list[str]:
     ]
 
 
-def _done(host: Host, plan: Plan) -> list[str]:
+def _change_lines(host: Host, plan: Plan) -> list[str]:
     texts = {
         "replace": "Replaced {}.",
         "remove": "Removed {}, which the bundle no longer has.",
@@ -206,7 +206,7 @@ def _install_and_run(host: Host, plan: Plan, *, starts: bool) -> str:
 
     Only an actual start reveals what the unit's sandbox forbids.
     """
-    undo = host.undoing(plan.steps) if systemd.is_active() else []
+    undo = host.undo_steps(plan.steps) if systemd.is_active() else []
     host.apply(plan.steps)
     try:
         if starts:

@@ -43,12 +43,17 @@ def show(*, at: str | None, client: Client, as_json: bool) -> None:
     for rotation in doc["rotations"]:
         zone, following = rotation["timezone"], rotation["next"]["person"] if rotation["next"] else ""
         rows.append(
-            [rotation["name"], rotation["now"]["person"], _local(rotation["now"]["until"], zone), following]
+            [
+                rotation["name"],
+                rotation["now"]["person"],
+                _local_time_text(rotation["now"]["until"], zone),
+                following,
+            ]
         )
         for row in rotation["swaps"]:
             why = f": {row['reason']}" if row["reason"] else ""
             swaps.append(clean(f"{_swap_text(row, zone)}, by {row['author']}{why}", 1_000))
-    title = f"On call at {_local(doc['at'], doc['rotations'][0]['timezone'])}" if at else "On call"
+    title = f"On call at {_local_time_text(doc['at'], doc['rotations'][0]['timezone'])}" if at else "On call"
     print_table(title, ("rotation", "then" if at else "now", "until", "next"), rows)
     if swaps:
         click.echo("\n".join(("", *swaps)))
@@ -102,11 +107,11 @@ def _stamp(text: str, timezone: str, option: str) -> str:
         raise click.UsageError(f"{option}: this time is too far from now") from None
 
 
-def _local(stamp: str | None, timezone: str) -> str:
+def _local_time_text(stamp: str | None, timezone: str) -> str:
     return local_time(datetime.fromisoformat(stamp).timestamp(), timezone) if stamp else ""
 
 
 def _swap_text(doc: dict[str, Any], timezone: str) -> str:
-    starts, ends = (_local(doc[key], timezone) for key in ("starts_at", "ends_at"))
+    starts, ends = (_local_time_text(doc[key], timezone) for key in ("starts_at", "ends_at"))
     period = f"from {starts.removesuffix(timezone)}to {ends}"
     return f"Swap {doc['id']}: {doc['person']} is on call in {doc['rotation']} {period}"

@@ -32,7 +32,7 @@ from watchtower.core.formatting import listed, to_datetime
 from watchtower.core.records.revisions import Revision, base_of, in_force
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
-from watchtower.history import backup as history
+from watchtower.history import backup as history_backup
 from watchtower.revisions.host_file import HostFile, Start
 
 _BOOTSTRAP: Final = """\
@@ -86,12 +86,12 @@ def rescue(*, yes: bool, config_path: Path, peer: str | None, as_json: bool) -> 
     start = host.start()
     settings = start.settings
     risk = _RESCUE.format(me=settings.me, folder=offline.folder_of(settings))
-    confirm(f"Make {settings.me} the only member?", "\n".join((risk, *_outlook(start))), yes=yes)
-    result = offline.rescue(settings, new_id=_new_id, keep_history=partial(history.rescue, settings))
+    confirm(f"Make {settings.me} the only member?", "\n".join((risk, *_describe_start(start))), yes=yes)
+    result = offline.rescue(settings, new_id=_new_id, keep_history=partial(history_backup.rescue, settings))
     revision, number = in_force(result.state.revisions), base_of(result.state.revisions)
     if number != start.current.latest[0]:
         current = Current(number=number, text_hash=revision.text_hash if revision else "")
-        outlook = _outlook(host.start(lambda _: (current, TextStore(settings).read)))
+        outlook = _describe_start(host.start(lambda _: (current, TextStore(settings).read)))
         changed = "Warning: the rescued journal has a different revision in force than the peer ran last."
         result = replace(result, findings=(*result.findings, changed, *outlook))
     _print_result(settings, result, as_json=as_json)
@@ -116,7 +116,7 @@ def restore(*, file: Path, yes: bool, config_path: Path, peer: str | None, as_js
     if len(raw) > snapshot.BYTES_MAX:
         fail(f"{file} is not a backup: it is larger than {snapshot.BYTES_MAX // 2**20} MiB")
     state = snapshot.decode_backup(raw)
-    spans, archive = history.unpack(snapshot.history_in_backup(raw).pages)
+    spans, archive = history_backup.unpack(snapshot.history_in_backup(raw).pages)
     revision = in_force(state.revisions)
     text = _with_secrets(revision, snapshot.revision_in_backup(raw), host) if revision else None
     current = Current()
@@ -128,14 +128,16 @@ def restore(*, file: Path, yes: bool, config_path: Path, peer: str | None, as_js
     settings = start.settings
     risk = _RESTORE.format(me=settings.me, file=file, state=state, members=", ".join(state.members))
     confirm(
-        f"Make {settings.me} the only member, with this backup?", "\n".join((risk, *_outlook(start))), yes=yes
+        f"Make {settings.me} the only member, with this backup?",
+        "\n".join((risk, *_describe_start(start))),
+        yes=yes,
     )
     result = offline.restore(
         settings,
         raw,
         new_id=_new_id,
         text_hash=current.text_hash,
-        write_history=partial(history.restore, settings, spans, archive),
+        write_history=partial(history_backup.restore, settings, spans, archive),
     )
     if revision:
         try:
@@ -173,7 +175,7 @@ def _host_file(path: Path, peer: str | None) -> HostFile:
     return HostFile(path=path, peer=peer, environ=os.environ, will_probe=False)
 
 
-def _outlook(start: Start) -> Iterator[str]:
+def _describe_start(start: Start) -> Iterator[str]:
     """Describe the configuration and tokens that the peer will use. Both may be older than the cluster's."""
     settings = start.settings
     yield f"It will run {'its local file' if start.text is None else f'revision {start.current.number}'}."

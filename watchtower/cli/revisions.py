@@ -165,10 +165,10 @@ def show(*, client: Client, number: int | None, as_json: bool) -> None:
 def rollback(*, client: Client, number: int | None, **options: Any) -> None:
     """Undo the latest change, or apply the text of revision NUMBER again."""
     with _admin(client) as peers:
-        _change(peers, {"rollback": number} if number else _undoing(client), **options)
+        _change(peers, {"rollback": number} if number else _undo_request(client), **options)
 
 
-def _undoing(client: Client) -> dict[str, Any]:
+def _undo_request(client: Client) -> dict[str, Any]:
     """The change that leads back to what was in force before the latest one."""
     revisions = client.writer.get(REVISIONS)["revisions"]
     applied = [revision for revision in revisions if revision["stage"] == "applied"]
@@ -234,8 +234,8 @@ def _change(
         return
     confirm("Apply?", _line(plan["summary"]), yes=yes)
     started = time.monotonic()
-    revision = _outcome(
-        peers, _proposed(peers, body | {"base": plan["base"], "author": author or user_name()})
+    revision = _await_outcome(
+        peers, _propose(peers, body | {"base": plan["base"], "author": author or user_name()})
     )
     if as_json:
         print_json({"plan": plan, "revision": revision})
@@ -265,17 +265,17 @@ def _print_plan(plan: dict[str, Any], source: str, *, err: bool) -> None:
     if lines:
         click.echo(_without_controls("\n".join(("", *lines, ""))), err=err)
     for warning in plan["warnings"]:
-        click.echo(f"Warning: {_line(_named(warning, source))}", err=True)
+        click.echo(f"Warning: {_line(_with_file_name(warning, source))}", err=True)
     if plan["error"]:
-        click.echo(_without_controls(_named(plan["error"], source)), err=True)
+        click.echo(_without_controls(_with_file_name(plan["error"], source)), err=True)
 
 
-def _named(report: str, source: str) -> str:
+def _with_file_name(report: str, source: str) -> str:
     """A peer's report with the name of the user's file in its positions."""
     return re.sub(rf"(?m)^{REVISION}(?=:)", lambda _: source, report)
 
 
-def _proposed(peers: Peers, body: dict[str, Any]) -> Any:
+def _propose(peers: Peers, body: dict[str, Any]) -> Any:
     try:
         return peers.post(REVISIONS, body, timeout_s=TIMEOUT_S)
     except RefusedError:
@@ -284,7 +284,7 @@ def _proposed(peers: Peers, body: dict[str, Any]) -> Any:
         fail(f"no answer: {error}. `watchtower config history` shows whether the change was applied")
 
 
-def _outcome(peers: Peers, revision: dict[str, Any]) -> dict[str, Any]:
+def _await_outcome(peers: Peers, revision: dict[str, Any]) -> dict[str, Any]:
     """Wait until the revision is refused or running. Any peer can report that, so one may fail meanwhile."""
     deadline = time.monotonic() + TIMEOUT_S
     while time.monotonic() < deadline and revision["stage"] != "refused":

@@ -65,7 +65,7 @@ def post(*, page: str, client: Client, as_json: bool, **body: Any) -> None:
 
     It updates the open incident, or opens one. Needs a token of scope write.
     """
-    doc = client.write(_posts_path(page), _checked(body))
+    doc = client.write(_posts_path(page), _request_body(body))
     if as_json:
         print_json(doc)
         return
@@ -97,7 +97,7 @@ def edit(*, page: str, id_: str, client: Client, as_json: bool, **body: Any) -> 
     """
     if not any(value for key, value in body.items() if key != "author"):
         raise click.UsageError("give a new TEXT, --status, --title, --affects or --impact")
-    doc = client.write(f"{_posts_path(page)}/{quote(id_, safe='')}", _checked(body), method="PATCH")
+    doc = client.write(f"{_posts_path(page)}/{quote(id_, safe='')}", _request_body(body), method="PATCH")
     if as_json:
         print_json(doc)
         return
@@ -159,7 +159,7 @@ def export(*, page: str, folder: Path, client: Client, as_json: bool) -> None:
     click.echo(f'Export again within {duration(doc.stale_after_s)}, or the page shows "No recent data".')
 
 
-def _checked(options: dict[str, Any]) -> dict[str, Any]:
+def _request_body(options: dict[str, Any]) -> dict[str, Any]:
     """The body of a request. It has only what was given, because older peers refuse unknown fields."""
     text, rows = options["text"], options["affected"]
     if (text is not None and not 1 <= len(text) <= TEXT_MAX) or len(options["title"]) > TITLE_MAX:

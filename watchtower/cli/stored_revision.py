@@ -24,24 +24,24 @@ from watchtower.errors import ConfigError
 
 def running_settings(path: Path) -> Settings:
     """The settings of the stored revision, else those of the file. Raises ConfigError."""
-    return _running(path, lambda text: read_settings(path, revision=text))
+    return _load_running(path, lambda text: read_settings(path, revision=text))
 
 
 def running_access(path: Path) -> Settings:
     """Like `running_settings`, but only with what `load_access` reads."""
-    return _running(path, lambda text: load_access(path, os.environ, text))
+    return _load_running(path, lambda text: load_access(path, os.environ, text))
 
 
-def _running(path: Path, read: Callable[[str | None], Settings]) -> Settings:
+def _load_running(path: Path, read: Callable[[str | None], Settings]) -> Settings:
     try:
         local = read(None)
     except ConfigError:
         with suppress(ConfigError):  # the error may be in a part that the revision replaces
-            number, text = _stored(path, read(""))
+            number, text = _stored_revision(path, read(""))
             if number:
                 return read(text)
         raise
-    number, text = _stored(path, local)
+    number, text = _stored_revision(path, local)
     if not number:
         return local
     try:
@@ -64,10 +64,10 @@ def note_only_file(path: Path, local: Settings, why: str) -> None:
 
 def stored_number(path: Path, local: Settings) -> int:
     """The revision that a peer on this host runs; 0 if none is known."""
-    return _stored(path, local)[0]
+    return _stored_revision(path, local)[0]
 
 
-def _stored(path: Path, local: Settings) -> tuple[int, str]:
+def _stored_revision(path: Path, local: Settings) -> tuple[int, str]:
     """The number and text of the revision that runs on this host, or 0 and "".
 
     Commands do not know which peer this host is, so the folders of all peers are tried.

@@ -149,11 +149,11 @@ def uses(content: Mapping[str, Any], folder: Path) -> Iterator[Use]:
     services = content.get("services")
     for name, entry in services.items() if isinstance(services, dict) else ():
         if isinstance(entry, ValidService):
-            yield from _of_target(entry.values["target"], ("services", name))
+            yield from _target_uses(entry.values["target"], ("services", name))
     for name, entry in _entries(content, "notify"):
-        yield from _of_channel(str(entry.get("url")), ("notify", name, "url"))
-        yield from _of_authority(entry, ("notify", name))
-    yield from _of_authority(content.get("watchdog"), ("watchdog",))
+        yield from _channel_uses(str(entry.get("url")), ("notify", name, "url"))
+        yield from _ca_uses(entry, ("notify", name))
+    yield from _ca_uses(content.get("watchdog"), ("watchdog",))
     for name, entry in _entries(content, "status_pages"):
         if logo := entry.get("logo"):
             path = str(folder.absolute() / str(logo))
@@ -172,7 +172,7 @@ def _entries(content: Mapping[str, Any], section: str) -> Iterator[tuple[str, di
         yield name, entry if isinstance(entry, dict) else {"url": entry}
 
 
-def _of_target(target: Target, at: KeyPath) -> Iterator[Use]:
+def _target_uses(target: Target, at: KeyPath) -> Iterator[Use]:
     argv, env = target.invocation()
     if argv:
         yield Use(at, "exec", argv[0], (*argv, *env.items()), tuple(env))
@@ -182,12 +182,12 @@ def _of_target(target: Target, at: KeyPath) -> Iterator[Use]:
                 yield Use((*at, key), "files", path, ("tls", path))
 
 
-def _of_authority(entry: object, at: KeyPath) -> Iterator[Use]:
+def _ca_uses(entry: object, at: KeyPath) -> Iterator[Use]:
     if isinstance(entry, dict) and (path := PEM_FILE.read(entry.get("ca"), (), [])):
         yield Use((*at, "ca"), "files", path, ("tls", path))
 
 
-def _of_channel(url: str, at: KeyPath) -> Iterator[Use]:
+def _channel_uses(url: str, at: KeyPath) -> Iterator[Use]:
     for option in re.finditer(r"(?=[?&;]([^?&;=]*)=([^&]+))", url):
         name, value = unquote(option[1]).strip().strip("+ ").lower(), unquote(option[2])
         if name in _FILE_OPTIONS and not (name == "template" and _TEMPLATE_IS_AN_ID.match(url)):

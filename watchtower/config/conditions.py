@@ -221,8 +221,8 @@ def _value(token: _Token, op: _Token, field: Field) -> Value:
     if op.text in {"newer", "older"}:
         return token.read(parse_duration)
     if op.text == "in" or field.type == "answers":
-        return _several(token, field)
-    single = _single(token, field)
+        return _value_list(token, field)
+    single = _single_value(token, field)
     if field.type == "ip" and "/" in token.text:
         raise token.error("an address cannot be equal to a network", "write `ip in 10.0.0.0/8`")
     if op.text in _ORDER and (isinstance(single, bool) or not isinstance(single, (int, float))):
@@ -230,17 +230,17 @@ def _value(token: _Token, op: _Token, field: Field) -> Value:
     return single
 
 
-def _several(token: _Token, field: Field) -> Value:
+def _value_list(token: _Token, field: Field) -> Value:
     if token.text.startswith("["):
         raise token.error("a list of values must not have brackets", "separate them with spaces: 200 204")
     items = tuple(_Token(match[0], token.start + match.start()) for match in _ITEM.finditer(token.text))
     if not items:
         raise token.error("a value is missing", "write what to compare with")
-    values = (_single(item, field) for item in items)
+    values = (_single_value(item, field) for item in items)
     return tuple(value for value in values if not isinstance(value, tuple))
 
 
-def _single(token: _Token, field: Field) -> Value:
+def _single_value(token: _Token, field: Field) -> Value:
     if field.type == "seconds" and re.fullmatch(r"[0-9]{1,9}", token.text):
         return float(token.text)
     if field.type in {"duration", "seconds"}:

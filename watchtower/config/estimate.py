@@ -115,13 +115,13 @@ def warnings(estimates: list[Load], concurrency: int, descriptors: int) -> list[
     fullest = max(estimates, key=lambda load: load.hanging)
     widest = max(estimates, key=lambda load: load.sockets)
     return [
-        *_cpu(busiest),
-        *_concurrency(fullest, concurrency),
-        *_descriptors(widest, descriptors),
+        *_cpu_warnings(busiest),
+        *_concurrency_warnings(fullest, concurrency),
+        *_descriptor_warnings(widest, descriptors),
     ]
 
 
-def _cpu(load: Load) -> list[str]:
+def _cpu_warnings(load: Load) -> list[str]:
     if load.cpu_percent <= BUDGET_PERCENT:
         return []
     factor = (load.cpu_percent - IDLE_PERCENT) / (BUDGET_PERCENT - IDLE_PERCENT)
@@ -134,7 +134,7 @@ def _cpu(load: Load) -> list[str]:
     return [text]
 
 
-def _concurrency(load: Load, bound: int) -> list[str]:
+def _concurrency_warnings(load: Load, bound: int) -> list[str]:
     if load.hanging <= bound:
         return []
     setting = f"`probe: {{concurrency: {load.hanging}}}`"
@@ -147,7 +147,7 @@ def _concurrency(load: Load, bound: int) -> list[str]:
     return [text]
 
 
-def _descriptors(load: Load, allowed: int) -> list[str]:
+def _descriptor_warnings(load: Load, allowed: int) -> list[str]:
     wanted = load.sockets + DESCRIPTORS_BESIDE
     if wanted <= allowed:
         return []

@@ -122,7 +122,7 @@ def secret_ranges(path: KeyPath, value: str, *, as_before: bool = False) -> list
 
 def mask_value(path: KeyPath, value: str) -> str:
     """The unexpanded `value` at `path` without its literal secrets."""
-    return _applied(value, [Mask(low, high, HIDDEN) for low, high in secret_ranges(path, value)])
+    return _apply_masks(value, [Mask(low, high, HIDDEN) for low, high in secret_ranges(path, value)])
 
 
 def report(files: list[Source], problems: list[Problem]) -> str:
@@ -180,7 +180,7 @@ class Masks:
         if number not in self._masked:  # a file in JSON may be one line, with all errors in it
             self._masked[number] = self._mask_line(number)
         text, masks = self._masked[number]
-        caret, stop = _moved(column - 1, masks), _moved(column - 1 + width, masks)
+        caret, stop = _masked_column(column - 1, masks), _masked_column(column - 1 + width, masks)
         shown, caret, width = _window(text, caret, max(1, stop - caret))
         return "".join(char if char.isprintable() else " " for char in shown), caret, width
 
@@ -190,8 +190,8 @@ class Masks:
             text = raw[: self._content_end[number]]
             masks = _merged([*self._by_line.get(number, []), *self._gaps(number, text)])
         else:
-            text, masks = raw.rstrip(), _lexical(raw)
-        return _applied(text, masks), masks
+            text, masks = raw.rstrip(), _unparsed_line_masks(raw)
+        return _apply_masks(text, masks), masks
 
     def _walk(self, tree: Tree, path: KeyPath) -> None:
         if isinstance(tree, Table):
@@ -342,10 +342,10 @@ def _around_references(text: str, ranges: list[tuple[int, int]]) -> list[tuple[i
 def mask_url(text: str) -> str:
     """Any text with the user info and query values of its URLs hidden; `${VAR}` stays."""
     hidden = sorted(_around_references(text, _credentials(text)))
-    return _applied(text, [Mask(low, high, HIDDEN) for low, high in hidden])
+    return _apply_masks(text, [Mask(low, high, HIDDEN) for low, high in hidden])
 
 
-def _lexical(line: str) -> list[Mask]:
+def _unparsed_line_masks(line: str) -> list[Mask]:
     """Masks for a line of a file that could not be parsed."""
     masks: list[Mask] = []
     key = _LINE_KEY.match(line)
@@ -382,7 +382,7 @@ def _merged(masks: list[Mask]) -> list[Mask]:
     return out
 
 
-def _applied(text: str, masks: list[Mask]) -> str:
+def _apply_masks(text: str, masks: list[Mask]) -> str:
     out, at = "", 0
     for mask in masks:
         if mask.start >= at:
@@ -391,7 +391,7 @@ def _applied(text: str, masks: list[Mask]) -> str:
     return (out + text[at:]).rstrip()
 
 
-def _moved(column: int, masks: list[Mask]) -> int:
+def _masked_column(column: int, masks: list[Mask]) -> int:
     shift, at = 0, 0
     for mask in masks:
         if mask.start < at:

@@ -74,7 +74,7 @@ def unmask(edited: str, original: str, parse: Parse = parse) -> str:
     if not PLACEHOLDER.search(edited):
         return edited
     edited, original = normalized(edited), normalized(original)
-    masked = [one for one in _known(parsed(original, parse)) if not _is_cluster_secret(one.paths)]
+    masked = [one for one in _known_secrets(parsed(original, parse)) if not _is_cluster_secret(one.paths)]
     tree = parsed(edited, parse)
     text, problems = _put_back(edited, tree, original, masked)
     if problems:
@@ -131,7 +131,7 @@ def mask_for_backup(text: str, salt: str, parse: Parse = parse) -> str:
 
 def restored(masked: str, salt: str, local: str, is_original: Callable[[str], bool]) -> str:
     """The text in a backup with the secrets that the `local` text has. The other placeholders stay."""
-    tree, known = parsed(masked), _known(parsed(local))
+    tree, known = parsed(masked), _known_secrets(parsed(local))
     by_value = [_named_by_value(one, salt) for one in known if not _is_cluster_secret(one.paths)]
     # Earlier releases kept the cluster's secret in a revision, and named tokens by their keys in a backup.
     for secrets in (by_value, known + by_value):
@@ -171,7 +171,7 @@ def _by_scalar(tree: Table, only: set[Scalar] | None = None) -> dict[Scalar, lis
     return found
 
 
-def _known(tree: Table) -> list[_Masked]:
+def _known_secrets(tree: Table) -> list[_Masked]:
     """The secrets of `tree`, also under the placeholders that earlier releases wrote."""
     with_at = {scalar for _, scalar in scalars(tree) if "@" in (scalar.written or "")}
     return [*_masked(tree), *_masked(tree, with_at, as_before=True)]

@@ -37,7 +37,9 @@ _OWN_KEYS: Final = {"service": "", "severity": "severity:", "level": "", "group"
 
 _ONCE: Final = ("start", "end")
 _RECURRING: Final = ("cron", "for")
-_BOTH: Final = "use `start:` and `end:` for a one-time window, or `cron:` and `for:` for a recurring one"
+_WINDOW_FIX: Final = (
+    "use `start:` and `end:` for a one-time window, or `cron:` and `for:` for a recurring one"
+)
 T = TypeVar("T")
 
 
@@ -98,7 +100,9 @@ def needing(content: Mapping[str, Any], needed: str) -> list[str]:
     return [
         name
         for section, name, entry in _parts(content)
-        if any(key != "needed_by" and other == needed for key, _, other in _related(entry, (section, name)))
+        if any(
+            key != "needed_by" and other == needed for key, _, other in _related_parts(entry, (section, name))
+        )
     ]
 
 
@@ -108,7 +112,7 @@ def _check_needs(content: Mapping[str, Any], faults: Faults) -> None:
     missing = "there is no such service" + " or component" * ("components" in content)
     graph: dict[str, dict[str, KeyPath]] = {}
     for section, name, entry in _parts(content):
-        for key, path, other in _related(entry, (section, name)):
+        for key, path, other in _related_parts(entry, (section, name)):
             if other not in known:
                 others = (one for one in known if one != name)
                 faults.at(path, InvalidValue(missing, faults.suggestions.among(other, others)))
@@ -122,10 +126,10 @@ def _check_needs(content: Mapping[str, Any], faults: Faults) -> None:
     _check_graph(graph, faults)
 
 
-def _related(entry: Mapping[str, Any], path: KeyPath) -> Iterator[tuple[str, KeyPath, str]]:
+def _related_parts(entry: Mapping[str, Any], path: KeyPath) -> Iterator[tuple[str, KeyPath, str]]:
     """The key, path and name of every part that an entry names."""
     needs = entry.get("needs", [])
-    for here, name in _named(needs if isinstance(needs, list) else [needs], (*path, "needs")):
+    for here, name in _needed_names(needs if isinstance(needs, list) else [needs], (*path, "needs")):
         yield "needs", here, name
     for key in ("needed_by", "failover_needs"):
         for here, name in _one_or_more(entry.get(key), (*path, key)):
@@ -133,7 +137,7 @@ def _related(entry: Mapping[str, Any], path: KeyPath) -> Iterator[tuple[str, Key
                 yield key, here, name
 
 
-def _named(given: object, path: KeyPath) -> Iterator[tuple[KeyPath, str]]:
+def _needed_names(given: object, path: KeyPath) -> Iterator[tuple[KeyPath, str]]:
     """Every service name below `needs`, with its path."""
     for index, entry in enumerate(given if isinstance(given, list) else ()):
         here = (*path, index)
@@ -355,13 +359,13 @@ def _check_times(window: Mapping[str, Any], path: KeyPath, faults: Faults) -> No
     once, recurring = ([key for key in keys if key in window] for keys in (_ONCE, _RECURRING))
     if once and recurring:
         what = f"`{once[0]}` and `{recurring[0]}` exclude each other"
-        faults.at((*path, recurring[0]), InvalidValue(what, _BOTH), at_key=True)
+        faults.at((*path, recurring[0]), InvalidValue(what, _WINDOW_FIX), at_key=True)
     elif len(once) + len(recurring) == 0:
-        faults.at(path, InvalidValue("the window has no time", _BOTH))
+        faults.at(path, InvalidValue("the window has no time", _WINDOW_FIX))
     elif len(once) + len(recurring) == 1:
         given, pair = (*once, *recurring)[0], _ONCE if once else _RECURRING
         missing = next(key for key in pair if key != given)
-        faults.at((*path, given), InvalidValue(f"`{missing}` is missing", _BOTH), at_key=True)
+        faults.at((*path, given), InvalidValue(f"`{missing}` is missing", _WINDOW_FIX), at_key=True)
     elif once:
         _check_order(window, path, faults)
     else:
@@ -587,7 +591,12 @@ def _check_public_channels(content: Mapping[str, Any], faults: Faults) -> None:
         for name, page in _mapping(content, "status_pages").items()
         for _, channel in _one_or_more(_mapping(page).get("notify"), ())
     }
-    for path, given in (*_named_channels(content), *_alerts(content), *_routed(content), *_people(content)):
+    for path, given in (
+        *_named_channels(content),
+        *_alerts(content),
+        *_route_receivers(content),
+        *_people(content),
+    ):
         for here, channel in _one_or_more(given, path):
             if channel in pages:
                 what = f"this channel belongs to the status page `{shown_key(pages[channel])}`"
@@ -606,7 +615,7 @@ def _check_public_channels(content: Mapping[str, Any], faults: Faults) -> None:
             faults.at(("notify", channel, "mention"), error, at_key=True)
 
 
-def _routed(content: Mapping[str, Any]) -> Iterator[tuple[KeyPath, object]]:
+def _route_receivers(content: Mapping[str, Any]) -> Iterator[tuple[KeyPath, object]]:
     """The `notify:` of every route and every step of an escalation."""
     lists: dict[KeyPath, object] = {("routes",): content.get("routes")}
     lists.update({("escalation", name): steps for name, steps in _mapping(content, "escalation").items()})

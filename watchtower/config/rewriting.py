@@ -44,7 +44,9 @@ class Rewriter:
         present = self.spelling(scalar)
         quote = present[0] if scalar.quoted else ""
         candidates = filter(None, (spelling, quote + value + quote))
-        new = next((one for one in candidates if _means(one, value, in_flow=in_flow)), double_quoted(value))
+        new = next(
+            (one for one in candidates if _parses_as(one, value, in_flow=in_flow)), double_quoted(value)
+        )
         comment = BLOCK_COMMENT.match(present)
         self._edits[self._range(scalar.span)] = new + (comment[1] if comment else "")
 
@@ -71,7 +73,7 @@ class Rewriter:
         return end
 
 
-def _means(spelling: str, value: str, *, in_flow: bool) -> bool:
+def _parses_as(spelling: str, value: str, *, in_flow: bool) -> bool:
     tree, problems = parse(f"{{k: {spelling}}}" if in_flow else f"k: {spelling}")
     return spelling.isprintable() and tree is not None and not problems and as_content(tree) == {"k": value}
 

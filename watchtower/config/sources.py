@@ -342,7 +342,7 @@ class Expansion:
             return replace(scalar, text=self.expand_text(scalar.written, scalar.span.file, path))
         except InvalidValue as error:
             self.failed.add(path)
-            self.problems.append(problem_at(_part(scalar, error), path, error.what, error.fix))
+            self.problems.append(problem_at(_error_span(scalar, error), path, error.what, error.fix))
             return replace(scalar, text="")
 
     def _admit(self, source: Path | str, path: KeyPath, start: int, width: int) -> None:
@@ -411,7 +411,7 @@ def _content(path: Path, start: int, width: int) -> str:
         ) from error
 
 
-def _part(scalar: Scalar, error: InvalidValue) -> Span:
+def _error_span(scalar: Scalar, error: InvalidValue) -> Span:
     """The position of `error` in a scalar without escapes: on one line, or in a `|` block."""
     span = scalar.span
     lines, below = (scalar.text or "").rstrip("\n").count("\n") + 1, span.end_line - span.line
@@ -453,7 +453,7 @@ class Faults:
         span, node = locate(self._tree, path, key=at_key), find(self._tree, path)
         if isinstance(node, Scalar) and error.start is not None:
             # Offsets in expanded text do not apply to what was written.
-            span = _part(node, error) if node.text == node.written else node.span
+            span = _error_span(node, error) if node.text == node.written else node.span
         self.problems.append(problem_at(span, self._written(path), error.what, error.fix))
         self.paths.append(path)
         if is_tolerated:

@@ -110,7 +110,7 @@ def escaped(value: str) -> str:
     """Escape the value of a variable for use in user info."""
     out, at = "", 0
     for run in _ESCAPES.finditer(value):
-        out += _quoted(value[at : run.start()]) + _kept(run[0])
+        out += _quoted(value[at : run.start()]) + _normalized_escapes(run[0])
         at = run.end()
     return out + _quoted(value[at:])
 
@@ -136,7 +136,7 @@ def _escape_user_info(url: str) -> str:
     )
 
 
-def _kept(run: str) -> str:
+def _normalized_escapes(run: str) -> str:
     """Keep escapes, but take `%` literally where the character needs none or is not valid UTF-8."""
     out, at = "", 0
     for char in bytes.fromhex(run.replace("%", "")).decode("utf-8", "surrogateescape"):

@@ -60,7 +60,7 @@ def weakness(secret: str, bits_min: int) -> str:
         return f"is too weak: about {bits} bits, but {bits_min} are required"
     if _COMMON_WORDS.search(secret):
         return "contains a common word; it must be random"
-    if len(set(secret)) < _DISTINCT_MIN or _is_periodic(secret) or _steps(secret) > _RUN_MAX:
+    if len(set(secret)) < _DISTINCT_MIN or _is_periodic(secret) or _adjacent_share(secret) > _RUN_MAX:
         return "repeats itself; it must be random"
     return ""
 
@@ -80,7 +80,7 @@ def _is_periodic(secret: str) -> bool:
     return secret in (secret + secret)[1:-1]
 
 
-def _steps(secret: str) -> float:
+def _adjacent_share(secret: str) -> float:
     """The share of characters that equal the previous one or are next to it in the alphabet."""
     near = sum(abs(ord(left) - ord(right)) <= 1 for left, right in pairwise(secret))
     return near / max(1, len(secret) - 1)

@@ -87,6 +87,6 @@ def grouped(pairs: Iterable[tuple[_Key, str]]) -> dict[_Key, tuple[str, ...]]:
     return {key: tuple(names) for key, names in groups.items()}
 
 
-def they(names: Sequence[str], singular: str, plural: str) -> str:
+def with_verb(names: Sequence[str], singular: str, plural: str) -> str:
     """The names followed by the matching verb form: `a does`, `a and b do`."""
     return f"{joined(names)} {plural if names[1:] else singular}"

@@ -16,7 +16,7 @@ from watchtower.core.formatting import clean, joined, listed, plural, rounded_du
 from watchtower.core.status import SLOW_SYNC_S
 from watchtower.core.verdicts.quorum import CLOCK_OFFSET_MAX_S
 from watchtower.doctor import network_rules
-from watchtower.doctor.evidence import HERE, LOG, Evidence, Finding, Status, grouped, they
+from watchtower.doctor.evidence import HERE, LOG, Evidence, Finding, Status, grouped, with_verb
 
 CLOCK_WARN_S: Final = 1.0
 FULL_BYTES: Final = 2**20
@@ -24,7 +24,7 @@ NEARLY_FULL_BYTES: Final = 100 * 2**20
 HANGING_S: Final = 10.0
 STARTING_S: Final = 30.0
 TEXT_MAX: Final = 600
-_STOPPING: Final = ("peers", "secret", "port", "packets", "namesake", "disk", "resolver")
+_BLOCKING_CHECKS: Final = ("peers", "secret", "port", "packets", "namesake", "disk", "resolver")
 """The checks whose failure can cost a link or the majority."""
 
 
@@ -45,16 +45,16 @@ def judge(seen: Evidence) -> list[Finding]:
     found = [
         *network_rules.absent_peers(seen),
         *network_rules.secrets(seen),
-        *network_rules.ports(seen, _named(resolvers, "resolver")),
+        *network_rules.ports(seen, _peers_with_finding(resolvers, "resolver")),
         *network_rules.packets(seen),
-        *network_rules.namesakes(seen),
+        *network_rules.duplicate_names(seen),
         *resolvers,
         *_clocks(offsets),
         *_versions(seen),
     ]
     for rule in (_disks, _channels, _names, _configurations, _majority, _health, _unexamined):
         found += [*rule(seen, found)]
-    if seen.reports and not seen.has_quorum and (cause := next(_stopping(found), None)):
+    if seen.reports and not seen.has_quorum and (cause := next(_blocking_failures(found), None)):
         is_sure = len(seen.reports) * 2 >= len(seen.peers)
         effect = "There is no majority now." if is_sure else "No peer that answers has a majority."
         found[found.index(cause)] = replace(cause, next_step=f"{cause.next_step} {effect}")
@@ -65,12 +65,12 @@ def judge(seen: Evidence) -> list[Finding]:
     ]
 
 
-def _named(found: Sequence[Finding], *checks: str) -> set[str]:
+def _peers_with_finding(found: Sequence[Finding], *checks: str) -> set[str]:
     return {peer for one in found if one.check in checks for peer in one.peers}
 
 
-def _stopping(found: Sequence[Finding]) -> Iterator[Finding]:
-    return (one for one in found if one.status is Status.FAIL and one.check in _STOPPING)
+def _blocking_failures(found: Sequence[Finding]) -> Iterator[Finding]:
+    return (one for one in found if one.status is Status.FAIL and one.check in _BLOCKING_CHECKS)
 
 
 def _summary(seen: Evidence, found: Sequence[Finding], offsets: Mapping[str, _Offset]) -> Iterator[Finding]:
@@ -80,10 +80,10 @@ def _summary(seen: Evidence, found: Sequence[Finding], offsets: Mapping[str, _Of
         return
     parts = [f"{count} of {plural(len(seen.peers), 'peer')}{'' if is_whole else ' have a majority'}"]
     if not seen.examined and not any(one.links for one in seen.reports.values()):
-        parts = [they(seen.running, "answers", "answer")]
-    if len(seen.reports) == count and not _named(found, "version"):
+        parts = [with_verb(seen.running, "answers", "answer")]
+    if len(seen.reports) == count and not _peers_with_finding(found, "version"):
         parts.append("one version" if count > 1 else f"version {seen.reports[seen.running[0]].version}")
-    if len(offsets) == count > 1 and not _named(found, "clock"):
+    if len(offsets) == count > 1 and not _peers_with_finding(found, "clock"):
         parts.append(f"clocks within {span(round(_spread_s(seen, offsets), 3))}")
     yield Finding(Status.OK, "summary", tuple(seen.running), ", ".join(parts))
 
@@ -103,7 +103,7 @@ def _spread_s(seen: Evidence, offsets: Mapping[str, _Offset]) -> float:
 
 
 def _disks(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
-    is_stalled = not seen.has_quorum and not any(_stopping(found))
+    is_stalled = not seen.has_quorum and not any(_blocking_failures(found))
     for name, report in seen.reports.items():
         folder, free = (
             report.folder or "its data folder",
@@ -137,7 +137,7 @@ def _resolvers(seen: Evidence) -> Iterator[Finding]:
     faults = ((_resolver_fault(seen, one), name) for name, one in seen.reports.items())
     for fault, names in grouped(pair for pair in faults if pair[0]).items():
         tests = [test for name in names for test in seen.reports[name].tests]
-        is_cut = any(test.kind != Kind.NAME and _is_of_resolver(test.trouble) for test in tests)
+        is_cut = any(test.kind != Kind.NAME and _is_resolver_trouble(test.trouble) for test in tests)
         took_s = max((test.took_s for test in tests), default=0.0)
         text = f"the resolver of {joined(names)} {fault}" + (
             f": a lookup takes {took_s:.1f} s" if took_s else ""
@@ -161,7 +161,7 @@ def _resolver_fault(seen: Evidence, report: PeerReport) -> str:
     )
 
 
-def _is_of_resolver(trouble: str) -> bool:
+def _is_resolver_trouble(trouble: str) -> bool:
     return trouble.startswith("the resolver")
 
 
@@ -183,14 +183,14 @@ def _offsets(seen: Evidence) -> dict[str, _Offset]:
 def _clocks(offsets: Mapping[str, _Offset]) -> Iterator[Finding]:
     """Report clocks that differ from those of most peers. This machine's clock breaks a tie."""
 
-    def doubt(offset: _Offset) -> tuple[bool, int, float]:
+    def unreliability(offset: _Offset) -> tuple[bool, int, float]:
         against = sum(offset.gap_s(other) > CLOCK_WARN_S for other in offsets.values())
         return offset.error_s > CLOCK_WARN_S, against, abs(offset.ahead_s)
 
     if not offsets:
         return
     right, step = (
-        min(offsets.values(), key=doubt),
+        min(offsets.values(), key=unreliability),
         "Synchronize the clock that is off: `timedatectl set-ntp true`.",
     )
     wrong = {name: one for name, one in offsets.items() if one.gap_s(right) > CLOCK_WARN_S}
@@ -215,7 +215,7 @@ def _versions(seen: Evidence) -> Iterator[Finding]:
 
     versions = grouped((version(one), name) for name, one in seen.reports.items())
     if len(versions) > 1:
-        text = "; ".join(f"{they(names, 'runs', 'run')} {one}" for one, names in versions.items())
+        text = "; ".join(f"{with_verb(names, 'runs', 'run')} {one}" for one, names in versions.items())
         step = "Upgrade the older peers, one at a time."
         yield Finding(Status.WARN, "version", tuple(seen.reports), f"mixed versions: {text}", step)
 
@@ -228,12 +228,16 @@ def _is_old(seen: Evidence, peer: str) -> bool:
 
 
 def _channels(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
-    tests, resolvers, clocks = [*seen.tests(Kind.CHANNEL)], _named(found, "resolver"), _named(found, "clock")
+    tests, resolvers, clocks = (
+        [*seen.tests(Kind.CHANNEL)],
+        _peers_with_finding(found, "resolver"),
+        _peers_with_finding(found, "clock"),
+    )
     troubles = {
         (one.subject, name): one.trouble
         for name, one in tests
         if one.trouble
-        and not (name in resolvers and _is_of_resolver(one.trouble))
+        and not (name in resolvers and _is_resolver_trouble(one.trouble))
         and not (name in clocks and "certificate" in one.trouble)
     }
     able, unable = grouped((one.subject, name) for name, one in tests if one.ok), grouped(troubles.keys())
@@ -266,7 +270,7 @@ def _names(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
     """Report names that resolve slowly or not at all, unless a peer's or channel's finding covers them."""
     failed = ((name, one) for name, one in seen.tests(Kind.RAFT, Kind.HTTP) if one.trouble)
     shown = {(name, one.address.rpartition(":")[0]) for name, one in failed}
-    resolvers, channels = _named(found, "resolver"), _named(found, "channel")
+    resolvers, channels = _peers_with_finding(found, "resolver"), _peers_with_finding(found, "channel")
     by_host = grouped(
         ((one.subject, one.trouble == Why.SLOW), name)
         for name, one in seen.tests(Kind.NAME)
@@ -289,9 +293,9 @@ def _configurations(seen: Evidence, found: Sequence[Finding]) -> Iterator[Findin
         step = f"Fix it there; see {LOG} for details."
         yield Finding(Status.WARN, "configuration", names, f"on {joined(names)}, {text.rstrip('.')}", step)
     # A peer without the ledger cannot know the revision in force.
-    cut_off = {name for one in _stopping(found) for name in one.peers if seen.has_quorum} | _named(
-        found, "secret"
-    )
+    cut_off = {
+        name for one in _blocking_failures(found) for name in one.peers if seen.has_quorum
+    } | _peers_with_finding(found, "secret")
     hashes = grouped(
         (one.config_hash, name)
         for name, one in seen.examined.items()
@@ -301,7 +305,7 @@ def _configurations(seen: Evidence, found: Sequence[Finding]) -> Iterator[Findin
     for names in groups[1:]:
         usual, own = seen.reports[groups[0][0]].sections, seen.reports[names[0]].sections
         sections = listed(sorted({key for key, _ in usual.items() ^ own.items()}), 5)
-        text = f"{they(names, 'has', 'have')} a different configuration from {joined(groups[0])}"
+        text = f"{with_verb(names, 'has', 'have')} a different configuration from {joined(groups[0])}"
         text += sections and f", in {sections}"
         step = "Give all peers the same file and reload them, or run `watchtower apply FILE`."
         yield Finding(Status.WARN, "configuration", names, text, step)
@@ -309,27 +313,27 @@ def _configurations(seen: Evidence, found: Sequence[Finding]) -> Iterator[Findin
 
 def _majority(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
     """The peers that do not take part for a reason that no other line gives."""
-    causes = {name for one in _stopping(found) for name in one.peers}
+    causes = {name for one in _blocking_failures(found) for name in one.peers}
     if causes and not seen.has_quorum:
         return
     causes |= {name for name, one in seen.reports.items() if one.sync_s >= SLOW_SYNC_S}
     reasons = {
         name: why
         for name, one in seen.reports.items()
-        if name not in causes and (why := _outside(one, causes))
+        if name not in causes and (why := _unready_reason(one, causes))
     }
     young = tuple(name for name in seen.reports if seen.is_younger(name, STARTING_S))
     if reasons and young:
-        text = f"{they(young, 'has', 'have')} just started, and the cluster is not ready yet"
+        text = f"{with_verb(young, 'has', 'have')} just started, and the cluster is not ready yet"
         yield Finding(Status.WARN, "majority", young, text, "Run this again in half a minute.")
         return
     for why, names in grouped((why, name) for name, why in reasons.items()).items():
-        text = f"{they(names, 'is', 'are')} not ready: {why}"
+        text = f"{with_verb(names, 'is', 'are')} not ready: {why}"
         step = f"Check `watchtower cluster members`, and {LOG} there."
         yield Finding(Status.WARN if seen.has_quorum else Status.FAIL, "majority", names, text, step)
 
 
-def _outside(report: PeerReport, causes: Collection[str]) -> str:
+def _unready_reason(report: PeerReport, causes: Collection[str]) -> str:
     if report.is_drained:
         return ""
     unlinked = joined(name for name, is_up in report.links.items() if not is_up and name not in causes)
@@ -343,12 +347,12 @@ def _outside(report: PeerReport, causes: Collection[str]) -> str:
 def _health(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
     if drained := tuple(name for name, one in seen.reports.items() if one.is_drained):
         step = "After the maintenance, run `watchtower drain --undo --peer NAME`."
-        yield Finding(Status.WARN, "health", drained, f"{they(drained, 'is', 'are')} drained", step)
+        yield Finding(Status.WARN, "health", drained, f"{with_verb(drained, 'is', 'are')} drained", step)
     # Unless `cluster.reference` is set, a peer that reaches no other suspects its own network.
     explained = {
-        "resolver": _named(found, "resolver"),
-        "clock": _named(found, "clock"),
-        "cluster.reference": _named(found, "port")
+        "resolver": _peers_with_finding(found, "resolver"),
+        "clock": _peers_with_finding(found, "clock"),
+        "cluster.reference": _peers_with_finding(found, "port")
         if seen.running[1:]
         else set(seen.running if seen.peers[1:] else ()),
         " late": seen.reports.keys() - seen.examined.keys(),  # these also show a momentary lag
@@ -360,18 +364,22 @@ def _health(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
         and not any(word in one.unhealthy and name in peers for word, peers in explained.items())
     )
     for why, names in grouped(reasons).items():
-        text = f"{they(names, 'is', 'are')} unhealthy: {why}"
+        text = f"{with_verb(names, 'is', 'are')} unhealthy: {why}"
         yield Finding(Status.WARN, "health", names, text, f"Check the load, the network and {LOG} there.")
 
 
 def _unexamined(seen: Evidence, found: Sequence[Finding]) -> Iterator[Finding]:
     """Report the peers that ran no tests, so that missing results are not mistaken for health."""
     reasons = []
-    for name in sorted({*seen.running} - seen.examined.keys() - _named(found, "secret", "access", "port")):
+    for name in sorted(
+        {*seen.running} - seen.examined.keys() - _peers_with_finding(found, "secret", "access", "port")
+    ):
         # A peer that only others know of was left out for the same reason as they were.
         troubles = [*seen.troubles(name).values()] or [one.trouble for one in seen.direct.values()]
         why = Why.OLD if _is_old(seen, name) else troubles[-1]
-        if not _named(found, {Why.OLD.value: "version", Why.SECRET.value: "secret"}.get(why, "")):
+        if not _peers_with_finding(
+            found, {Why.OLD.value: "version", Why.SECRET.value: "secret"}.get(why, "")
+        ):
             reasons.append((why, name))
     for why, names in grouped(reasons).items():
         if why == Why.OLD:

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from watchtower.core.diagnostics.doctor import Kind, Tried, Why
 from watchtower.core.formatting import joined
-from watchtower.doctor.evidence import HERE, LOG, Evidence, Finding, Status, grouped, they
+from watchtower.doctor.evidence import HERE, LOG, Evidence, Finding, Status, grouped, with_verb
 
 LISTENING_AFTER_S: Final = 3.0
 """A peer that has just started may have been tried a moment before."""
-_OF_NAMES: Final = (Why.NO_NAME, Why.RESOLVER)
+_DNS_TROUBLES: Final = (Why.NO_NAME, Why.RESOLVER)
 
 
 def absent_peers(seen: Evidence) -> Iterator[Finding]:
@@ -31,9 +31,9 @@ def absent_peers(seen: Evidence) -> Iterator[Finding]:
         )
     for why, names in grouped((why, name) for name, (why, _) in absent.items()).items():
         where = joined(address for name in names for address in absent[name][1])
-        text = f"{they(names, 'does', 'do')} not answer{where and f' at {where}'} ({why})"
+        text = f"{with_verb(names, 'does', 'do')} not answer{where and f' at {where}'} ({why})"
         hint = "" if seen.reports or why == Why.REFUSED else " Or run `sudo watchtower doctor` on a host."
-        yield Finding(Status.FAIL, "peers", names, text, _start(why) + hint)
+        yield Finding(Status.FAIL, "peers", names, text, _absence_advice(why) + hint)
     for _, visit in seen.visits:
         if not visit.peer:
             status = Status.WARN if seen.reports else Status.FAIL
@@ -46,18 +46,18 @@ def _absence(seen: Evidence, name: str) -> tuple[str, list[str]]:
     tried = [(one.trouble, one.address) for _, one in seen.tests(Kind.RAFT) if one.subject == name]
     tried = tried or [(one.trouble, one.url) for _, one in seen.visits if one.peer == name]
     by_trouble = grouped(tried) or {"no link": ()}
-    why = min(by_trouble, key=lambda one: (one not in (Why.REFUSED, Why.SILENT), one in _OF_NAMES))
+    why = min(by_trouble, key=lambda one: (one not in (Why.REFUSED, Why.SILENT), one in _DNS_TROUBLES))
     return why, [*by_trouble[why]]
 
 
-def _start(why: str) -> str:
+def _absence_advice(why: str) -> str:
     if why == Why.REFUSED:
         return (
             f"Install or start watchtower there; if it exits, see {LOG}. If it is running, allow that port."
         )
     if why == Why.SILENT:
         return f"Check the load and {LOG} there, and restart watchtower."
-    if why in _OF_NAMES or why.startswith(Why.STRANGER):
+    if why in _DNS_TROUBLES or why.startswith(Why.STRANGER):
         return "Check that address in cluster.peers, and in DNS."
     return "Check that the host is up and runs watchtower, and allow its ports in cluster.peers."
 
@@ -114,7 +114,7 @@ def ports(seen: Evidence, bad_resolvers: Collection[str]) -> Iterator[Finding]:
         text = f"{joined(names)} cannot reach {target} at {where} ({why})"
         sources = joined(closed[name, target][0].source or name for name in names)
         yield Finding(
-            Status.FAIL, "port", (*names, target), text, _open(seen, closed[names[0], target], sources)
+            Status.FAIL, "port", (*names, target), text, _port_advice(seen, closed[names[0], target], sources)
         )
 
 
@@ -138,10 +138,10 @@ def _is_misdirected(trouble: str) -> bool:
 
 
 def _is_blocked(trouble: str) -> bool:
-    return trouble not in (*_OF_NAMES, Why.SILENT) and not _is_misdirected(trouble)
+    return trouble not in (*_DNS_TROUBLES, Why.SILENT) and not _is_misdirected(trouble)
 
 
-def _open(seen: Evidence, tests: Sequence[Tried], sources: str) -> str:
+def _port_advice(seen: Evidence, tests: Sequence[Tried], sources: str) -> str:
     first, report = tests[0], seen.reports.get(tests[0].subject)
     if not _is_blocked(first.trouble):
         return "Check that address in cluster.peers, and in DNS."
@@ -162,7 +162,7 @@ def packets(seen: Evidence) -> Iterator[Finding]:
         yield Finding(Status.FAIL, "packets", (name, *others), f"the {links} large packets", step)
 
 
-def namesakes(seen: Evidence) -> Iterator[Finding]:
+def duplicate_names(seen: Evidence) -> Iterator[Finding]:
     """Report two processes that run under the same peer name."""
     for name, address in dict(
         pair for one in seen.reports.values() for pair in one.namesakes.items()

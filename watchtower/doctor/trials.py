@@ -96,8 +96,8 @@ class Trials:
         for peer in self._others:
             url = urlsplit(peer.http_url)
             http_port = url.port or (443 if url.scheme == "https" else 80)
-            yield partial(_port, peer, Kind.RAFT, peer.raft_host, peer.raft_port, trust)
-            yield partial(_port, peer, Kind.HTTP, url.hostname or "", http_port, None)
+            yield partial(_test_port, peer, Kind.RAFT, peer.raft_host, peer.raft_port, trust)
+            yield partial(_test_port, peer, Kind.HTTP, url.hostname or "", http_port, None)
 
     async def _packets(self) -> None:
         """Test for the loss of large packets. It is repeated, since a busy peer may just answer late."""
@@ -122,11 +122,11 @@ class Trials:
         for service in services:
             if host := service.target.hostname():
                 users.setdefault(host, []).append(service.name)
-        return (partial(_name, host, listed(names, 3)) for host, names in users.items())
+        return (partial(_test_name, host, listed(names, 3)) for host, names in users.items())
 
     async def _hidden_names(self) -> None:
         async def hidden(host: str) -> Tried:
-            one = await _name(host, "sending")
+            one = await _test_name(host, "sending")
             return replace(one, what=HIDDEN_NAME, subject=HIDDEN_NAME, ok=one.ok or None)
 
         hosts = await in_thread(partial(destinations.prepare, self._settings), set[str]())
@@ -207,7 +207,7 @@ def _bind(test: Tried, host: str, port: int) -> Tried:
     return replace(test, ok=True, text=f"can listen on {_address(host, port)}")
 
 
-async def _port(peer: PeerSettings, kind: Kind, host: str, port: int, trust: Trust | None) -> Tried:
+async def _test_port(peer: PeerSettings, kind: Kind, host: str, port: int, trust: Trust | None) -> Tried:
     address, source, until_s = _address(host, port), "", time.monotonic() + TEST_S
     try:
         found = await asyncio.wait_for(
@@ -216,7 +216,7 @@ async def _port(peer: PeerSettings, kind: Kind, host: str, port: int, trust: Tru
     except OSError as error:
         trouble = Why.RESOLVER if isinstance(error, TimeoutError) else trouble_of(error)
     else:
-        source = _source(found.addresses, port)
+        source = _source_address(found.addresses, port)
         connect = partial(_connect, found.addresses, port, peer.name, trust)
         trouble = await in_thread(connect, Why.TIMEOUT, until_s - time.monotonic())
     # A refused connection is not a failure, because it shows that the host is reachable.
@@ -253,7 +253,7 @@ def _shake_hands(sock: socket.socket, peer: str, trust: Trust) -> str:
         return Why.SILENT
 
 
-def _source(addresses: Iterable[str], port: int) -> str:
+def _source_address(addresses: Iterable[str], port: int) -> str:
     """The local address on the route to the first routable address. Connecting by UDP sends nothing."""
     for address in addresses:
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
@@ -270,7 +270,7 @@ def _address(host: str, port: int) -> str:
 # Names
 
 
-async def _name(host: str, users: str) -> Tried:
+async def _test_name(host: str, users: str) -> Tried:
     late = Tried(f"name {host}", False, f"no answer within {TIMEOUT_S:.0f} s", Kind.NAME, host, Why.RESOLVER)
     test = await in_thread(partial(_look_up, late), late, TIMEOUT_S)
     if test.trouble == Why.SLOW:  # one slow lookup can be an empty cache, or a busy machine

@@ -45,7 +45,7 @@ def gather(config: Path, settings: Settings, environ: Mapping[str, str]) -> Cont
     # Starting from a relative path, a path is absolute only if it is written that way.
     config = Path(os.path.relpath(config))
     files, left_out, size = {installed.CONFIG.name: config.read_bytes()}, [], 0
-    for source in dict.fromkeys(needs(config, settings, environ)):
+    for source in dict.fromkeys(needed_sources(config, settings, environ)):
         if isinstance(source, str) or source.is_absolute():
             left_out.append(str(source))
             continue
@@ -59,7 +59,7 @@ def gather(config: Path, settings: Settings, environ: Mapping[str, str]) -> Cont
     return Contents(files, left_out)
 
 
-def needs(config: Path, settings: Settings, environ: Mapping[str, str]) -> Iterator[Path | str]:
+def needed_sources(config: Path, settings: Settings, environ: Mapping[str, str]) -> Iterator[Path | str]:
     """The files and variables that a valid file, or a revision on its host, may read."""
     sources = Sources(config, environ)
     yield from (Path(included.name) for included in sources.files[1:])

@@ -96,7 +96,7 @@ class Host:
         file, known = self.at(path), (self._checksums.get(str(path)), *_UNITS_COPIED_BY_HAND)
         return file.is_file() and not file.is_symlink() and _checksum(file.read_bytes()) in known
 
-    def undoing(self, steps: list[Step]) -> list[Step]:
+    def undo_steps(self, steps: list[Step]) -> list[Step]:
         """The steps that lead back to the present files after `steps`."""
         return [
             Step(one.path, "remove")
@@ -126,11 +126,11 @@ class Host:
         return self.at(Path("/etc/passwd")).exists()
 
     @property
-    def lacks_user(self) -> bool:
+    def needs_user(self) -> bool:
         """Whether `apply` will create the user."""
         return self.can_have_user and self._id("passwd") < 0
 
-    def is_closed_to_peer(self, file: Path) -> bool:
+    def is_unreadable_by_peer(self, file: Path) -> bool:
         """Whether `file`, a path of this process, was added by hand and cannot be read by the peer."""
         if not file.is_relative_to(self.at(installed.FOLDER)) or self._id("passwd") < 0:
             return False

@@ -25,7 +25,7 @@ from watchtower.core.formatting import joined
 from watchtower.core.settings import ClusterSettings, Settings
 from watchtower.errors import ConfigError
 from watchtower.install import systemd
-from watchtower.install.bundle import needs
+from watchtower.install.bundle import needed_sources
 from watchtower.install.host import Host, Step
 from watchtower.outbound import sockets
 from watchtower.revisions.host_file import HostFile
@@ -51,7 +51,7 @@ def make_plan(host: Host, files: Mapping[str, bytes], peer: str | None, *, is_ne
     if peer and known and peer != known:
         raise ConfigError(f"this host is peer {known}, not {peer}: see {installed.VARIABLES}")
     steps = host.plan({installed.FOLDER / name: content for name, content in files.items()})
-    settings = _judge(host, steps, variables, peer or known)
+    settings = _validate(host, steps, variables, peer or known)
     me = peer or known or _own_name(settings.cluster)
     if has_variables and not known:
         raise ConfigError(f"add the line {PEER_VARIABLE}={me} to {installed.VARIABLES}")
@@ -63,7 +63,7 @@ def make_plan(host: Host, files: Mapping[str, bytes], peer: str | None, *, is_ne
             added["HTTP_PORT"] = str(urlsplit(settings.cluster.peer(me).http_url).port or "")
         own[installed.VARIABLES] = "".join(f"{name}={value}\n" for name, value in added.items()).encode()
         variables |= added
-        settings = _judge(host, steps, variables, me)
+        settings = _validate(host, steps, variables, me)
     _check_same_cluster(host, settings.cluster, variables, is_new_secret=is_new_secret)
     _check_secret_arrives(host, steps, settings.cluster, variables)
     return Plan(settings, steps + host.plan(own), program)
@@ -77,7 +77,7 @@ def _previewed(host: Host, steps: list[Step]) -> Iterator[Path]:
         yield folder / installed.CONFIG.name
 
 
-def _judge(host: Host, steps: list[Step], variables: Mapping[str, str], peer: str | None) -> Settings:
+def _validate(host: Host, steps: list[Step], variables: Mapping[str, str], peer: str | None) -> Settings:
     """Load the files as they will be, with the peer's variables instead of those of this shell."""
     is_in_force = not any(step.changes for step in steps)
     file = partial(HostFile, peer=peer, environ=variables, is_peer=False, will_probe=False)
@@ -91,8 +91,12 @@ def _judge(host: Host, steps: list[Step], variables: Mapping[str, str], peer: st
             report = str(error).replace(str(path.parent), str(installed.FOLDER))
             hint = f" The peer takes variables from {installed.VARIABLES}." * ("variable" in report)
             raise ConfigError(f"{report}\nNothing was changed.{hint}") from None
-        read = [one.resolve() for one in (path, *needs(path, settings, variables)) if isinstance(one, Path)]
-    if closed := next(filter(host.is_closed_to_peer, read), None):
+        read = [
+            one.resolve()
+            for one in (path, *needed_sources(path, settings, variables))
+            if isinstance(one, Path)
+        ]
+    if closed := next(filter(host.is_unreadable_by_peer, read), None):
         raise ConfigError(f"the peer cannot read {closed}: give it the group {installed.USER} and mode 0640")
     return settings
 

@@ -55,7 +55,7 @@ _change_options = combine(
 )
 
 
-class Report(Struct, frozen=True, kw_only=True):
+class StepReport(Struct, frozen=True, kw_only=True):
     """The result of one step of the tour. `problem` is "" if the expected messages were received."""
 
     title: str
@@ -121,7 +121,7 @@ def demo(
         # Like Ctrl-C, so that the peers are stopped and their folder is removed.
         signal.signal(number, signal.default_int_handler)
     is_live = not as_json and (sys.stdout.isatty() if live is None else live)
-    reports: list[Report] = []
+    reports: list[StepReport] = []
     with (
         _folder(keep=keep) as folder,
         suppress(KeyboardInterrupt),
@@ -156,7 +156,7 @@ def _entry_points(sandbox: Sandbox) -> dict[str, str]:
     return {"overview": url, "customers": f"{url}/status/customers", "token": sandbox.token}
 
 
-def _end_tour(reports: Sequence[Report], *, is_live: bool, as_json: bool) -> None:
+def _end_tour(reports: Sequence[StepReport], *, is_live: bool, as_json: bool) -> None:
     for report in reports if is_live else ():
         _print_report(report, as_json=as_json)
     passed = sum(not report.problem for report in reports)
@@ -240,7 +240,7 @@ def _print_event(text: str, *, as_json: bool, **details: Any) -> None:
         click.echo(f"  {key}: {shown}")
 
 
-def _print_report(report: Report, *, as_json: bool) -> None:
+def _print_report(report: StepReport, *, as_json: bool) -> None:
     if as_json:
         print_json(
             {
@@ -264,12 +264,12 @@ def _print_report(report: Report, *, as_json: bool) -> None:
 # The tour
 
 
-def tour(sandbox: Sandbox) -> Iterator[Report]:
+def tour(sandbox: Sandbox) -> Iterator[StepReport]:
     """Run the steps on a cluster that is ready, yielding the report of each when it ends."""
     shop, database, messages = sandbox.shop, sandbox.database, sandbox.sink.messages
     seen = len(messages)
 
-    def step(title: str, action: Callable[[], None], expected: str, voters: int = 0) -> Report:
+    def step(title: str, action: Callable[[], None], expected: str, voters: int = 0) -> StepReport:
         """`action` must cause exactly one message, with probe results of at least `voters` peers."""
         nonlocal seen
         start = time.monotonic()
@@ -302,7 +302,7 @@ def tour(sandbox: Sandbox) -> Iterator[Report]:
 
 def _report(
     title: str, expected: tuple[str, ...], received: list[Message], seconds: float, voters: int
-) -> Report:
+) -> StepReport:
     names = tuple(f"{message.state} {message.name}" for message in received)
     problem = ""
     if names != expected:
@@ -310,14 +310,14 @@ def _report(
     elif any(len(message.voters) < voters for message in received):
         problem = f"the message has probe results from fewer than {voters} peers"
     shown = tuple(f"{message.subject} (sent by {message.sender})" for message in received)
-    return Report(title=title, expected=expected, received=shown, seconds=seconds, problem=problem)
+    return StepReport(title=title, expected=expected, received=shown, seconds=seconds, problem=problem)
 
 
 # The live view
 
 
 @contextmanager
-def _live_view(sandbox: Sandbox, reports: Sequence[Report], events: Sequence[Event]) -> Iterator[None]:
+def _live_view(sandbox: Sandbox, reports: Sequence[StepReport], events: Sequence[Event]) -> Iterator[None]:
     """Redraw the screen four times a second, and once more at the end."""
     ended = threading.Event()
 
@@ -336,7 +336,7 @@ def _live_view(sandbox: Sandbox, reports: Sequence[Report], events: Sequence[Eve
             live.update(_screen(sandbox, reports, events), refresh=True)
 
 
-def _screen(sandbox: Sandbox, reports: Sequence[Report], events: Sequence[Event]) -> Group:
+def _screen(sandbox: Sandbox, reports: Sequence[StepReport], events: Sequence[Event]) -> Group:
     status = sandbox.status()
     panels = [_peers_panel(status, sandbox), _services_panel(status), _messages_panel(sandbox.sink.messages)]
     if reports:
@@ -397,7 +397,7 @@ def _messages_panel(messages: Sequence[Message]) -> Panel:
     return _panel("notifications", table)
 
 
-def _tour_panel(reports: Sequence[Report]) -> Panel:
+def _tour_panel(reports: Sequence[StepReport]) -> Panel:
     table = _table(4, widest=1)
     for report in reports:
         mark = Text("✖", style=STYLES["bad"]) if report.problem else Text("✔", style=STYLES["good"])

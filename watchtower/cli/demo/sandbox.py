@@ -64,10 +64,10 @@ class Sandbox:
         with ExitStack() as taken:
             ports = []
             for port in range(port_base, port_base + 6) if port_base else [0] * 6:
-                with _explained(port, "--port-base"):
+                with _explain_port_errors(port, "--port-base"):
                     ports.append(taken.enter_context(closing(ReservedPort(port))).port)
             address = listen or (LOOPBACK, port_base + 6 if port_base else 0)
-            with _explained(address[1], "--listen" if listen else "--port-base"):
+            with _explain_port_errors(address[1], "--listen" if listen else "--port-base"):
                 self.proxy = Proxy(address, dict(zip(PEERS, ports[:3], strict=True)))
             self._reserved = taken.pop_all()
         self._raft = dict(zip(PEERS, ports[3:], strict=True))
@@ -274,7 +274,7 @@ services:
 
 
 @contextmanager
-def _explained(port: int, option: str) -> Iterator[None]:
+def _explain_port_errors(port: int, option: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:

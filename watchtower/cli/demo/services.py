@@ -343,7 +343,7 @@ def _server_for_each_side() -> list[WebService]:
     return [primary, secondary]
 
 
-def _answers(url: str) -> bool:
+def _get_succeeds(url: str) -> bool:
     """True if a GET succeeds. A proxy from the environment could not reach this machine's loopback."""
     try:
         _WITHOUT_PROXY.open(url, timeout=2.0).close()
@@ -372,7 +372,7 @@ class BackupJob(Breakable):
     def _ping(self) -> None:
         while not self._stopped.wait(2.0):
             for url in self._urls():
-                if self.is_broken or _answers(url):
+                if self.is_broken or _get_succeeds(url):
                     break
 
 

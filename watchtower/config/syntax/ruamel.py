@@ -164,7 +164,7 @@ def _explain(error: MarkedYAMLError, text: str) -> InvalidYaml:
 
 def _hint(error: MarkedYAMLError, text: str, before: str) -> Hint:
     """`before` is the text of the line up to the error."""
-    found, begun = _from(error.problem_mark, text), _from(error.context_mark, text)
+    found, begun = _text_from(error.problem_mark, text), _text_from(error.context_mark, text)
     opened = error.context_mark.line + 1 if error.context_mark is not None else 0
     match error:
         case ComposerError():
@@ -181,7 +181,7 @@ def _hint(error: MarkedYAMLError, text: str, before: str) -> Hint:
             return _misplaced(begun[:1] or found[:1], is_whole=not begun)
 
 
-def _from(mark: StreamMark | None, text: str) -> str:
+def _text_from(mark: StreamMark | None, text: str) -> str:
     """The text from a mark on; "" at the end, and without a mark."""
     return text[mark.index :] if mark is not None else ""
 
