@@ -29,9 +29,9 @@ from yaml import (
 
 from watchtower.config import syntax
 from watchtower.config.syntax.events import (
-    NBSP,
-    NBSP_HINT,
     NULLS,
+    SPACE_EXPECTED,
+    UNICODE_SPACE,
     BeyondLimit,
     ForbiddenCharacter,
     InvalidYaml,
@@ -456,8 +456,8 @@ class _Reader:
 
 def _key_error(key: str, where: Span, entries: Mapping[str, Entry]) -> tuple[str, str] | None:
     """The error and fix for an invalid key, or None."""
-    if not key.isascii() and NBSP.match(key):
-        return NBSP_HINT
+    if not key.isascii() and UNICODE_SPACE.match(key):
+        return SPACE_EXPECTED
     if key in entries:
         first = entries[key].key.line
         what = f"`{shown_key(key)}` is defined twice: first on line {first}, again on line {where.line}"

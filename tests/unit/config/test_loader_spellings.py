@@ -80,7 +80,7 @@ def test_tabs_that_indent(tmp_path: Path, text: str) -> None:
 )
 def test_blanks_that_are_none(tmp_path: Path, text: str, place: str) -> None:
     """They come with copied text, and are invisible."""
-    with pytest.raises(ConfigError, match=f":{place}: .*a no-break space where YAML wants a plain one"):
+    with pytest.raises(ConfigError, match=f":{place}: .*requires a plain space here; .*NO-BREAK SPACE"):
         load_text(tmp_path, text)
 
 

@@ -6,9 +6,10 @@ import re
 from typing import Any, Final
 
 NULLS: Final = frozenset(("", "~", "null", "Null", "NULL"))
-NBSP_HINT: Final = ("a no-break space where YAML wants a plain one", "type it anew; it came with copied text")
-NBSP: Final = re.compile("[ -]*(?:[^ :#]+:)?[\u00a0\u2007\u202f\u3000]")
-"""A no-break space in the indentation, or directly after a key."""
+UNICODE_SPACE: Final = re.compile("[ -]*(?:[^ :#]+:)?[\u00a0\u2007\u202f\u3000]")
+"""A Unicode space in the indentation or directly after a key, which YAML reads as part of the key."""
+SPACE_EXPECTED: Final = ("YAML requires a plain space here", "delete the character and type a space")
+"""The error report adds which character it is, as it does for every error (see `formatting.invisible`)."""
 
 
 class InvalidYaml(Exception):  # noqa: N818 - like InvalidValue

@@ -13,7 +13,7 @@ from ruamel.yaml.error import MarkedYAMLError, StreamMark, YAMLError
 from ruamel.yaml.parser import ParserError
 from ruamel.yaml.scanner import Scanner
 
-from watchtower.config.syntax.events import NBSP, NBSP_HINT, ForbiddenCharacter, InvalidYaml
+from watchtower.config.syntax.events import SPACE_EXPECTED, UNICODE_SPACE, ForbiddenCharacter, InvalidYaml
 
 _LINE_ENDS: Final = "\0\r\n\x85\u2028\u2029"
 
@@ -155,10 +155,10 @@ def _explain(error: MarkedYAMLError, text: str) -> InvalidYaml:
         line -= 1
         column = len(lines[line].rstrip()) if line < len(lines) else 0
     what, fix = _hint(error, text, lines[line][:column])
-    # A no-break space on the previous line may cause an error only on this one.
+    # A Unicode space on the previous line may cause an error only on this one.
     for number in range(max(0, line - 1), line + 1):
-        if nbsp := NBSP.match(lines[number]):
-            line, column, (what, fix) = number, nbsp.end() - 1, NBSP_HINT
+        if space := UNICODE_SPACE.match(lines[number]):
+            line, column, (what, fix) = number, space.end() - 1, SPACE_EXPECTED
     return InvalidYaml(what, fix, line + 1, column + 1)
 
 
