@@ -3,6 +3,15 @@
 Reads go to the first peer that answers. A write goes to one peer and is never retried at another, because
 it may have been applied. Responses are untrusted: their size is limited, and redirects, which would carry
 the token, are not followed. urllib is used because it is fast to import.
+
+A command reads a response in one of two ways, depending on what it does with it:
+
+- A response that the command only prints or picks fields from stays plain JSON. Its Struct in `web/` would
+  drop a newer peer's fields from `--json`, reject an older peer's response for one missing field, and import
+  the web server, which doubles the start-up time of `watchtower status`. Read a field with `get` if an older
+  release does not send it.
+- A response that goes to code shared with the peers (experiments, audits, routing, status pages) is converted
+  to the Struct that the peer encoded. That Struct is declared once, outside `web/`.
 """
 
 from __future__ import annotations
