@@ -188,7 +188,7 @@ def _unrouted_services(settings: Settings) -> Iterator[str]:
     if names and settings.channels:
         yield (
             f"no channel is notified when {listed(names, _NAMES_SHOWN_MAX)} is down, "
-            "although its severity is critical: see `routes` and `alert`."
+            "although that is critical: see `routes` and `alert`."
         )
 
 

@@ -87,7 +87,6 @@ def busy_cluster() -> World:
 
 
 def test_ack_records_the_user() -> None:
-    """Beside the name of the token. The request is sent once, and a refusal is reported."""
     made = busy_cluster()
     done = run(made, "ack", "17", "--note", "on it", "--by", "Jane")
     assert done.returncode == 0, done.stderr
@@ -102,12 +101,11 @@ def test_ack_records_the_user() -> None:
     assert "scope write" in run(made, "ack", "17", token=READ).stderr
     made.lose_quorum()
     done = run(made, "ack", "17")
-    assert (done.returncode, "no quorum" in done.stderr) == (1, True)
+    assert (done.returncode, "no majority" in done.stderr) == (1, True)
     assert len(made.submitted) == 2
 
 
 def test_a_silence_is_set_shown_and_ended() -> None:
-    """Its matches are shown; a matcher that matches nothing gets a suggestion."""
     made = busy_cluster()
     done = run(made, "silence", "add", "team=shop", "severity!=info", "--for", "2h", "--reason", "deploying")
     assert done.returncode == 0, done.stderr
@@ -136,7 +134,6 @@ def test_a_silence_is_set_shown_and_ended() -> None:
 
 
 def test_silence_takes_start_and_end_times() -> None:
-    """With a zone, or in UTC. An invalid time and a missing reason are reported."""
     made = busy_cluster()
     zone = ZoneInfo("Europe/Berlin")
     begin, end = (datetime.fromtimestamp(NOW + later_s, zone) for later_s in (3600, 7200))
@@ -156,7 +153,6 @@ def test_silence_takes_start_and_end_times() -> None:
 
 
 def test_incidents_show_muting_and_acknowledgement() -> None:
-    """Briefly in the list, and in full in the details."""
     made = busy_cluster()
     listed = run(made, "incidents").stdout
     assert "muted: silence" in listed
@@ -179,7 +175,6 @@ def test_unknown_id_is_a_usage_error() -> None:
 
 
 def test_notifications_are_filtered_and_shown_in_detail() -> None:
-    """By channel and stage. A failing channel is marked."""
     made = busy_cluster()
     key = next(iter(made.snap.state.notifications))
     assert key in run(made, "notifications", "--channel", "chat", "--stage", "delivered").stdout
@@ -191,7 +186,6 @@ def test_notifications_are_filtered_and_shown_in_detail() -> None:
 
 
 def test_a_notification_says_until_when_it_waits() -> None:
-    """As its page does."""
     made = busy_cluster()
     state = made.snap.state
     item = replace(next(iter(state.notifications.values())), stage=Stage.PENDING, is_held=True)
@@ -231,7 +225,6 @@ class Sending(World):
 
 
 def test_every_peer_tries_every_channel_and_each_answer_is_a_line() -> None:
-    """0 when all were accepted; 2 as soon as one was not."""
     made = Sending(world().snap.settings)
     done = run(made, "notify", "test", "mail", "--from", "c", "--from", "a")
     assert (done.returncode, done.stderr) == (0, "")
@@ -247,7 +240,6 @@ def test_every_peer_tries_every_channel_and_each_answer_is_a_line() -> None:
 
 
 def test_a_drill_is_waited_for() -> None:
-    """Until somebody has acknowledged it."""
     made = Sending(world().snap.settings)
     done = run(made, "drill", "--channel", "mail")
     assert (done.returncode, done.stderr) == (0, "")
@@ -298,14 +290,12 @@ def test_the_token_of_the_file_is_taken(tmp_path: Path) -> None:
         ("ack orders-db --undo", "ack 18 --withdraw"),
     ],
 )
-def test_a_guess_does_what_was_meant(guess: str, spelled_out: str) -> None:
-    """Both succeed, with the same output."""
+def test_aliases_give_the_same_output(guess: str, spelled_out: str) -> None:
     one, other = (run(busy_cluster(), *line.split()) for line in (guess, spelled_out))
     assert (one.returncode, other.returncode, one.stdout) == (0, 0, other.stdout), one.stderr
 
 
 def test_a_silence_needs_only_a_service() -> None:
-    """It lasts an hour."""
     made = world(applies=True)
     assert run(made, "silence", "add", "shop").returncode == 0
     (silence,) = made.snap.state.silences.values()
@@ -324,7 +314,6 @@ def test_a_silence_needs_only_a_service() -> None:
     ],
 )
 def test_a_wrong_name_changes_nothing(words: tuple[str, ...], says: str) -> None:
-    """Above all, it does not hit another incident."""
     made = world(applies=True)
     made.open("shop", 17)
     before, done = made.snap.state, run(made, *words)
@@ -344,7 +333,6 @@ def test_a_wrong_name_changes_nothing(words: tuple[str, ...], says: str) -> None
     ],
 )
 def test_the_status_of_some_services(words: str, code: int, says: str) -> None:
-    """The exit code is about those alone."""
     made = world()
     made.open("shop", 17)
     made.held_verdicts["shop"] = held_verdict(Level.DOWN)
@@ -353,6 +341,5 @@ def test_the_status_of_some_services(words: str, code: int, says: str) -> None:
     assert says in done.stdout.splitlines()[0]
 
 
-def test_a_missing_token_is_asked_for_in_the_words_of_the_command() -> None:
-    """Not as a header of HTTP."""
+def test_a_missing_token_error_names_the_option_not_the_header() -> None:
     assert "--token or WATCHTOWER_TOKEN" in run(world(), "silence", "add", "shop", token="").stderr

@@ -51,8 +51,8 @@ def test_exit_codes(tmp_path: Path, arguments: list[str], code: int, text: str) 
     assert text in result.output
 
 
-def test_an_invalid_file_is_a_wrong_call(tmp_path: Path) -> None:
-    """Other commands exit with 1 for it."""
+def test_an_invalid_file_is_a_usage_error(tmp_path: Path) -> None:
+    """The usual exit code 1 would mean that the experiment has failed."""
     assert _chaos(tmp_path, "run", "redis-down", text="chaos: [").exit_code == 2
 
 

@@ -34,7 +34,6 @@ def folder(tmp_path: Path) -> Path:
 
 
 def test_a_good_file_is_described(folder: Path) -> None:
-    """Peers, channels, and how soon the service would be found down."""
     done = in_process("check", cwd=folder)
     assert (done.returncode, done.stderr) == (0, "")
     assert "valid. Cluster prod" in done.stdout
@@ -53,7 +52,6 @@ def test_a_good_file_is_described(folder: Path) -> None:
 
 
 def test_recipients_and_watchdog_are_shown(folder: Path) -> None:
-    """Each step of an escalation, and whether a route chose it. Of a ping URL, only the host."""
     (folder / "watchtower.yaml").write_text(
         "notify: {chat: 'json://127.0.0.1:1/', mail: 'json://127.0.0.1:2/'}\n"
         "escalation:\n  oncall: [{after: 0m, notify: chat}, {after: 10m, notify: mail}]\n"
@@ -98,7 +96,6 @@ def test_overload_is_a_warning(folder: Path) -> None:
 
 
 def test_all_errors_are_reported_with_their_lines(folder: Path) -> None:
-    """`check` and `run` report them alike, and exit with 1."""
     file = folder / "watchtower.yaml"
     wrong = (
         file.read_text(encoding="utf-8")
@@ -118,7 +115,6 @@ def test_all_errors_are_reported_with_their_lines(folder: Path) -> None:
 
 @pytest.mark.usefixtures("invalid_names")
 def test_connect_tests_ports_names_and_channels(folder: Path) -> None:
-    """Our own ports are bound, the others tried, and a name that does not exist makes the exit code 1."""
     with socket.create_server(("127.0.0.1", 0)) as running:
         port = running.getsockname()[1]
         file = folder / "watchtower.yaml"
@@ -140,7 +136,6 @@ def test_connect_tests_ports_names_and_channels(folder: Path) -> None:
 
 
 def test_a_test_message_arrives_and_says_that_it_is_one(tmp_path: Path) -> None:
-    """`init` sends it by default, `check` with --send."""
     with HttpSink() as sink:
         alert = f"json://127.0.0.1:{sink.port}/"
         done = in_process("init", *ANSWERS, "--peers", "127.0.0.1", "--alert", alert, cwd=tmp_path)
@@ -169,7 +164,7 @@ def test_a_channel_that_can_be_searched_is_searched_for_the_test_message(tmp_pat
 
 
 def test_a_test_message_that_fails_is_explained(tmp_path: Path) -> None:
-    """The files are good all the same, so the exit code is 0; check --send then says 1."""
+    """The files are still valid, so `init` exits with 0. `check --send` exits with 1."""
     done = watchtower(
         "init",
         *ANSWERS,
@@ -207,7 +202,6 @@ def test_programs_and_schedules_are_reported(tmp_path: Path) -> None:
 
 
 def test_a_channel_that_cannot_work_is_an_error_with_its_line(folder: Path) -> None:
-    """Without the network, all of them at once, and no part of a URL is printed."""
     file = folder / "watchtower.yaml"
     file.write_text(
         "notify:\n"
@@ -246,7 +240,7 @@ def test_settings_without_effect_are_warnings(folder: Path) -> None:
     assert done.returncode == 0, done.stderr
     assert json.loads(done.stdout)["warnings"][:-1] == [
         "services.web: `status == 301` fails while redirects are followed: add `follow_redirects: false`.",
-        "no channel is notified when lost is down, although its severity is critical: see `routes` and `alert`.",
+        "no channel is notified when lost is down, although that is critical: see `routes` and `alert`.",
         (
             "notify.chat.rate.hour: after 50 messages in an hour no more are sent until the next hour. "
             "Name a `fallback`, or remove `hour`: then the channel is only slowed down."

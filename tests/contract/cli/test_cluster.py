@@ -23,7 +23,6 @@ def alone() -> World:
 
 
 def test_leader_is_printed_or_the_exit_code_is_1() -> None:
-    """For scripts: a name and 0, or why not and 1."""
     made = alone()
     there, as_json = asked(
         made,
@@ -38,7 +37,6 @@ def test_leader_is_printed_or_the_exit_code_is_1() -> None:
 
 
 def test_members_shows_problems() -> None:
-    """A member that no file names, a quarantine, a full disk: each in a line of its own."""
     made = alone()
     made.turn(
         state=replace(made.snap.state, members=("a", "b", "z")),
@@ -68,13 +66,11 @@ def test_members_shows_problems() -> None:
     ],
 )
 def test_ambiguous_call_is_a_usage_error(arguments: tuple[str, ...], words: str) -> None:
-    """Exit code 2, and what to say instead."""
     done = in_process(*arguments)
     assert (done.returncode, words in done.stderr) == (2, True), done.stderr
 
 
 def test_acting_needs_the_right_token(tmp_path: Path) -> None:
-    """Without it, the peer's refusal names the scope."""
     made = alone()
     file = str(tmp_path / "kept")
     without, low, good, spoilt = asked(
@@ -93,7 +89,6 @@ def test_acting_needs_the_right_token(tmp_path: Path) -> None:
 
 
 def test_the_peer_that_is_named_is_drained() -> None:
-    """Also through the address of another peer. WATCHTOWER_PEER does not override --url."""
     made = alone()
 
     async def ask() -> list[Done]:

@@ -93,7 +93,6 @@ def test_first_installation(umask):
 
 
 def test_dry_run_and_repetition_change_nothing():
-    """Also without the bundle."""
     before = everything()
     assert "create     the user watchtower" in install("prod.bundle", "--dry-run")
     assert everything() == before
@@ -107,7 +106,7 @@ def test_dry_run_and_repetition_change_nothing():
 
 @pytest.mark.parametrize("edited", [ETC / FILE, ETC / "secrets/chat", ETC / "watchtower.env", UNIT])
 def test_edited_files_stay_and_the_others_are_renewed(edited):
-    """The second repetition does not take the edit for its own work."""
+    """A repeated installation does not mistake the edit for its own work."""
     install()
     edited.write_text(text := edited.read_text() + "\n")
     edited.chmod(mode := 0o600 if edited.suffix == ".env" else 0o440)
@@ -130,7 +129,7 @@ def test_a_masked_unit_stays_masked():
 
 @pytest.mark.parametrize("release", ["d0e6523", "259d969"])
 def test_a_unit_that_was_copied_by_hand_is_renewed(release):
-    """No checksum was stored for it."""
+    """No checksum was stored for such a unit."""
     UNIT.parent.mkdir(parents=True)
     UNIT.write_bytes(
         subprocess.check_output(["git", "show", f"{release}:deploy/systemd/{UNIT.name}"], cwd=ROOT)
@@ -139,7 +138,6 @@ def test_a_unit_that_was_copied_by_hand_is_renewed(release):
 
 
 def test_includes_follow_the_bundle_and_secrets_stay():
-    """A service that was removed with its file is not monitored any longer."""
     Path("teams").mkdir()
     for name in ("shop", "blog"):
         Path(f"teams/{name}.yaml").write_text(f"services: {{{name}: 'tcp://127.0.0.1:2'}}")
@@ -155,7 +153,7 @@ def test_includes_follow_the_bundle_and_secrets_stay():
 
 
 def test_a_folder_of_secrets_that_is_not_allowed_is_not_packed():
-    """It may belong to something else."""
+    """The folder may belong to another program."""
     Path("secrets/foreign").write_text("x")
     FILE.write_text(FILE.read_text().replace("[secrets]", "[]"))
     change()
@@ -186,7 +184,10 @@ def test_variables_come_from_the_host_and_not_from_the_shell(monkeypatch):
 
 @pytest.mark.parametrize(
     ("peers", "why"),
-    [("198.51.100.1,198.51.100.2,198.51.100.3", "no peer"), ("127.0.0.1,127.0.0.2,localhost", "several")],
+    [
+        ("198.51.100.1,198.51.100.2,198.51.100.3", "none of the peers"),
+        ("127.0.0.1,127.0.0.2,localhost", "several"),
+    ],
 )
 def test_the_peer_is_never_guessed_and_never_changes(peers, why):
     """Two hosts with one name would refuse each other."""
@@ -199,7 +200,7 @@ def test_the_peer_is_never_guessed_and_never_changes(peers, why):
 
 
 def test_the_bundle_of_a_second_init_is_refused():
-    """It would cut the peer off. A rotation of the secret passes."""
+    """That bundle would cut the peer off. A rotation of the secret is accepted."""
     install()
     Path("next").write_text("0f9b7c52d1a84e63b5f0c6e2a7d91834")
     old = "${file:watchtower.secret}"
@@ -214,28 +215,27 @@ def test_the_bundle_of_a_second_init_is_refused():
 
 
 def test_an_edited_secret_does_not_silently_stay():
-    """It may be the one that has leaked."""
+    """The edited secret may be the one that has leaked."""
     install()
     (ETC / "watchtower.secret").write_text("0f9b7c52d1a84e63b5f0c6e2a7d91834")
     assert "secret would not be used" in refusal("prod.bundle", "--new-secret")
 
 
 def test_a_secret_that_only_root_can_read_is_found_before_a_restart():
-    """As after `sudo cp`."""
+    """`sudo cp` leaves such a file."""
     install()
     (ETC / "secrets/mail").touch(0o600)
     assert "the peer cannot read" in refusal("--json")
 
 
 def test_hidden_files_and_folders_are_not_packed():
-    """Such as those of git."""
     Path("secrets/.git").mkdir()
     Path("secrets/.git/config").touch()
     assert ".git" not in change()
 
 
 def test_a_tree_without_users_is_finished_later():
-    """No /etc/passwd is made up, which would replace the real one."""
+    """No /etc/passwd is created, since it would replace the real one."""
     away = (ETC.parent / "passwd").rename("passwd")
     assert "in the finished system" in install()
     away.rename(ETC.parent / "passwd")
@@ -266,20 +266,18 @@ def _with_link(_):
     ],
 )
 def test_a_bad_bundle_changes_nothing(damaged, says):
-    """The cause is named."""
     BUNDLE.write_bytes(damaged(unpack(BUNDLE)))
     assert says in refusal()
 
 
 def test_a_link_out_of_the_root_is_not_followed():
-    """An absolute link in an image means the image, but here it would lead to this machine."""
+    """An absolute link in an image refers to the image, but here it would lead to this machine."""
     Path("outside").mkdir()
     ETC.symlink_to(Path("outside").absolute())
     assert "leads out of" in refusal()
 
 
 def test_variables_are_read_as_systemd_reads_them():
-    """Quotes, comments and continued lines."""
     Path("env").write_text('# A=1\n;B=1\n C = a #b \nD=\'x\\y\nE=1\'\nF="q\\"\\n"\nG=a\\\nb\nH=\n')
     expected = {"C": "a #b", "D": "x\\y\nE=1", "F": 'q"\\n', "G": "ab", "H": ""}
     assert installed.read_variables(Path("env")) == expected

@@ -73,7 +73,6 @@ def url() -> Iterator[str]:
 def test_result_is_a_line_and_an_exit_code(
     url: str, path: str, options: tuple[str, ...], code: int, says: str
 ) -> None:
-    """The first line has the form of Nagios with the phases as performance data."""
     done = in_process("probe", url + path, *options)
     first = done.stdout.splitlines()[0]
     assert (done.returncode, done.stderr) == (code, ""), done.stdout + done.stderr
@@ -91,8 +90,7 @@ def test_result_is_a_line_and_an_exit_code(
         (("heartbeat:1h",), "a heartbeat has no URL"),
     ],
 )
-def test_a_wrong_call_is_unknown(arguments: tuple[str, ...], says: str) -> None:
-    """Exit code 3, and one line with the reason."""
+def test_a_usage_error_is_unknown(arguments: tuple[str, ...], says: str) -> None:
     done = in_process("probe", *arguments)
     assert done.returncode == 3
     assert done.stdout.startswith("PROBE UNKNOWN - ")
@@ -107,7 +105,6 @@ def test_a_wrong_option_is_unknown_too() -> None:
 
 
 def test_without_a_scheme_it_is_https() -> None:
-    """Also with a port, which is no scheme."""
     port = free_port()
     done = in_process("probe", f"127.0.0.1:{port}/path")
     assert done.stdout.startswith(f"HTTP CRITICAL - connection refused by 127.0.0.1:{port} | ")
@@ -116,7 +113,6 @@ def test_without_a_scheme_it_is_https() -> None:
 
 
 def test_a_certificate_is_shown_with_the_day_it_expires(authority: Authority, tmp_path: Path) -> None:
-    """Whether the probe succeeds or not."""
     with nginx(tmp_path, tls_server(authority.pem("localhost", ends_days=9)), 1) as ((port,), _):
         good = in_process("probe", f"https://localhost:{port}/")
     assert re.search(r"\n  cert.expires_at   20\d\d-\d\d-\d\d \d\d:\d\d UTC, in 9.0 days\n", good.stdout), (
@@ -125,7 +121,6 @@ def test_a_certificate_is_shown_with_the_day_it_expires(authority: Authority, tm
 
 
 def test_json_holds_phases_and_facts(url: str) -> None:
-    """One document for programs, with the same exit code."""
     done = watchtower("probe", f"{url}/broken", "--json")
     doc = json.loads(done.stdout)
     assert (done.returncode, doc["state"], doc["opinion"]) == (2, "CRITICAL", "down")
@@ -134,7 +129,6 @@ def test_json_holds_phases_and_facts(url: str) -> None:
 
 
 def test_a_refused_port_is_critical_and_names_the_address() -> None:
-    """The evidence is the one that a peer would give."""
     server = http.server.HTTPServer(("127.0.0.1", 0), Health)
     port = server.server_port
     server.server_close()
@@ -144,7 +138,6 @@ def test_a_refused_port_is_critical_and_names_the_address() -> None:
 
 
 def test_a_mail_server_is_shown_with_its_phases_and_greeting() -> None:
-    """The greeting is the evidence, and STARTTLS is a key like in the file."""
     with MailSink() as sink:
         done = in_process("probe", f"smtp://127.0.0.1:{sink.port}", "--expect", "banner contains SMTP")
         assert done.returncode == 0, done.stdout + done.stderr
@@ -184,7 +177,6 @@ def test_a_login_is_shown_with_its_phases_and_without_its_password(
 
 
 def test_a_ping_is_shown_with_its_round_trip() -> None:
-    """What `ping` would say, as a line for Nagios."""
     done = in_process("probe", "icmp://127.0.0.1", "--warn", "lost == 0")
     assert done.returncode == 0, done.stdout + done.stderr
     assert re.match(r"ICMP OK - answer from 127\.0\.0\.1 in [\d.]+ ms \| time=", done.stdout)
@@ -192,7 +184,6 @@ def test_a_ping_is_shown_with_its_round_trip() -> None:
 
 
 def test_grpc_health_service_is_shown_with_its_status() -> None:
-    """Status and code are shown; what the server does not know is critical."""
     with grpc_server({"": "SERVING", "shop.Cart": "NOT_SERVING"}) as port:
         up = in_process("probe", f"grpc://127.0.0.1:{port}", "--warn", "time < 30s")
         assert up.returncode == 0, up.stdout + up.stderr
@@ -204,7 +195,6 @@ def test_grpc_health_service_is_shown_with_its_status() -> None:
 
 
 def test_a_socket_is_shown_with_its_message() -> None:
-    """What is sent is a key like in the file, and the answer is shown."""
 
     def echo(socket: ServerConnection) -> None:
         for message in socket:
@@ -225,7 +215,6 @@ def test_a_socket_is_shown_with_its_message() -> None:
 
 
 def test_a_program_is_run_and_its_metrics_are_shown() -> None:
-    """The arguments follow `exec:`. `--set` and conditions work as in a file."""
     result = watchtower(
         "probe", "exec:/bin/sh -c 'echo \"LOAD OK | load1=0.5;1;2\"'", "--warn", "perf.load1 < 0.1"
     )
@@ -237,7 +226,6 @@ def test_a_program_is_run_and_its_metrics_are_shown() -> None:
 
 
 def test_unknown_key_is_reported_as_in_a_file() -> None:
-    """`--set` knows the keys of the kind."""
     done = in_process("probe", "ssh://127.0.0.1", "--set", "starttls=true")
     assert done.returncode == 3
     assert "`starttls` belongs to tls, smtp, imap services, but this one is ssh" in done.stdout

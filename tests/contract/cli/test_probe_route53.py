@@ -50,7 +50,6 @@ def said(aws: Account, *words: str, root: str = "", name: str = NAME) -> str:
 
 
 def test_sides_from_aws(aws: Account, pair: Pair) -> None:
-    """Port and path come from the health check, and conditions apply to each side."""
     assert "OK - primary answers; the standby 127.0.0.22 works too" in said(aws, "--expect=json.db == up")
     assert "CRITICAL - both sides are down" in said(aws, "--expect=json.db == other")
     pair.believe(pair.secondary, healthy=False)
@@ -61,7 +60,6 @@ def test_sides_from_aws(aws: Account, pair: Pair) -> None:
 
 
 def test_sides_from_the_command_line(aws: Account, pair: Pair) -> None:
-    """AWS is not called, and an answer that is neither side is reported."""
     keys = ("--set=secondary=127.0.0.22", f"--set=check=tcp://{NAME}:{pair.primary.port}")
     assert "OK - primary answers" in said(aws, "--set=primary=127.0.0.21", *keys)
     assert "it works, but belongs to no side" in said(aws, "--set=primary=127.0.0.23", *keys)
@@ -87,7 +85,6 @@ def test_aliases_to_load_balancers(aws: Account) -> None:
 
 
 def test_cname_records(aws: Account, pair: Pair) -> None:
-    """The side is known by the name that the CNAME points at, in both forms."""
     zone = aws.zone("other.test")
     for role, side in (("primary", pair.primary), ("secondary", pair.secondary)):
         aws.record(zone, f"{role}.other.test", side.host)
@@ -99,7 +96,6 @@ def test_cname_records(aws: Account, pair: Pair) -> None:
 
 @pytest.mark.parametrize("policy", ["Weight", "Region", "MultiValueAnswer"])
 def test_active_sides_are_listed(aws: Account, policy: str) -> None:
-    """One of two active sides down, and out of the answers, is a warning."""
     routing = [
         {"SetIdentifier": region, policy: {"Weight": 1, "Region": region}.get(policy, True)}
         for region in ("eu-west-1", "us-east-1")
@@ -121,7 +117,6 @@ def test_active_sides_are_listed(aws: Account, policy: str) -> None:
     ],
 )
 def test_trouble_with_aws(aws: Account, pair: Pair, control: str, arguments: dict, reason: str) -> None:
-    """It is unknown with the reason, and hides no outage."""
     aws.control(control, **arguments)
     assert f"UNKNOWN - AWS cannot be read: {reason}" in said(aws)
     pair.primary.status = 503
@@ -129,7 +124,6 @@ def test_trouble_with_aws(aws: Account, pair: Pair, control: str, arguments: dic
 
 
 def test_without_dns_the_sides_are_still_probed(aws: Account, pair: Pair) -> None:
-    """The result says what could not be checked."""
     pair.secondary.status = 502
     output = said(aws, root=f"127.0.0.19:{aws.dns_port}")
     assert "the standby 127.0.0.22 does not (HTTP 502); DNS could not be asked" in output
@@ -137,7 +131,7 @@ def test_without_dns_the_sides_are_still_probed(aws: Account, pair: Pair) -> Non
 
 
 def test_a_private_zone_is_not_down_for_being_unknown_outside(aws: Account) -> None:
-    """The nameservers here belong to another account, and know only the public namesake."""
+    """The nameservers belong to another account, and know only the public zone of the same name."""
     vpc = {"VPCRegion": "us-east-1", "VPCId": "vpc-1"}
     zone = aws.zone("shop.test", HostedZoneConfig={"PrivateZone": True}, VPC=vpc)
     with closing(Pair(aws, zone, NAME)), stand_in() as outside:
@@ -147,7 +141,7 @@ def test_a_private_zone_is_not_down_for_being_unknown_outside(aws: Account) -> N
 
 
 def test_a_name_that_only_the_resolver_knows(aws: Account, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without AWS nothing else tells that it is private."""
+    """Without AWS, nothing else shows that the zone is private."""
     monkeypatch.setattr("watchtower.probes.net.nameservers.ROOTS", aws.nameservers[:1])
     aws.zone("localhost")
     keys = ["--set=primary=127.0.0.1", "--set=secondary=127.0.0.22", f"--set=check=tcp{aws.endpoint[4:]}"]
@@ -157,7 +151,7 @@ def test_a_name_that_only_the_resolver_knows(aws: Account, monkeypatch: pytest.M
 
 
 def test_an_ipv6_name_is_not_down_without_aws(aws: Account) -> None:
-    """Nobody has said that its records are of type A."""
+    """The configuration does not say that the records are of type A."""
     aws.record(aws.zone("shop.test"), NAME, "::1", Type="AAAA")
     aws.control("deny", actions=["route53:*"])
     assert "DNS answers with ::1" in said(aws, f"--set=check=tcp://{NAME}:{free_port()}")
@@ -165,8 +159,7 @@ def test_an_ipv6_name_is_not_down_without_aws(aws: Account) -> None:
 
 
 @pytest.mark.parametrize(("net", "missing"), [("2001:db8::", "IPv6"), ("192.0.2.", "IPv4 route")])
-def test_a_peer_without_a_route_cannot_judge_a_side(net: str, missing: str) -> None:
-    """In a network namespace without any route."""
+def test_a_side_is_unknown_without_a_network_route(net: str, missing: str) -> None:
     words = ["unshare", "-rn", sys.executable, "-m", "watchtower", "probe", f"route53:{NAME}"]
     words += ["--dns-root=127.0.0.11", f"--set=primary={net}1", f"--set=secondary={net}2"]
     done = subprocess.run(words, capture_output=True, text=True, check=False)
@@ -175,8 +168,8 @@ def test_a_peer_without_a_route_cannot_judge_a_side(net: str, missing: str) -> N
     assert f"UNKNOWN - primary was not probed: no {missing} from this peer" in done.stdout
 
 
-def test_check_names_the_host_that_lacks_a_right(aws: Account, pair: Pair, tmp_path: Path) -> None:
-    """Rights differ by host, and each may become the alerter."""
+def test_check_names_the_host_without_permission(aws: Account, pair: Pair, tmp_path: Path) -> None:
+    """Permissions differ by host, and any peer may become the alerter."""
     file, (raft, http) = tmp_path / "watchtower.yaml", free_ports(2)
     peers = f"{{a: {{raft: '127.0.0.1:{raft}', http: 'http://127.0.0.1:{http}'}}}}"
     file.write_text(
@@ -193,7 +186,6 @@ def test_check_names_the_host_that_lacks_a_right(aws: Account, pair: Pair, tmp_p
 
 
 def test_a_mistyped_name_is_not_blamed_on_aws(aws: Account) -> None:
-    """Neither in the record nor in the zone."""
     aws.zone("shop.test")
     for name in ("wwww.shop.test", "www.shoop.test"):
         output = said(aws, name=name)

@@ -42,7 +42,6 @@ def asked(folder: Path, *words: str) -> dict[str, Any]:
 
 
 def test_labels_are_routed_without_any_service(folder: Path) -> None:
-    """The route, the steps of its escalation, and the first reminders of each channel."""
     answer = asked(folder, "team=payments")
     assert answer["rule"] == "route 1 (team=payments severity=critical)"
     assert [(call["channel"], call["after_s"], call["reminders_s"]) for call in answer["told"]] == [
@@ -66,7 +65,6 @@ def test_a_service_is_routed_with_its_facts_and_time(folder: Path) -> None:
 
 
 def test_reason_is_shown_for_each_route_that_does_not_match(folder: Path) -> None:
-    """A route outside its hours shows when it is active again."""
     text = in_process(
         "route", "test", "--service", "shop-test", "--at", "2026-03-01 12:00", cwd=folder
     ).stdout
@@ -79,7 +77,6 @@ def test_reason_is_shown_for_each_route_that_does_not_match(folder: Path) -> Non
 
 
 def test_no_notification_is_shown_with_its_reason(folder: Path) -> None:
-    """Here, a route without channels."""
     done = in_process("route", "test", "--service", "shop-api", "severity=info", cwd=folder)
     assert (done.returncode, done.stdout.splitlines()[-1]) == (
         0,
@@ -88,7 +85,6 @@ def test_no_notification_is_shown_with_its_reason(folder: Path) -> None:
 
 
 def test_alert_key_of_a_service_overrides_the_routes(folder: Path) -> None:
-    """No route is tried."""
     answer = asked(folder, "--service", "own")
     assert answer["rule"] == "its own `alert:`"
     assert {route["answers"] for route in answer["routes"]} == {None}
@@ -110,14 +106,13 @@ def test_alert_key_of_a_service_overrides_the_routes(folder: Path) -> None:
     ],
 )
 def test_typos_get_a_suggestion(folder: Path, words: tuple[str, ...], text: str) -> None:
-    """Exit code 1, nothing on stdout."""
     done = in_process("route", "test", *words, cwd=folder)
     assert (done.returncode, done.stdout) == (1, "")
     assert text in done.stderr
 
 
-def test_a_value_that_nothing_has_is_answered_with_a_note(folder: Path) -> None:
-    """It may be of a service to come, so it is routed all the same."""
+def test_an_unknown_label_value_gets_a_note(folder: Path) -> None:
+    """The value may belong to a future service, so it is still routed."""
     done = in_process("route", "test", "team=paymnets", cwd=folder)
     assert done.returncode == 0
     assert "did you mean `payments`?" in done.stderr

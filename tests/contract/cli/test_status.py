@@ -25,7 +25,6 @@ def troubled() -> World:
 
 
 def test_unreachable_peer_is_skipped() -> None:
-    """The next one answers, and all is OK."""
     (done,) = asked(world(http_service("api")), lambda url: ("status", "--url", UNREACHABLE, "--url", url))
     assert (done.returncode, done.stderr) == (0, "")
     first = done.stdout.splitlines()[0]
@@ -33,7 +32,6 @@ def test_unreachable_peer_is_skipped() -> None:
 
 
 def test_failure_is_shown_with_its_evidence() -> None:
-    """A service that is down is CRITICAL, with the probe result below the first line."""
     plain, as_json = asked(
         troubled(), lambda url: ("status", "--url", url), lambda url: ("status", "--url", url, "--json")
     )
@@ -46,7 +44,6 @@ def test_failure_is_shown_with_its_evidence() -> None:
 
 
 def test_unknown_status_is_shown_with_its_reason() -> None:
-    """The reason comes from the votes, not from their lack of agreement."""
     made, reason = world(), "not up yet, 12 s after this machine has booted: HTTP 503"
     made.vote("a", "shop", Opinion.UNKNOWN, reason)
     made.judge("shop", Level.UNKNOWN, "no 2 of 3 peers agree: 0 up, 0 degraded, 0 down")
@@ -55,7 +52,6 @@ def test_unknown_status_is_shown_with_its_reason() -> None:
 
 
 def test_incidents_notifications_and_members_are_listed() -> None:
-    """Each as lines for a pipe: no colour, no drawing, the facts in columns."""
     made = troubled()
     verbs = (("incidents", "--open"), ("notifications", "--incident", "7"), ("cluster", "members"))
     for done, words in zip(
@@ -74,21 +70,18 @@ def test_incidents_notifications_and_members_are_listed() -> None:
 
 @pytest.mark.parametrize("verb", [("incidents",), ("notifications",), ("cluster", "members")])
 def test_without_an_answer_a_list_fails(verb: tuple[str, ...]) -> None:
-    """Exit code 1, and who was asked."""
     done = in_process(*verb, "--url", UNREACHABLE)
     assert (done.returncode, done.stdout) == (1, "")
     assert f"no peer answers: {UNREACHABLE}: connection refused" in done.stderr
 
 
 def test_without_an_answer_the_status_is_unknown() -> None:
-    """It is not CRITICAL."""
     done = watchtower("status", "--url", UNREACHABLE)
     assert done.returncode == 3
     assert done.stdout.startswith("WATCHTOWER UNKNOWN - no peer answers: ")
 
 
 def test_token_grants_read_access() -> None:
-    """Without one, the peer's refusal is shown."""
     without, with_one = asked(
         world(http_service("api"), anonymous_read=False),
         lambda url: ("status", "--url", url),

@@ -17,7 +17,6 @@ from watchtower.core.model import Level, Opinion
 
 
 def test_a_pipe_gets_a_line_for_each_change() -> None:
-    """A dead peer is passed over, the loss of the last one is reported, and a signal ends it quietly."""
 
     async def main() -> None:
         made = world()
@@ -43,7 +42,6 @@ def test_a_pipe_gets_a_line_for_each_change() -> None:
 
 @pytest.mark.parametrize(("width", "height"), [(80, 24), (50, 12), (200, 50)])
 def test_the_screen_has_the_failing_first_and_counts_the_rest(width: int, height: int) -> None:
-    """It fills the terminal and no more, and what a service has said stays text."""
     made = world(*(http_service(f"s{number}") for number in range(100)))
     made.vote("a", "s99", Opinion.DOWN, "[red]\x1b[2J" + "long " * 30)
     made.judge("s99", Level.DOWN, "2 of 3 peers see it down", down=2, up=1)

@@ -23,7 +23,6 @@ routes: [{notify: [chat, mail], mention: {critical: "<@U012ABCDEF>"}}]
 
 
 def test_check(tmp_path):
-    """Both forms name recipients and warnings, and no secret."""
     load_text(tmp_path, FILE)
     table = in_process("check", cwd=tmp_path, SSL_CERT_FILE="/nowhere", SSL_CERT_DIR="")
     as_json = in_process("check", "--json", cwd=tmp_path)
@@ -40,7 +39,6 @@ def test_check(tmp_path):
 
 
 def test_route_test(tmp_path):
-    """Only Slack channels mention."""
     load_text(tmp_path, FILE)
     assert "@here U012ABCDEF" in in_process("route", "test", cwd=tmp_path).stdout
     notified = json.loads(in_process("route", "test", "--json", cwd=tmp_path).stdout)["told"]
@@ -48,7 +46,6 @@ def test_route_test(tmp_path):
 
 
 def test_the_plan_shows_mentions_and_paths():
-    """Neither is masked as a secret."""
     new = FILE.replace("@here", "@channel").replace("nowhere", "etc").replace("U012", "U345")
     new = new.replace("services:", '  team: {url: "slack://a/b/c", mention: {info: "@here"}}\nservices:')
     text = "\n".join(one.text for one in changes(FILE, new))
@@ -69,13 +66,11 @@ def test_the_plan_shows_mentions_and_paths():
         ("notify: {a: 'nothing://h.test'}", "notify.a: this channel cannot be used"),
     ],
 )
-def test_what_has_no_effect_is_named(tmp_path, text, words):
-    """With the path of its key."""
+def test_keys_without_effect_are_named(tmp_path, text, words):
     assert words in "\n".join(cautions.warnings(load_text(tmp_path, text)))
 
 
 def test_a_mention_may_be_for_the_fallback(tmp_path):
-    """Slack is also known by the URL that it gives out."""
     text = """
     notify:
       a: {url: 'jsons://h.test', ca: /c, mention: {info: here}, fallback: b}
@@ -86,7 +81,6 @@ def test_a_mention_may_be_for_the_fallback(tmp_path):
 
 @pytest.mark.parametrize("text", ["notify: {a: {url: 'jsons://h.test', ca: /c/a}}", "watchdog: {ca: /c/a}"])
 def test_a_revision_reads_only_a_file_that_the_host_allows(tmp_path, text):
-    """That is one which the local file names itself, or lists."""
     path = tmp_path / "watchtower.yaml"
     for local in (text, "allow: {files: /c}"):
         path.write_text(local)

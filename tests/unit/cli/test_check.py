@@ -24,7 +24,6 @@ def test_a_bound_is_rounded_up(seconds: float, text: str) -> None:
 
 
 def test_rare_kinds_are_counted_not_listed() -> None:
-    """The most frequent kinds come first."""
     rates = {f"kind{number}": 0.1 * (number + 1) for number in range(KINDS_SHOWN_MAX + 2)}
     assert rates_text(rates) == "kind5 0.6, kind4 0.5, kind3 0.4, kind2 0.3, 2 more kinds"
     assert rates_text({"http": 1.0, "exec": 0.5}) == "http 1.0, exec 0.5"

@@ -18,13 +18,11 @@ UNREACHABLE = ("--url", f"http://{refusing_address()}")
 
 @pytest.mark.parametrize("around", ["{}\r", "{}\n", "{}\r\n", " {} ", "\ufeff{}\n"])
 def test_token_is_stripped(around: str) -> None:
-    """Line ends, spaces and a byte-order mark are removed."""
     assert Peers(["http://a"], around.format(TOKEN))._token == TOKEN
 
 
 @pytest.mark.parametrize("token", [f"{TOKEN} x", f"{TOKEN}\rx", f"{TOKEN}é", f"{TOKEN}\x00"])
 def test_invalid_token_is_refused_without_being_shown(token: str) -> None:
-    """The message names the option, never the value."""
     with pytest.raises(click.UsageError) as caught:
         Peers(["http://a"], token)
     assert "WATCHTOWER_TOKEN" in str(caught.value)
@@ -34,7 +32,6 @@ def test_invalid_token_is_refused_without_being_shown(token: str) -> None:
 @pytest.mark.parametrize("verb", [("status",), ("incidents",), ("status", "--json"), ("ack", "1")])
 @pytest.mark.parametrize("token", [f"{TOKEN}\r", f"{TOKEN}\rx"])
 def test_no_command_prints_the_token(verb: tuple[str, ...], token: str) -> None:
-    """Neither by the variable nor by the option."""
     runner = CliRunner()
     for done in (
         runner.invoke(main, [*verb, *UNREACHABLE], env={"WATCHTOWER_TOKEN": token}),

@@ -35,7 +35,6 @@ def doc(members: str, alive: str, leader: str) -> dict[str, Any]:
 def test_plan_removes_dead_then_adds_then_removes_live_members(
     members: str, alive: str, target: str, steps: list[str]
 ) -> None:
-    """The leader, here a, is removed last."""
     assert [step.text for step in plan(doc(members, alive, "a"), list(target))] == steps
 
 
@@ -96,10 +95,9 @@ def test_a_new_peer_must_answer_and_be_linked() -> None:
         ({"quarantine": "", "members": ["a", "b", "d"]}, "d has data from another cluster"),
         ({"quarantine": ""}, "d has data from another cluster"),
         ({"peer": "e"}, "the address of d belongs to peer e"),
-        ({"cluster": "y"}, "answers peer d of cluster y"),
+        ({"cluster": "y"}, "belongs to peer d of cluster y"),
     ],
 )
 def test_peer_with_other_data_or_identity_is_refused(changes: dict[str, Any], words: str) -> None:
-    """For example a member of a lost majority with its old disk."""
     with pytest.raises(NoAnswerError, match=words):
         missing(newcomer(**changes))

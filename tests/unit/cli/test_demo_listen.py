@@ -14,7 +14,6 @@ from watchtower.cli.demo import demo
 
 @pytest.mark.parametrize("text", ["8080", "localhost:80", "127.0.0.1:", "127.0.0.1:65536", "[::1]:80"])
 def test_a_wrong_address_is_refused(text: str) -> None:
-    """The error shows a right one."""
     result = CliRunner().invoke(demo, ["--listen", text])
     assert result.exit_code == 2
     assert "as in 0.0.0.0:8080" in result.output

@@ -20,18 +20,16 @@ def test_every_peer_is_tried() -> None:
 
 
 def test_a_public_address_stands_for_all_peers() -> None:
-    """It is the one that survives a change of peers."""
+    """The public address survives a change of peers."""
     urls = ping_urls(settings(public_url="https://status.example.com"), "job")
     assert urls == [f"https://status.example.com/ping/{PING_KEY}/job"]
 
 
 def test_without_a_ping_key_there_is_nothing_to_call() -> None:
-    """No peer accepts pings then."""
     assert ping_urls(settings(ping_key=None), "job") == []
 
 
 def test_a_base_path_is_part_of_the_address() -> None:
-    """Peers behind a common proxy path are called below it."""
     made = settings(base_path="/watch")
     urls = ping_urls(replace(made, cluster=replace(made.cluster, peers=made.cluster.peers[:1])), "job")
     assert urls == [f"http://a.example.com:8080/watch/ping/{PING_KEY}/job"]

@@ -32,7 +32,6 @@ def answers(**other: str) -> Answers:
 
 
 def test_the_file_loads_on_every_peer(tmp_path: Path) -> None:
-    """All three peers read it, and find what was answered."""
     write(answers(), tmp_path / "watchtower.yaml", force=False)
     for peer in ("a", "b", "c"):
         settings = load(tmp_path / "watchtower.yaml", peer=peer, environ={})
@@ -45,7 +44,6 @@ def test_the_file_loads_on_every_peer(tmp_path: Path) -> None:
 
 
 def test_peers_on_one_machine_get_ports_of_their_own(tmp_path: Path) -> None:
-    """For trying things out: each address differs, and each peer takes its port from the environment."""
     peers = "127.0.0.1:7701,127.0.0.1:7702,127.0.0.1:7703"
     written = write(answers(peers=peers), tmp_path / "watchtower.yaml", force=False)
     urls = [peer.http_url for peer in written.settings.cluster.peers]
@@ -58,7 +56,6 @@ def test_peers_on_one_machine_get_ports_of_their_own(tmp_path: Path) -> None:
 
 
 def test_secrets_are_apart_and_private(tmp_path: Path) -> None:
-    """Nothing in the file itself is secret, and what is secret has mode 0600."""
     written = write(answers(), tmp_path / "watchtower.yaml", force=False)
     text = written.config.read_text(encoding="utf-8")
     assert len(written.secret_files) == 4
@@ -68,14 +65,12 @@ def test_secrets_are_apart_and_private(tmp_path: Path) -> None:
 
 
 def test_file_without_a_channel_is_valid(tmp_path: Path) -> None:
-    """It shows how to add one."""
     written = write(answers(alert=""), tmp_path / "watchtower.yaml", force=False)
     assert written.settings.channels == {}
     assert "# chat: ${file:secrets/chat}" in written.config.read_text(encoding="utf-8")
 
 
 def test_nothing_is_overwritten_without_force(tmp_path: Path) -> None:
-    """A second call changes no file, not even the secrets; with force it writes new ones."""
     written = write(answers(), tmp_path / "watchtower.yaml", force=False)
     before = {file: file.read_text(encoding="utf-8") for file in written.secret_files}
     with pytest.raises(ConfigError, match="--force"):
@@ -128,7 +123,6 @@ def test_a_name_that_the_loader_refuses_leaves_nothing_behind(tmp_path: Path, na
     ],
 )
 def test_a_service_is_named_after_its_host(url: str, name: str) -> None:
-    """The name is one that the loader takes, and never a part of a password."""
     assert _service_name(url) == name
 
 
@@ -152,7 +146,6 @@ def test_answers_are_quoted(text: str) -> None:
 def test_one_option_moves_all_ports(
     tmp_path: Path, peers: str, base: int | None, ports: list[tuple[int, int]]
 ) -> None:
-    """The listeners and the addresses in the file, for HTTP and for Raft."""
     made = Answers(name="prod", peers=peers, watch="tcp://10.0.0.9:1", alert="", port_base=base)
     settings = write(made, tmp_path / "watchtower.yaml", force=False).settings
     addresses = [(peer.raft_port, urlsplit(peer.http_url).port) for peer in settings.cluster.peers]
@@ -164,7 +157,6 @@ def test_one_option_moves_all_ports(
     ("peers", "copies"), [("127.0.0.1,127.0.0.1,127.0.0.1", False), ("10.0.0.1,10.0.0.2,10.0.0.3", True)]
 )
 def test_files_are_copied_only_to_other_hosts(tmp_path: Path, peers: str, copies: bool) -> None:
-    """Three peers on one machine share them."""
     written = write(answers(peers=peers), tmp_path / "watchtower.yaml", force=False)
     output = explain(written, None, as_json=False, test_skipped=True)
     assert ("sudo watchtower install prod.bundle" in output) is copies

@@ -49,7 +49,7 @@ def test_a_file_without_services() -> None:
 
 
 def test_a_service_that_follows_its_own_failover() -> None:
-    """It would recover on the secondary, unless `address` keeps it on the primary."""
+    """The service would recover on the secondary, unless `address` keeps it on the primary."""
     pair = service("www", Route53Target(name="www.example.com"))
     follows = HttpTarget(url="https://WWW.example.com./")
     (warning,) = warnings(tidy(pair, service("side", follows), route53=("side", "disabled")))
@@ -120,15 +120,13 @@ GOOD = "5d1c0b8e4f7a4d2e9b3a6c1f8e7d2a90"
     ],
 )
 def test_access_warnings(http: dict[str, Any], expected: str) -> None:
-    """Settings that lock everybody out, have no effect, or allow too much. No secret is shown."""
     found = warnings(tidy(service("shop"), **http))
     assert len(found) == bool(expected)
     assert expected in "".join(found)
     assert GOOD not in "".join(found)
 
 
-def test_single_channel() -> None:
-    """While it is unreachable, nobody is notified."""
+def test_a_single_channel_gets_a_warning() -> None:
     alone = replace(tidy(service("shop")), channels=settings(channels={"chat": ""}).channels)
     (warning,) = warnings(alone)
     assert warning.startswith("notify.chat is the only channel")
@@ -144,7 +142,6 @@ def test_single_channel() -> None:
     ],
 )
 def test_peers_that_fail_together(zones: tuple[str, ...], providers: tuple[str, ...], expected: str) -> None:
-    """Only if the loss of their zone or provider leaves no majority."""
     watched = tidy(service("shop"))
     peers = tuple(
         PeerSettings(name=name, raft_host="127.0.0.1", raft_port=1, http_url="", zone=zone, provider=provider)
@@ -176,12 +173,10 @@ def cluster(count: int, *witnesses: str) -> ClusterSettings:
     ],
 )
 def test_cluster_notes(made: ClusterSettings, words: str) -> None:
-    """Even numbers of peers, witnesses, and the failover time."""
     assert any(words in sentence for sentence in cluster_notes(made)), cluster_notes(made)
 
 
 def test_no_needless_notes() -> None:
-    """None for one peer; only the failover time for three or five; none on a fourth as witness."""
     assert cluster_notes(cluster(1)) == []
     for made in (cluster(3), cluster(5)):
         assert len(cluster_notes(made)) == 1
@@ -189,7 +184,6 @@ def test_no_needless_notes() -> None:
 
 
 def test_a_sentinel_that_may_send_the_password_anywhere() -> None:
-    """Until `nodes` names the hosts. Without a password there is nothing to lose."""
 
     def of(**keys: str) -> list[str]:
         return warnings(tidy(service("cache", service_from_url("redis://a", options=keys).target)))

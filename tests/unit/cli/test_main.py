@@ -53,13 +53,11 @@ def test_every_option_is_documented(call: str, command: click.Command) -> None:
 
 @pytest.mark.parametrize("call", ["watchtower status", "watchtower probe"])
 def test_nagios_exit_codes_are_documented(call: str) -> None:
-    """0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN."""
     section = sections()[call]
     assert all(word in section for word in ("0 OK", "1 WARNING", "2 CRITICAL", "3 UNKNOWN"))
 
 
 def test_every_command_explains_itself() -> None:
-    """--help of each command and option says something."""
     for call, command in COMMANDS.items():
         assert command.help, call
         for option in command.params:
@@ -75,7 +73,6 @@ def test_placeholders_match_their_commands(group):
 
 
 def test_lazy_commands_are_suggested_and_completed():
-    """After a typo, and in the shell."""
     assert "Did you mean 'silence'?" in CliRunner().invoke(main, ["silnece"]).output
     context = click.Context(main, **main.context_settings)
     for typed, expected in (("dr", ["drain", "drill"]), ("--v", ["--version"])):
@@ -84,7 +81,7 @@ def test_lazy_commands_are_suggested_and_completed():
 
 @pytest.mark.parametrize("command", ["", "status", "incidents", "notifications", "silence", "cluster"])
 def test_client_commands_import_no_slow_library(command):
-    """They run in cron jobs and Nagios checks."""
+    """These commands run in cron jobs and Nagios checks."""
     code = (
         "import sys; from watchtower.cli.main import main; main(standalone_mode=False); print(*sys.modules)"
     )
@@ -93,7 +90,6 @@ def test_client_commands_import_no_slow_library(command):
 
 
 def test_completion_works_as_the_manual_says():
-    """In a real Bash."""
     line = re.search(r"`(eval .*bash_source.*?)`", PAGES["cli"].read_text(encoding="utf-8"))[1]
     tab = (
         "COMP_WORDS=(watchtower silence pre) COMP_CWORD=2; _watchtower_completion watchtower; echo $COMPREPLY"

@@ -24,7 +24,6 @@ def test_a_timeout_has_a_unit_or_is_in_seconds(typed: str, seconds: float) -> No
     [("soon", "not a valid duration"), ("6m", "from 0.1 s to 300 s"), ("nan", "out of range")],
 )
 def test_a_wrong_timeout_is_refused_with_the_cause(typed: str, says: str) -> None:
-    """The message says what is allowed."""
     with pytest.raises(click.BadParameter, match=says):
         Duration(0.1, 300).convert(typed, None, None)
 
@@ -34,7 +33,7 @@ def test_a_wrong_timeout_is_refused_with_the_cause(typed: str, says: str) -> Non
     [("run", "--log-level", "INFO"), ("run", "--log-format", "Logfmt"), ("route", "test", "--level", "Down")],
 )
 def test_choices_ignore_case(words: tuple[str, ...]) -> None:
-    """The missing file is the first thing that is wrong."""
+    """The missing file is the first error, so the choice was accepted."""
     done = CliRunner().invoke(main, [*words, "--config", "/nowhere.yaml"])
     assert (done.exit_code, "/nowhere.yaml" in done.output) == (1, True), done.output
 
@@ -63,7 +62,6 @@ NOW = datetime(2026, 12, 18, 17, 0, tzinfo=UTC)
     ],
 )
 def test_a_time_is_read_as_it_is_typed(text: str, at: str, zone: str) -> None:
-    """Zones and offsets in every usual place; a clock time alone is the next one."""
     found, shown_in = parse_time(text, "Europe/Berlin", now=NOW)
     assert (f"{datetime.fromtimestamp(found, UTC):%Y-%m-%d %H:%M}", shown_in) == (at, zone)
 
@@ -81,7 +79,6 @@ def test_a_time_is_read_as_it_is_typed(text: str, at: str, zone: str) -> None:
     ],
 )
 def test_invalid_time_is_refused_with_the_cause(text: str, says: str) -> None:
-    """A wrong zone is not a wrong time, and vice versa round."""
     with pytest.raises(ConfigError) as caught:
         parse_time(text, "UTC", "--until", now=NOW)
     assert str(caught.value).startswith("--until: ")

@@ -30,7 +30,6 @@ ROWS = [
 
 @pytest.mark.parametrize(("room", "shown"), [(120, 5), (80, 5), (60, 4), (30, 3)])
 def test_every_word_is_whole(room: int, shown: int) -> None:
-    """Down to a width at which the longest words still fit side by side."""
     widths = column_widths(ROWS, room, optional=(4, 2))
     assert len(widths) == shown
     assert sum(widths.values()) + GAP * len(widths) <= room
@@ -39,7 +38,6 @@ def test_every_word_is_whole(room: int, shown: int) -> None:
 
 
 def test_word_longer_than_the_line_is_wrapped() -> None:
-    """Nothing runs out of the terminal."""
     widths = column_widths([("url",), ("x" * 100,)], 40, optional=())
     assert widths == {0: 40 - GAP}
 
@@ -59,7 +57,6 @@ def test_a_service_has_its_name_and_its_title(name: str, title: str, words: str)
 
 
 def test_an_empty_list_says_why_when_a_peer_knows() -> None:
-    """A filter that names nothing is answered with the nearest name."""
     assert empty_text("incidents", {"incidents": []}) == "No incidents."
     hint = "no service is called `shp`; did you mean `shop`?"
     assert empty_text("incidents", {"incidents": [], "hint": hint}) == f"No incidents: {hint}"
@@ -70,7 +67,6 @@ def test_an_empty_list_says_why_when_a_peer_knows() -> None:
     [(Health.OK, 0), (Health.WARNING, 1), (Health.CRITICAL, 2), (Health.UNKNOWN, 3)],
 )
 def test_states_are_the_exit_codes_of_nagios(health: Health, code: int) -> None:
-    """The number of a state is what the process exits with."""
     assert health.value == code
 
 
@@ -85,7 +81,6 @@ def test_states_are_the_exit_codes_of_nagios(health: Health, code: int) -> None:
     ],
 )
 def test_known_problem_outranks_unknown(healths: tuple[Health, ...], expected: Health) -> None:
-    """CRITICAL before WARNING before UNKNOWN before OK, whatever their numbers."""
     assert worst(healths) is expected
 
 
@@ -100,7 +95,6 @@ def test_known_problem_outranks_unknown(healths: tuple[Health, ...], expected: H
     ],
 )  # fmt: skip
 def test_the_line_has_the_form_of_the_guidelines(measures: tuple[Measure, ...], expected: str) -> None:
-    """Subject, state, text, then performance data with unit, minimum and maximum."""
     assert nagios_line("HTTP", Health.OK, "fine", measures) == expected
 
 
@@ -123,11 +117,9 @@ def test_untrusted_text_cannot_break_the_line(text: str) -> None:
     ],
 )
 def test_a_shown_time_says_its_zone(begin: str | None, end: str | None, words: str) -> None:
-    """One zone for the beginning and the end."""
     assert period_text(begin, end) == words
 
 
 def test_a_time_of_today_has_no_date() -> None:
-    """The hour is enough."""
     now = datetime.now(UTC)
     assert time_text(now.isoformat()) == f"{now:%H:%M} UTC"

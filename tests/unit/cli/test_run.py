@@ -39,7 +39,6 @@ def record(message: str, *, failed: bool = False, level: int = logging.INFO) -> 
 @example('a backslash \\" before a quote')
 @example("at the end \\")
 def test_a_logfmt_line_is_one_line_of_pairs(message: str) -> None:
-    """No text can begin a line, end its quotes, or be endless."""
     shown = LogfmtFormatter().format(record(message))
     assert shown.isprintable()
     assert len(shown) < 2 * MESSAGE_MAX + 200
@@ -49,7 +48,6 @@ def test_a_logfmt_line_is_one_line_of_pairs(message: str) -> None:
 
 
 def test_a_traceback_is_part_of_the_line() -> None:
-    """Programs that read logs get it as one value."""
     shown = LogfmtFormatter().format(record("it broke", failed=True, level=logging.ERROR))
     assert shown.isprintable()
     assert "level=error" in shown
@@ -59,7 +57,6 @@ def test_a_traceback_is_part_of_the_line() -> None:
 
 
 def test_text_format_omits_the_info_level() -> None:
-    """Other levels are named."""
     assert TextFormatter().format(record("all is well")).endswith("  all is well")
     assert TextFormatter().format(record("careful", level=logging.WARNING)).endswith("  WARNING: careful")
     assert "\x1b" not in TextFormatter().format(record("\x1b[2Jgone"))
@@ -101,7 +98,6 @@ print(before, *resource.getrlimit(resource.RLIMIT_NOFILE))
 
 @pytest.mark.parametrize(("soft", "hard", "given"), [(256, 1024, 1024), (512, 512, 512)])
 def test_soft_limit_is_raised_to_the_hard_limit(soft: int, hard: int, given: int) -> None:
-    """`check` assumes the same limit."""
     words = [sys.executable, "-c", CODE, str(soft), str(hard)]
     output = subprocess.run(words, capture_output=True, check=True, text=True).stdout
     assert output.split() == [str(given), str(given), str(hard)]

@@ -60,7 +60,6 @@ def both(*changes: Callable[[World], None]) -> Callable[[World], None]:
     ],
 )
 def test_nagios_state(change: Callable[[World], None], health: Health, words: str) -> None:
-    """The worst of services, peers and the cluster itself; a lost peer is a warning, not an outage."""
     made = world(http_service("shop"), http_service("api"))
     change(made)
     found, text = summarize(document(made))
@@ -68,7 +67,6 @@ def test_nagios_state(change: Callable[[World], None], health: Health, words: st
 
 
 def test_the_performance_data_counts_services_and_peers() -> None:
-    """Every verdict is counted, the peers apart from the services."""
     made = world(http_service("shop"), http_service("api"))
     made.judge("shop", Level.DOWN, "so it is")
     shown = nagios_line("WATCHTOWER", Health.OK, "x", measures(document(made)))
@@ -132,7 +130,6 @@ def test_a_peer_that_does_not_count_is_never_called_dead(
 
 
 def test_recent_last_report_is_shown_in_seconds() -> None:
-    """The date would say less."""
     reported_at = (datetime.now(UTC) - timedelta(seconds=56)).isoformat()
     text = absence({"name": "c", "reason": "silent"}, {"reported_at": reported_at})
     assert re.fullmatch(r"c not reporting for 5[67] s", text)

@@ -21,8 +21,7 @@ ENVIRON = {"TOKEN": "0123456789abcdefgh"}
         "storage:\n  path: 'a\nservices:\n  b\nc'",
     ],
 )
-def test_it_agrees_with_the_whole_file(tmp_path, text):
-    """However the services are written."""
+def test_access_settings_agree_with_the_whole_file(tmp_path, text):
     (path := tmp_path / "w.yaml").write_text(text)
     short, whole = load_access(path, ENVIRON), load(path, peer=None, environ=ENVIRON)
     assert (short.cluster, short.http, short.storage_path) == (whole.cluster, whole.http, whole.storage_path)
@@ -31,7 +30,6 @@ def test_it_agrees_with_the_whole_file(tmp_path, text):
 
 @pytest.mark.parametrize("rest", ["services:\n  a: b: c\n", "notify: {a: '${UNSET}'}\n", "include: absent\n"])
 def test_the_other_sections_are_not_read(tmp_path, rest):
-    """Neither those of the file nor those of a revision."""
     (path := tmp_path / "w.yaml").write_text(rest + HTTP)
     assert load_access(path, ENVIRON).http.listen_port == 81
     assert load_access(path, ENVIRON, rest + HTTP.replace("ops", "new")).http.tokens[0].name == "new"
@@ -39,7 +37,6 @@ def test_the_other_sections_are_not_read(tmp_path, rest):
 
 @pytest.mark.parametrize("wrong", ["clustr: {}", "http: {listen: nowhere}", "http: a: b", "storage:"])
 def test_an_error_in_what_is_needed_is_reported(tmp_path, wrong):
-    """With its line."""
     (path := tmp_path / "w.yaml").write_text(f"services:\n  a: tcp://db:1\n{wrong}\n")
     with pytest.raises(ConfigError, match=r"w\.yaml:3:"):
         load_access(path, ENVIRON)

@@ -26,8 +26,7 @@ FILE = "services:\n  a: {}\n"
         ("u:123?a=SECRET@h/x", "***?***@***"),
     ],
 )
-def test_neither_is_shown(scheme: str, rest: str, shown: str) -> None:
-    """And an edit and a restore get them back."""
+def test_password_and_query_are_masked_and_restored(scheme: str, rest: str, shown: str) -> None:
     url = f"{scheme}://{rest}"
     text = FILE.format(url)
     assert mask_value(("services", "a"), url) == f"{scheme}://{shown}"
@@ -37,7 +36,7 @@ def test_neither_is_shown(scheme: str, rest: str, shown: str) -> None:
 
 
 def test_the_placeholder_of_an_earlier_release() -> None:
-    """It stands for another part of the URL, and gets that."""
+    """The old placeholder covers a different part of the URL, and must get that part back."""
     text = FILE.format("https://h/x?e=a@b&token=SECRET")
     earlier = FILE.format("https://__secret_ffc3ae682d9c__@b&token=SECRET")
     assert unmask(earlier, text) == text

@@ -38,7 +38,6 @@ from watchtower.errors import ConfigError
     ],
 )
 def test_actions(tmp_path: Path, action: object, restore: str | None, text: str, breaks: str) -> None:
-    """What is shown of each, and which part it is taken to break."""
     experiment = shop_settings(tmp_path, action=action, restore=restore).chaos["trial"]
     assert (experiment.action.text, " ".join(experiment.breaks)) == (text, breaks)
     assert "swordfish" not in repr(experiment)
@@ -56,7 +55,7 @@ def test_actions(tmp_path: Path, action: object, restore: str | None, text: str,
         ({"action": "block port 0"}, "out of range"),
         ({"action": "block port 1"}, "its own restore"),
         ({"action": "rds reboot"}, "rds reboot with failover <id>"),
-        ({"restore": "block port 1"}, "a command belongs here"),
+        ({"restore": "block port 1"}, "this must be a command"),
         ({"on": "ssh://me:swordfish@h.test"}, "not a valid location"),
         ({"on": "ssh://-v@h.test"}, "not a valid location"),
         ({"on": "ssh://h.test", "every": "month"}, "cannot use ssh"),
@@ -69,11 +68,10 @@ def test_actions(tmp_path: Path, action: object, restore: str | None, text: str,
         ({"for": "1m", "deadline": "1m"}, "longer than `for`"),
         ({"breaks": "rediss"}, "did you mean `redis`"),
         ({"action": "x", "at_most": "0 down"}, "cannot predict"),
-        ({"more": "  kill-peer: {for: 1m}"}, "has no `for`"),
+        ({"more": "  kill-peer: {for: 1m}"}, "does not accept `for`"),
     ],
 )
 def test_mistakes(tmp_path: Path, keys: dict[str, Any], error: str) -> None:
-    """The report quotes the line, without its secrets."""
     with pytest.raises(ConfigError, match=error) as raised:
         shop_settings(tmp_path, **keys)
     assert "swordfish" not in str(raised.value)

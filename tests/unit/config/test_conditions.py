@@ -53,14 +53,12 @@ FIELDS = {kind.name: [field.name for field in kind.fields] for kind in kinds.eve
     ],
 )
 def test_a_line_becomes_a_clause(line: str, clause: Clause) -> None:
-    """Fields, ops and values by the type of the field."""
     condition = parse_condition(line, "http")
     assert condition.clauses == (clause,)
     assert condition.text == line.strip()
 
 
 def test_or_joins_clauses() -> None:
-    """`or` outside quotes splits; `not` belongs to its clause alone."""
     condition = parse_condition("not status == 200 or body contains 'a or b' or json.x exists", "http")
     assert [(clause.field, clause.negated) for clause in condition.clauses] == [
         ("status", True),
@@ -121,7 +119,6 @@ def test_mistakes_do_not_quote_the_line() -> None:
 
 @pytest.mark.parametrize("kind", sorted(FIELDS))
 def test_every_field_of_a_kind_can_be_used(kind: str) -> None:
-    """Each field is accepted by the kinds that declare it, and refused by the others."""
     values = {
         "status": "200",
         "dns.rcode": "NOERROR",
@@ -157,7 +154,6 @@ def test_every_field_of_a_kind_can_be_used(kind: str) -> None:
 
 
 @pytest.mark.parametrize("line", ["", "   ", "x" * 301])
-def test_empty_and_endless_lines_are_refused(line: str) -> None:
-    """Empty and overlong conditions are refused."""
+def test_empty_and_overlong_conditions_are_refused(line: str) -> None:
     with pytest.raises(InvalidValue):
         parse_condition(line, "http")

@@ -13,7 +13,7 @@ TEXT = PADDING + 'a: &x [1, "\\ud83d\\ude00", ~]\nb:\n  - {c: *x}\n  - |\n    te
 
 
 def test_a_text_is_parsed_once(monkeypatch):
-    """As each file: the local file is the first at a start, and the second beside a revision."""
+    """The cache is per file index: the local file is first at a start, and second beside a revision."""
     wanted, cache = [parse(TEXT, file) for file in (0, 2, 0, 2)], TreeCache()
     monkeypatch.setattr(syntax, "read", read := Mock(wraps=syntax.read))
     assert [cache.parse(TEXT, file) for file in (0, 2, 0, 2)] == wanted
@@ -29,7 +29,7 @@ def test_errors_are_found_every_time(wrong):
 
 @pytest.mark.parametrize("use", ["*x", "{*x : 1}"])
 def test_aliases_of_a_long_value_take_no_memory(use):
-    """Written out, they would be 40 MB."""
+    """Expanded, the aliases would take 40 MB."""
     tracemalloc.start()
     try:
         _, problems = TreeCache().parse(f"a: &x {'y' * 40_000}\nb: [{', '.join([use] * 1_000)}]")

@@ -53,7 +53,6 @@ def _hash(tmp_path: Path, text: str, *, peer: str = "a", tokens: str = "t") -> s
 
 
 def test_comments_order_and_formatting_do_not_count(tmp_path: Path) -> None:
-    """Files that say the same have one hash, and equal Settings."""
     environ = {"SECRET": SECRET, "T": "t"}
     first = load_text(tmp_path, BASE, environ=environ)
     second = load_text(tmp_path, REWRITTEN, environ=environ)
@@ -62,7 +61,6 @@ def test_comments_order_and_formatting_do_not_count(tmp_path: Path) -> None:
 
 
 def test_neither_peer_nor_environment_counts(tmp_path: Path) -> None:
-    """Peers with their own names and secrets run the same config."""
     assert _hash(tmp_path, BASE, peer="a", tokens="one") == _hash(tmp_path, BASE, peer="b", tokens="two")
 
 
@@ -79,7 +77,6 @@ def test_neither_peer_nor_environment_counts(tmp_path: Path) -> None:
     ids=["value", "name", "list order", "channel", "peer", "first channel"],
 )
 def test_every_change_of_meaning_counts(tmp_path: Path, old: str, new: str) -> None:
-    """A changed value, name, list order, or another first channel gives another hash."""
     assert old in BASE
     assert _hash(tmp_path, BASE.replace(old, new)) != _hash(tmp_path, BASE)
 
@@ -90,7 +87,7 @@ def test_the_hash_has_16_hex_digits_and_is_stable(tmp_path: Path) -> None:
 
 
 def test_what_may_differ_between_hosts_does_not_count(tmp_path: Path) -> None:
-    """Address, folder and pace of a host are its own; release 0.1.0 compares them too, as `file_hash`."""
+    """Release 0.1.0 compares the keys of the host too, as `file_hash`."""
     environ = {"SECRET": SECRET, "T": "t"}
     plain = load_text(tmp_path, BASE, environ=environ)
     host = "http: {listen: 127.0.0.1:9090}\nstorage: {path: /srv/watchtower}\nprobe: {concurrency: 50}\n"
@@ -102,7 +99,6 @@ def test_what_may_differ_between_hosts_does_not_count(tmp_path: Path) -> None:
 
 
 def test_sections_that_differ_are_known_by_their_hashes(tmp_path: Path) -> None:
-    """Only the changed section has another hash, and with another secret all have."""
     first = load_text(tmp_path, BASE, environ={"SECRET": SECRET, "T": "t"}).section_hashes
     changed = BASE.replace("interval: 10s", "interval: 11s")
     second = load_text(tmp_path, changed, environ={"SECRET": SECRET, "T": "t"}).section_hashes

@@ -51,7 +51,6 @@ def of(peer: str, made: Settings) -> Load:
 
 
 def test_a_handshake_costs_more() -> None:
-    """A kind that is spoken with and without TLS counts as two."""
     plain = PostgresTarget(host="h", port=1, database="d")
     made = watching([*many(10, plain), *many(10, replace(plain, tls=True))])
     assert of("a", made).per_s == pytest.approx({"postgres": 1, "postgres over TLS": 1})
@@ -60,7 +59,6 @@ def test_a_handshake_costs_more() -> None:
 
 
 def test_a_handshake_after_the_greeting_costs_as_much() -> None:
-    """STARTTLS ends in the same handshake; a `tls` service is one already."""
     mail = SmtpTarget(host="h", port=25)
     upgraded = TlsTarget(host="h", port=25, starttls="smtp")
     made = watching([*many(10, mail), *many(20, replace(mail, starttls=True)), *many(30, upgraded)])
@@ -68,12 +66,11 @@ def test_a_handshake_after_the_greeting_costs_as_much() -> None:
 
 
 def test_a_socket_over_tls_is_known_by_its_scheme() -> None:
-    """A WebSocket has no flag for TLS, but a URL."""
     made = watching([*many(10, WsTarget(url="ws://h/")), *many(20, WsTarget(url="wss://h/"))])
     assert of("a", made).per_s == pytest.approx({"ws": 1, "ws over TLS": 2})
 
 
-def test_probes_are_summed_by_kind_over_what_the_peer_probes_at() -> None:
+def test_probes_are_summed_by_kind_for_each_peer() -> None:
     """Heartbeats and the services of other voters do not count."""
     made = watching(
         [
@@ -105,7 +102,7 @@ def test_cpu_is_probes_times_cost_on_top_of_idling(services: list[Service], perc
 
 
 def test_every_kind_has_a_cost() -> None:
-    """One that was never measured counts as twice HTTP."""
+    """A kind that was never measured costs twice as much as HTTP."""
     assert ProbeKind(target=TcpTarget, probe=None).cost_ms == 2 * kinds.get("http").cost_ms
 
 
@@ -124,10 +121,9 @@ def test_every_kind_has_a_cost() -> None:
         ([], 200, 0, 0),
     ],
 )
-def test_what_is_in_progress_at_worst(
+def test_worst_case_probes_in_progress(
     services: list[Service], concurrency: int, hanging: int, sockets: int
 ) -> None:
-    """While all hang, and while all are being confirmed down."""
     load = of("a", watching(services, concurrency))
     assert (load.hanging, load.sockets, load.children) == (hanging, sockets, 0)
 
@@ -165,10 +161,9 @@ def test_what_is_in_progress_at_worst(
         (many(200), 200, 1024, []),
     ],
 )
-def test_what_is_too_much_is_reported_with_the_setting(
+def test_each_exceeded_limit_is_reported_with_its_setting(
     services: list[Service], concurrency: int, descriptors: int, words: list[str]
 ) -> None:
-    """One warning for each limit that is exceeded, and no other."""
     said = " ".join(warnings(loads(watching(services, concurrency)), concurrency, descriptors))
     assert all(word in said for word in words), said
     assert bool(said) == bool(words), said

@@ -42,18 +42,15 @@ def test_a_crowded_host_is_reported_with_the_time_that_is_left_and_the_setting()
     ],
     ids=["few", "rare", "two ports", "no place", "none"],
 )
-def test_what_leaves_time_enough_is_no_news(services: list[Service]) -> None:
-    """Few probes, rare ones, ones to different ports, and ones without an endpoint."""
+def test_an_uncrowded_host_gets_no_warning(services: list[Service]) -> None:
     assert crowded(settings(*services)) == []
 
 
-def test_the_setting_helps() -> None:
-    """The suggested setting removes the warning."""
+def test_the_suggested_setting_removes_the_warning() -> None:
     made = settings(*farm(400, 10.0))
     assert crowded(replace(made, probe=ProbeSettings(per_host=11))) == []
 
 
-def test_a_host_without_a_port_is_a_place_as_well() -> None:
-    """Pings have none."""
+def test_a_host_without_a_port_can_be_crowded() -> None:
     pinged = [service(f"s{number}", IcmpTarget(host="h.example"), interval_s=1.0) for number in range(40)]
     assert crowded(settings(*pinged))[0].startswith("40 services at h.example are probed 40 times")

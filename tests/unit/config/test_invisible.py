@@ -14,7 +14,7 @@ FILE = "services:\n  shop:\n    url: http://a.test/\n    interval: 30s\n    expe
 
 
 @pytest.mark.parametrize("char", "\u00a0\u200b\u00ad\ufeff\u202f\u2060\u200e\u3164\x07")
-def test_wherever_it_stands(tmp_path: Path, char: str) -> None:
+def test_the_character_is_named_at_any_position(tmp_path: Path, char: str) -> None:
     """Either the file is valid, or the error has the code point."""
     errors = []
     for at in range(len(FILE)):
@@ -26,14 +26,13 @@ def test_wherever_it_stands(tmp_path: Path, char: str) -> None:
     assert [one for one in errors if f"U+{ord(char):04X}" not in one] == []
 
 
-def test_one_in_a_comment_or_another_value_is_not_blamed(tmp_path: Path) -> None:
-    """It has not caused the error."""
+def test_a_character_in_a_comment_or_another_value_is_not_blamed(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as caught:
         load_text(tmp_path, FILE + "    # a\u00a0b\n    group: a\n    timeout: soon # a\u00a0b\n")
     assert "invisible" not in str(caught.value)
 
 
 def test_in_the_url_of_a_single_probe() -> None:
-    """The message shows the URL without it."""
+    """The message shows the URL without the character, so it has to name it."""
     with pytest.raises(ConfigError, match=r"column 15 \(U\+200B ZERO WIDTH SPACE\)"):
         service_from_url("http://a.test/\u200b")

@@ -27,7 +27,6 @@ def report(folder, text):
 
 
 def test_too_many_services(tmp_path):
-    """In one file, and in several."""
     wanted = "w.yaml:1:1: services: more than 10000 entries"
     assert wanted in report(tmp_path, services(range(10_005)) + "@")
     (tmp_path / "more.yaml").write_text(services(range(1, 10_001)))
@@ -41,7 +40,6 @@ def test_too_many_services(tmp_path):
     [("VALUES_MAX", "more than 9 values"), ("ALIASED_CHARACTERS_MAX", "too many aliases")],
 )
 def test_too_many_values(tmp_path, monkeypatch, limit, wanted):
-    """Although no list is too long."""
     monkeypatch.setattr(document, limit, 9)
     assert wanted in report(tmp_path, "a: &x abcd\nb:\n" + "- [*x, c]\n" * 9 + "@")
 
@@ -55,7 +53,6 @@ def test_one_mistake_in_every_service(tmp_path):
 
 
 def test_too_many_parts_in_a_map(tmp_path):
-    """The entries are not looked at."""
     (path := tmp_path / "map.json").write_text(json.dumps(dict.fromkeys(range(10_001))))
     with pytest.raises(ConfigError, match="more than 10000 parts"):
         read_map(path)
@@ -63,7 +60,6 @@ def test_too_many_parts_in_a_map(tmp_path):
 
 @pytest.mark.parametrize("text", ["a:\n" + "- b\n" * 20, services(range(20))], ids=["list", "mapping"])
 def test_a_wide_file_of_another_program(tmp_path, monkeypatch, text):
-    """Entries are counted while they are parsed."""
     monkeypatch.setattr(foreign_yaml, "ENTRIES_MAX", 9)
     (path := tmp_path / "a.yaml").write_text(text + "@")
     with pytest.raises(result.CannotImport, match="a list or mapping has more than"):
@@ -72,7 +68,6 @@ def test_a_wide_file_of_another_program(tmp_path, monkeypatch, text):
 
 @pytest.mark.parametrize("importer", [gatus, blackbox])
 def test_too_many_monitors(tmp_path, monkeypatch, importer):
-    """Those of all files count together."""
     monkeypatch.setattr(result, "MONITORS_MAX", 3)
     job = "{metrics_path: /probe, static_configs: [{targets: [a, b]}]}"
     for name in ("a.yaml", "b.yaml"):
@@ -82,7 +77,6 @@ def test_too_many_monitors(tmp_path, monkeypatch, importer):
 
 
 def test_too_many_receivers(tmp_path):
-    """Each would be loaded and checked."""
     (path := tmp_path / "a.yaml").write_text("route: {}\nreceivers:\n" + "- name: a\n" * 2_001)
     with pytest.raises(result.CannotImport, match="more than 2,000 receivers"):
         alertmanager.convert([path])

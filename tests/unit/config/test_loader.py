@@ -57,7 +57,6 @@ def test_a_cluster_of_one_needs_no_peer_option(tmp_path: Path) -> None:
 
 
 def test_the_cluster_section(tmp_path: Path) -> None:
-    """Peers come sorted by name with host, port, URL, zone and provider; secrets keep their order."""
     settings = load_text(
         tmp_path,
         THREE_PEERS.replace("${SECRET}", '["${SECRET}", "x${SECRET}"]')
@@ -110,7 +109,6 @@ def test_peers_watch_each_other(tmp_path: Path) -> None:
 
 
 def test_a_url_alone_is_a_service(tmp_path: Path) -> None:
-    """The scheme picks the probe; everything else is the documented default."""
     services = load_text(
         tmp_path,
         """
@@ -140,7 +138,6 @@ def test_a_url_alone_is_a_service(tmp_path: Path) -> None:
 
 
 def test_a_service_in_full(tmp_path: Path) -> None:
-    """Every key of an http service arrives where it belongs."""
     service = load_text(
         tmp_path,
         """
@@ -193,7 +190,6 @@ def test_a_service_in_full(tmp_path: Path) -> None:
 
 
 def test_dns_tls_and_heartbeat_in_their_mapping_forms(tmp_path: Path) -> None:
-    """`dns:` with type and servers, tls with its name, a heartbeat with period and grace."""
     services = load_text(
         tmp_path,
         """
@@ -216,7 +212,7 @@ def test_dns_tls_and_heartbeat_in_their_mapping_forms(tmp_path: Path) -> None:
     assert services["beat"].target == HeartbeatTarget(period_s=90.0, grace_s=300.0)
 
 
-def test_defaults_are_taken_over_key_by_key(tmp_path: Path) -> None:
+def test_defaults_are_inherited_key_by_key(tmp_path: Path) -> None:
     """A service overrides single keys, inside `confirm` and `recover` too."""
     services = load_text(
         tmp_path,
@@ -253,7 +249,6 @@ def test_a_short_interval_shortens_a_timeout_that_nobody_chose(tmp_path: Path) -
 
 
 def test_channels(tmp_path: Path) -> None:
-    """Short and long form; only the scheme is public; the first channel is the default."""
     settings = load_text(
         tmp_path,
         """
@@ -273,7 +268,6 @@ def test_channels(tmp_path: Path) -> None:
 
 
 def test_the_http_section(tmp_path: Path) -> None:
-    """Listen address, base path, public URL, tokens and ping key."""
     http = load_text(
         tmp_path,
         """
@@ -335,7 +329,6 @@ def test_expansion_comes_after_parsing(tmp_path: Path) -> None:
 
 
 def test_user_info_of_a_url_becomes_a_header(tmp_path: Path) -> None:
-    """A password in a service's URL moves into a secret header."""
     service = load_text(
         tmp_path, "services: {x: 'https://u%40x:${P}@h.example.com:8443/p?q=1'}", environ={"P": "pass"}
     ).services["x"]
@@ -372,7 +365,6 @@ def test_yaml_does_not_guess(tmp_path: Path) -> None:
 
 
 def test_windows_line_ends_and_a_byte_order_mark_do_no_harm(tmp_path: Path) -> None:
-    """Files from other editors load."""
     path = tmp_path / "w.yaml"
     path.write_bytes(b"\xef\xbb\xbfservices:\r\n  x: tcp://h:1\r\n")
     assert set(load(path, peer=None, environ={}).services) == {"x"}
@@ -384,7 +376,6 @@ def test_windows_line_ends_and_a_byte_order_mark_do_no_harm(tmp_path: Path) -> N
     ids=["missing", "binary", "huge"],
 )
 def test_an_unreadable_file_says_why(tmp_path: Path, content: bytes | None, expected: str) -> None:
-    """A file that is not there, not text or endless is a ConfigError with its name."""
     path = tmp_path / "w.yaml"
     if content is not None:
         path.write_bytes(content)
@@ -394,7 +385,6 @@ def test_an_unreadable_file_says_why(tmp_path: Path, content: bytes | None, expe
 
 
 def test_an_include_that_the_system_refuses_is_an_error_of_the_file(tmp_path) -> None:
-    """It is reported with the cause, and not as a traceback."""
     path = tmp_path / "watchtower.yaml"
     path.write_text(f"include: {'x' * 256}")
     with pytest.raises(ConfigError, match="cannot be included: File name too long"):

@@ -33,7 +33,6 @@ def _report(path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
 
 @pytest.mark.parametrize("path", sorted(BROKEN.glob("*.yaml")), ids=lambda path: path.stem)
 def test_a_broken_file_is_answered_with_the_golden_text(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """All errors at once, each with position, line, caret, key path and fix."""
     report = _report(path, monkeypatch)
     golden = path.with_suffix(".txt")
     if os.environ.get("WATCHTOWER_REWRITE"):
@@ -50,7 +49,6 @@ def test_a_report_shows_no_secret(path: Path, monkeypatch: pytest.MonkeyPatch) -
 
 
 def test_every_golden_text_has_its_file() -> None:
-    """No text is left over from a file that is gone, and there are many files."""
     names = {path.stem for path in BROKEN.glob("*.yaml")}
     assert {path.stem for path in BROKEN.glob("*.txt")} == names
     assert len(names) >= 20

@@ -62,6 +62,5 @@ def test_a_documented_config_loads(tmp_path: Path, place: str, text: str) -> Non
 
 
 def test_the_reference_shows_whole_files() -> None:
-    """The pages are found and searched: the reference has at least three whole files."""
     whole = [place for place, text in BLOCKS if place.startswith("docs/reference/")]
     assert len(whole) >= 3

@@ -87,7 +87,6 @@ def _dumped(content: object) -> str:
 @settings(deadline=None)
 @given(TOP)
 def test_any_content_is_settings_or_a_config_error(content: dict[str, object]) -> None:
-    """Known keys with anything at all below them."""
     text = _load(_dumped(content), {"HOME": "/x"})
     assert not text or text.endswith(("error", "errors"))
 
@@ -102,14 +101,12 @@ def test_any_content_is_settings_or_a_config_error(content: dict[str, object]) -
 @example("\r;")
 @example("services:\r  web: httpq://x\r")
 def test_any_text_is_settings_or_a_config_error(text: str) -> None:
-    """YAML, nearly YAML and no YAML."""
     report = _load(text, {})
     assert not report or report.endswith(("error", "errors"))
 
 
 @pytest.mark.parametrize("template", PLACES)
 def test_secrets_never_reach_a_report(template: str) -> None:
-    """Wherever a secret was written, under right and wrong keys, in YAML and what is none."""
     report = _load(template.replace("%s", SECRET).replace("%%", "%"), {})
     assert report
     assert SECRET not in report
@@ -117,7 +114,6 @@ def test_secrets_never_reach_a_report(template: str) -> None:
 
 @pytest.mark.parametrize("template", PLACES)
 def test_expanded_values_never_reach_a_report(template: str) -> None:
-    """The same places with the secret in the environment: the report has the variable's name at most."""
     for reference in ("${V}", '"${V}"'):
         report = _load(template.replace("%s", reference).replace("%%", "%"), {"V": SECRET})
         assert SECRET not in report

@@ -41,7 +41,6 @@ def one(folder: Path, *lines: str) -> Service:
     ],
 )
 def test_spellings_with_one_meaning(tmp_path: Path, typed: str, meant: str) -> None:
-    """Two ways to write one value; a tab within text stays what it is, and is refused in a title."""
     if "\\t" in meant:
         with pytest.raises(ConfigError, match="line breaks or control characters"):
             one(tmp_path, typed)
@@ -60,13 +59,11 @@ def test_spellings_with_one_meaning(tmp_path: Path, typed: str, meant: str) -> N
     ],
 )
 def test_tabs_that_yaml_allows(tmp_path: Path, text: str) -> None:
-    """Wherever they do not indent."""
     assert set(load_text(tmp_path, text).services) == {"a"}
 
 
 @pytest.mark.parametrize("text", ["services:\n\ta: https://127.0.0.1/\n", "services:\n  a:\n  \turl: x\n"])
 def test_tabs_that_indent(tmp_path: Path, text: str) -> None:
-    """YAML forbids tabs in indentation."""
     with pytest.raises(ConfigError, match="YAML does not allow tabs in indentation"):
         load_text(tmp_path, text)
 
@@ -78,14 +75,13 @@ def test_tabs_that_indent(tmp_path: Path, text: str) -> None:
         ("services:\n  a:\n\u00a0   url: x\n", "3:1"),
     ],
 )
-def test_blanks_that_are_none(tmp_path: Path, text: str, place: str) -> None:
-    """They come with copied text, and are invisible."""
+def test_no_break_spaces_are_located(tmp_path: Path, text: str, place: str) -> None:
     with pytest.raises(ConfigError, match=f":{place}: .*requires a plain space here; .*NO-BREAK SPACE"):
         load_text(tmp_path, text)
 
 
 def test_a_file_that_a_program_wrote(tmp_path: Path) -> None:
-    """`json.dumps` writes an emoji as two escapes; half of one is no character."""
+    """`json.dumps` writes an emoji as two escapes. One of them alone is invalid."""
     content = {"services": {"a": {"url": "http://127.0.0.1/", "method": "POST", "body": "\U0001f600 x"}}}
     target = load_text(tmp_path, json.dumps(content)).services["a"].target
     assert isinstance(target, HttpTarget)
@@ -107,7 +103,6 @@ def test_a_file_that_a_program_wrote(tmp_path: Path) -> None:
     ],
 )
 def test_titles_in_every_language(tmp_path: Path, title: str, is_fine: bool) -> None:
-    """Joiners and odd blanks belong to the text; what breaks a line or turns it around does not."""
     line = f"title: {json.dumps(title)}"
     if is_fine:
         assert one(tmp_path, line).title == title
@@ -137,7 +132,7 @@ def test_titles_in_every_language(tmp_path: Path, title: str, is_fine: bool) -> 
     ],
 )
 def test_conditions_that_check_nothing(tmp_path: Path, condition: str, why: str) -> None:
-    """They always hold, or never. Such a file goes on working, and is warned of with the line."""
+    """They always or never hold. Such a file keeps working, and gets a warning with the line."""
     settings = load_text(
         tmp_path, f"services:\n  shop:\n    url: https://127.0.0.1/\n    expect: [{json.dumps(condition)}]\n"
     )
@@ -163,7 +158,7 @@ def test_conditions_that_check_nothing(tmp_path: Path, condition: str, why: str)
         ("json.by.0 == a", {"by": {"0": "a"}}, True),
     ],
 )
-def test_truths_and_places_as_other_tools_write_them(
+def test_booleans_and_paths_as_other_tools_write_them(
     tmp_path: Path, condition: str, document: object, holds: bool
 ) -> None:
     """Python's `True` matches the boolean, and the text `True`."""
@@ -193,7 +188,6 @@ def test_secrets_as_editors_and_pipes_leave_them(tmp_path: Path) -> None:
     ("typed", "zone"), [("europe/berlin", "Europe/Berlin"), ("utc", "UTC"), ("Z", "UTC"), ("CET", "CET")]
 )
 def test_time_zones(typed: str, zone: str) -> None:
-    """Names of the tz database in any case."""
     assert read_timezone(typed) == zone
 
 
@@ -208,22 +202,20 @@ def test_time_zones(typed: str, zone: str) -> None:
         ("Europe/Berlim", "did you mean `Europe/Berlin`?"),
     ],
 )
-def test_what_is_no_time_zone(typed: str, advice: str) -> None:
-    """Never a zone whose name merely looks alike, hours away."""
+def test_invalid_time_zones_are_refused(typed: str, advice: str) -> None:
+    """A zone with a similar name may be hours away, so it is not suggested."""
     with pytest.raises(InvalidValue, match="no such time zone") as caught:
         read_timezone(typed)
     assert advice in caught.value.fix
 
 
 def test_times_and_addresses() -> None:
-    """A time of day is every day; a port alone is every address."""
     assert read_times("02:00") == "0 2 * * *"
     assert read_rhythm("day 03:15").cron == "15 3 * * *"
     assert {parse_listen(text) for text in ("8080", ":8080", "*:8080")} == {("0.0.0.0", 8080)}
 
 
 def test_a_service_that_is_paused(tmp_path: Path) -> None:
-    """It is not probed, and other services no longer depend on it."""
     text = """
         services:
           db: {url: "tcp://127.0.0.1:5432", enabled: false}

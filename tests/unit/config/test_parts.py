@@ -21,7 +21,6 @@ def loaded(folder: Path, rest: str = "", **services: str) -> Settings:
 
 
 def test_services_and_components_make_one_map(tmp_path: Path) -> None:
-    """Failures spread through both, and from zones."""
     rest = "components: {nat: {zone: a}, deploy: {people: [ann, ann]}, till: {kind: service, needs: shop}}"
     graph = map_of(
         loaded(tmp_path, rest, redis="zone: [a, b]", shop="needs: [{service: redis, degraded: slow}, nat]")
@@ -33,14 +32,12 @@ def test_services_and_components_make_one_map(tmp_path: Path) -> None:
 
 
 def test_a_file_without_the_keys_stores_no_parts(tmp_path: Path) -> None:
-    """`needs:` alone makes a map, at no cost until it is used."""
     settings = loaded(tmp_path, db="", shop="needs: db")
     assert settings.parts == {}
     assert map_of(settings).without(["db"]).down == ("shop",)
 
 
 def test_needed_by_all_makes_no_cycle_and_yields_to_a_need_of_the_service(tmp_path: Path) -> None:
-    """Alerting gets these needs too."""
     settings = loaded(
         tmp_path,
         disk="needed_by: db",
@@ -56,7 +53,6 @@ def test_needed_by_all_makes_no_cycle_and_yields_to_a_need_of_the_service(tmp_pa
 
 
 def test_a_paused_service_is_not_on_the_map(tmp_path: Path) -> None:
-    """No key leaves a reference to it behind."""
     rest = "components: {nat: {needs: old, failover_needs: old}, vpn: {needed_by: old}}"
     graph = map_of(loaded(tmp_path, rest, old="enabled: false, needed_by: all", shop=""))
     assert (list(graph.parts), graph.dependents, graph.circular_failovers()) == (
@@ -93,7 +89,6 @@ def test_a_condition_claims_replicas(tmp_path: Path, condition: str, replicas: i
 
 
 def test_the_audit_section(tmp_path: Path) -> None:
-    """Periods become cron, and days become dates."""
     audit = loaded(
         tmp_path, "audit: {every: quarterly, accepted: [{part: db, owner: ann, until: 2027-03-31}]}"
     ).audit
@@ -120,6 +115,5 @@ def test_the_audit_section(tmp_path: Path) -> None:
     ids=lambda text: text[:40],
 )
 def test_mistakes_are_refused(tmp_path: Path, rest: str, error: str) -> None:
-    """Each with its cause."""
     with pytest.raises(ConfigError, match=error):
         loaded(tmp_path, rest, shop="")

@@ -46,7 +46,6 @@ def errors(text: str):
 
 
 def test_the_command_prints_a_valid_schema() -> None:
-    """It needs no configuration file."""
     schema = json.loads(CliRunner().invoke(main, ["config", "schema"]).stdout)
     Draft7Validator.check_schema(schema)
     assert schema == VALIDATOR.schema
@@ -70,7 +69,6 @@ def test_examples_are_accepted(text: str) -> None:
     ],
 )
 def test_short_forms_and_variables_are_accepted(text: str) -> None:
-    """So are the other spellings that the loader accepts."""
     assert not errors(text)
 
 
@@ -92,12 +90,10 @@ def test_short_forms_and_variables_are_accepted(text: str) -> None:
     ],
 )
 def test_mistakes_are_refused(text: str) -> None:
-    """Unknown keys at any depth, keys of another kind, missing keys and invalid values."""
     assert errors(text)
 
 
 def test_every_key_of_defaults_is_one_of_services() -> None:
-    """`defaults:` has nothing that a probed service does not have."""
     assert all(DEFAULTS.keys.keys() <= form.keys.keys() for form in forms() if form.kind.probe)
 
 

@@ -39,7 +39,6 @@ def _load(folder: Path, page: str = "", **sections: str) -> Settings:
     ],
 )
 def test_no_alert_can_be_addressed_to_customers(tmp_path: Path, section: str, text: str) -> None:
-    """Wherever a channel can be named."""
     with pytest.raises(ConfigError, match="customers would get alerts"):
         _load(tmp_path, **{section: text})
 
@@ -56,13 +55,11 @@ def test_no_alert_can_be_addressed_to_customers(tmp_path: Path, section: str, te
     ],
 )
 def test_mistakes_are_refused(tmp_path: Path, page: str, error: str) -> None:
-    """With the fix."""
     with pytest.raises(ConfigError, match=error):
         _load(tmp_path, page)
 
 
 def test_the_default_channel_is_part_of_the_hash(tmp_path: Path) -> None:
-    """Also when it is not the first."""
     swapped = "{list: 'json://list.test', more: 'json://more.test', ops: 'json://ops.test'}"
     assert _load(tmp_path).config_hash != _load(tmp_path, notify=swapped).config_hash
 
@@ -78,7 +75,6 @@ def test_the_default_channel_is_part_of_the_hash(tmp_path: Path) -> None:
     ],
 )
 def test_only_images_become_logos(tmp_path: Path, content: bytes | None, name: str, warning: str) -> None:
-    """Anything else is a warning."""
     if content:
         (tmp_path / "brand").write_bytes(content)
     settings = _load(tmp_path, "logo: brand")

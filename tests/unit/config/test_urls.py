@@ -35,7 +35,6 @@ def arrived(url: str, **environ: str) -> tuple[str, str, str]:
 
 @pytest.mark.parametrize(("written", "meant"), [*((one, one) for one in AS_THEY_ARE), *ESCAPED.items()])
 def test_a_password_from_a_variable_arrives_as_it_is(written: str, meant: str) -> None:
-    """In channels and services, beside a user, or with it in one variable."""
     wanted = ("me", meant, "127.0.0.1")
     assert arrived("json://me:${PW}@127.0.0.1:9/x", PW=written) == wanted
     assert arrived("json://${LOGIN}@127.0.0.1:9/x", LOGIN=f"me:{written}") == wanted
@@ -48,12 +47,12 @@ def test_a_password_from_a_variable_arrives_as_it_is(written: str, meant: str) -
     "url", ["mailtos://${U}:${PW}@smtp.example.com?to=a@example.com", "json://${U}:${PW}@smtp.example.com/x"]
 )
 def test_a_user_may_be_a_mail_address(url: str) -> None:
-    """Its `@` ends no user info, and the password is sent to no host of that name."""
+    """Its `@` does not end the user info, so the password is not sent to the mail domain."""
     assert arrived(url, U="ops@example.com", PW="a:b@c")[:2] == ("ops@example.com", "a:b@c")
 
 
 def test_a_url_that_was_written_by_hand_is_read_alike() -> None:
-    """The last `@` before the path ends the user info; there an escape counts wherever it stands."""
+    """The last `@` before the path ends the user info, and every escape in it counts."""
     assert arrived("json://me:p@w[1]:%41%@127.0.0.1:9/x") == ("me", "p@w[1]:A%", "127.0.0.1")
     assert arrived("${URL}", URL="json://me:p@ss@127.0.0.1:9/x") == ("me", "p@ss", "127.0.0.1")
 
@@ -71,7 +70,6 @@ def test_a_url_that_was_written_by_hand_is_read_alike() -> None:
     ],
 )
 def test_a_token_may_hold_a_colon(url: str) -> None:
-    """Where no password stands beside it, all of the user info is the token."""
     token = "k7secret:v2pQxyz"
     for written, environ in ((url.format("${TOKEN}"), {"TOKEN": token}), (url.format(token), {})):
         schema, secret = parse_channel_url(expanded(written, environ))
@@ -80,7 +78,7 @@ def test_a_token_may_hold_a_colon(url: str) -> None:
 
 
 def test_these_are_the_channels_whose_user_info_is_one_value() -> None:
-    """By the forms of URLs that apprise gives for each."""
+    """The list is derived from the URL templates of apprise."""
     one: set[str] = set()
     for plugin in NotificationManager().plugins():
         forms = [
@@ -92,15 +90,13 @@ def test_these_are_the_channels_whose_user_info_is_one_value() -> None:
     assert one == urls._ONE_VALUE
 
 
-def test_what_stands_elsewhere_keeps_its_slashes() -> None:
-    """Tokens of a path are several parts of it."""
+def test_a_variable_outside_the_user_info_keeps_its_slashes() -> None:
     tokens = "T000/B000/secret"
     assert expanded("slack://${TOKENS}/#ops", {"TOKENS": tokens}) == f"slack://{tokens}/#ops"
     assert expanded("slack://bot@${TOKENS}/@jane", {"TOKENS": tokens}) == f"slack://bot@{tokens}/@jane"
 
 
-def test_a_host_that_is_none_is_a_mistake_of_the_file() -> None:
-    """Loading refuses it, and masking does not fail on it."""
+def test_an_invalid_host_is_a_config_error() -> None:
     with pytest.raises(InvalidValue):
         parse_channel_url("json://Xk7[v2]pQ/x")
     schema, secret = parse_channel_url("json://me:Xk7[v2]pQ@127.0.0.1/x")

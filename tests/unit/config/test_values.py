@@ -48,29 +48,25 @@ from watchtower.probes.kinds.tls import TlsTarget
     ],
 )
 def test_durations_carry_units(text: str, seconds: float) -> None:
-    """Every unit of the format, alone and together."""
     assert parse_duration(text) == pytest.approx(seconds)
 
 
 @pytest.mark.parametrize(
     "text", ["30", "", "s", "-5s", "1e3s", "5 x", "23:00", "1y", "٣s", "5 s and", "99999999999s"]
 )
-def test_what_is_no_duration_is_refused(text: str) -> None:
-    """No bare numbers, signs or guesses."""
+def test_invalid_durations_are_refused(text: str) -> None:
     with pytest.raises(InvalidValue):
         parse_duration(text)
 
 
 @given(st.integers(min_value=0, max_value=10**9))
 def test_durations_read_back(milliseconds: int) -> None:
-    """What duration_text writes, parse_duration reads."""
     text = duration_text(milliseconds / 1000)
     if len(text) < 10:
         assert parse_duration(text) == pytest.approx(milliseconds / 1000)
 
 
 def test_random_secrets_are_strong_enough() -> None:
-    """What generators make of 128 bits or more passes, also if half of its digits happen to be neighbours."""
     check_secret("789fccde14065bbc6c3d6ded01287776")
     random = Random(0)  # noqa: S311 - a test repeats itself
     for _ in range(500):
@@ -94,7 +90,6 @@ def test_random_secrets_are_strong_enough() -> None:
     ],
 )
 def test_weak_secrets_are_refused(secret: str) -> None:
-    """Short ones, repeats, runs of the alphabet, words; the text names the command that makes a good one."""
     with pytest.raises(InvalidValue) as caught:
         check_secret(secret)
     assert "watchtower init" in caught.value.fix
@@ -105,7 +100,6 @@ def test_weak_secrets_are_refused(secret: str) -> None:
     "option", ["retry=3", "RETRY=0", "re%74ry=1", "a=b;wait=5", "x=1&optional=yes", "overflow=split"]
 )
 def test_channel_options_that_break_delivery_are_refused(option: str) -> None:
-    """In whatever spelling apprise would understand them."""
     with pytest.raises(InvalidValue):
         parse_channel_url(f"slack://a/b/c?{option}")
 
@@ -117,8 +111,7 @@ def test_other_channel_options_pass(url: str) -> None:
 
 
 @pytest.mark.parametrize("url", ["", "slack", "://x", "slack://", "slack:/x", "sl ack://x", "slack://a\nb"])
-def test_what_is_no_channel_url_is_refused(url: str) -> None:
-    """A scheme and something behind it, on one line."""
+def test_invalid_channel_urls_are_refused(url: str) -> None:
     with pytest.raises(InvalidValue):
         parse_channel_url(url)
 
@@ -129,7 +122,6 @@ def test_what_is_no_channel_url_is_refused(url: str) -> None:
      ("[::1]:54", "[::1]:54"), ("ns1.example.com", "ns1.example.com")],
 )  # fmt: skip
 def test_dns_servers(text: str, server: str) -> None:
-    """Host or address, with a port when it is another than 53."""
     assert parse_server(text) == server
 
 
@@ -153,7 +145,6 @@ def test_dns_servers(text: str, server: str) -> None:
     ],
 )
 def test_a_url_is_a_service_for_one_probe(url: str, target: object) -> None:
-    """Without a file, with defaults for everything else."""
     service = service_from_url(url)
     assert service.target == target
     assert (service.name, service.interval_s, service.timeout_s) == ("probe", 30.0, 10.0)
@@ -177,7 +168,6 @@ def test_a_url_is_a_service_for_one_probe(url: str, target: object) -> None:
     ],
 )
 def test_a_bad_url_says_what_is_wrong(url: str, expected: str) -> None:
-    """One line, with advice, without what is secret in the URL."""
     with pytest.raises(ConfigError, match=expected) as caught:
         service_from_url(url)
     assert "hunter2" not in str(caught.value)
@@ -218,7 +208,6 @@ PROBED = Service(
 def test_detection_time_of_a_probed_service(
     change: dict[str, Any], voters: str, everybody: str, hangs_s: float, refuses_s: float
 ) -> None:
-    """The wait for the first probe, the confirming probes, and the decision."""
     service = replace(PROBED, **change)
     assert detection_s(service, voters, everybody) == pytest.approx(hangs_s + OVERHEAD_S)
     assert refusal_s(service, voters, everybody) == pytest.approx(refuses_s + OVERHEAD_S)

@@ -25,7 +25,6 @@ def needs_of(tmp_path: Path, written: str) -> tuple[Need, ...]:
 
 
 def test_every_shape_of_needs(tmp_path: Path) -> None:
-    """A name, a list of all, one of some, so many of some, and how it is without."""
     a = Need(names=("a",))
     assert needs_of(tmp_path, "a") == (a,)
     assert needs_of(tmp_path, "[a, b]") == (a, Need(names=("b",)))
@@ -41,7 +40,6 @@ def test_every_shape_of_needs(tmp_path: Path) -> None:
 
 
 def test_a_heartbeat_may_need_and_be_needed(tmp_path: Path) -> None:
-    """Needs are for every kind of service."""
     text = (
         "http: {ping_key: abcdefghijklmnopqrstuvwx}\n"
         "services:\n"
@@ -55,27 +53,24 @@ def test_a_heartbeat_may_need_and_be_needed(tmp_path: Path) -> None:
 
 
 def test_hold_and_suppress(tmp_path: Path) -> None:
-    """Five seconds and half an hour, unless the file says otherwise; 0s switches either off."""
     plain, said = Alerting(), load_text(tmp_path, "alerting: {hold: 0s, suppress: 2h}", peer=None).alerting
     assert (plain.hold_s, plain.suppress_s) == (5.0, 1800.0)
     assert (said.hold_s, said.suppress_s) == (0.0, 7200.0)
 
 
 def test_a_chain_of_needs_has_a_limit(tmp_path: Path) -> None:
-    """Fifty services deep is allowed, one more is not; no depth is a trouble for the reader."""
     for length, is_good in ((51, True), (52, False), (3000, False)):
         lines = ["services:", "  s0: tcp://192.0.2.1:80"]
         lines += [f"  s{n}: {{url: http://192.0.2.2, needs: s{n - 1}}}" for n in range(1, length)]
         if is_good:
             assert len(load_text(tmp_path, "\n".join(lines), peer=None).services) == length
         else:
-            with pytest.raises(ConfigError, match=r"needs go 51 services deep") as caught:
+            with pytest.raises(ConfigError, match=r"the chain of needs is 51 services deep") as caught:
                 load_text(tmp_path, "\n".join(lines), peer=None)
             assert str(caught.value).endswith(": 1 error")
 
 
 def test_a_cycle_is_found_behind_a_tail_and_reported_once(tmp_path: Path) -> None:
-    """Services that merely lead to it are not at fault."""
     text = (
         "services:\n"
         "  z: {url: http://192.0.2.1, needs: a}\n"

@@ -82,7 +82,7 @@ CASES: list[tuple[dict[str, Changes | str], str]] = [
     ),
     (
         {"ab": {"tests": (port("c", Why.REFUSED, Kind.HTTP),)}, "c": {"listens_on_loopback": True}},
-        "fail a and b do not reach c at host-c:8080 *. Set http.listen of c *",
+        "fail a and b cannot reach c at host-c:8080 *. Set http.listen of c *",
     ),
     (
         {
@@ -148,7 +148,10 @@ CASES: list[tuple[dict[str, Changes | str], str]] = [
     ),
     ({"abc": {"tests": (chat(UNTRUSTED),)}}, "fail a, b and c cannot connect *certificate authorities*"),
     ({"abc": {"rejections": {"chat": "HTTP 404"}}}, "fail the channel chat rejects all messages (HTTP 404)*"),
-    ({"a": {"config_hash": "x", "sections": {"notify": "1"}}}, "warn a has another * b and c, in notify. *"),
+    (
+        {"a": {"config_hash": "x", "sections": {"notify": "1"}}},
+        "warn a has a different * b and c, in notify. *",
+    ),
     ({"abc": ALONE | {"running_s": 2.0}}, "warn a, b and c have just started*"),
     ({"abc": ALONE}, "fail a, b and c are not ready: no majority. *"),
     ({"a": {"is_drained": True, "unready": "drained"}}, "warn a is drained. *"),
@@ -158,7 +161,6 @@ CASES: list[tuple[dict[str, Changes | str], str]] = [
 
 @pytest.mark.parametrize(("changes", "wanted"), CASES, ids=[wanted[:50] for _, wanted in CASES])
 def test_one_cause_has_one_line(changes: dict[str, Changes | str], wanted: str) -> None:
-    """Its symptoms have none, nor has what a busy or starting peer shows."""
     troubles = [line for line in lines(changes) if not line.startswith("ok ")]
     assert len(troubles) == bool(wanted), troubles
     assert fnmatchcase("".join(troubles), wanted), troubles
@@ -177,7 +179,6 @@ def test_one_cause_has_one_line(changes: dict[str, Changes | str], wanted: str) 
     ],
 )
 def test_the_first_line_claims_only_what_is_known(changes: dict[str, Changes | str], wanted: str) -> None:
-    """Not the version or the clock of a peer that has not shown them."""
     assert lines(changes)[0] == wanted
 
 
@@ -190,7 +191,6 @@ def test_a_disk_is_blamed_for_the_majority_only_if_it_can_be_the_cause() -> None
 
 
 def test_a_full_disk_here_is_named_before_a_peer_has_its_folder() -> None:
-    """It is of no interest while all peers run."""
     full = {HERE: "/var/lib/watchtower"}
     assert lines({"abc": Why.REFUSED}, full)[0].startswith("fail the disk of this machine is full")
     assert lines({}, full) == lines({})
