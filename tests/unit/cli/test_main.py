@@ -53,7 +53,7 @@ def test_every_option_is_documented(call: str, command: click.Command) -> None:
 
 @pytest.mark.parametrize("call", ["watchtower status", "watchtower probe"])
 def test_nagios_exit_codes_are_documented(call: str) -> None:
-    section = sections()[call]
+    section = " ".join(sections()[call].split())
     assert all(word in section for word in ("0 OK", "1 WARNING", "2 CRITICAL", "3 UNKNOWN"))
 
 
