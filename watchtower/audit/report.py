@@ -116,7 +116,7 @@ def report_of(outcomes: Iterable[Outcome], accepted: Sequence[AcceptedRisk], now
 
 def _rank(finding: Finding) -> tuple[int, ...]:
     has_failed = finding.proven is not None and not finding.proven.held
-    severity = list(Severity).index(finding.severity)
+    severity = finding.severity.rank
     return not finding.is_open, not has_failed, -len(finding.down), -len(finding.degraded), severity
 
 

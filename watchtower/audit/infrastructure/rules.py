@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Container, Iterator
 from typing import Final
 
+from msgspec.structs import replace
+
 from watchtower.audit.findings import Finding, Gap, Outcome, Passed
 from watchtower.audit.route53.report import TEXT_MAX, Report
 from watchtower.aws.deployments import MEMBER_NOUNS, Deployment, Kind
@@ -148,16 +150,7 @@ def of_route53(report: Report) -> Iterator[Outcome]:
         yield Gap("route53", gap.reason, fix, TOPIC if gap.is_essential else "", gap.is_essential)
     for subject in report.subjects:
         topic = TOPIC if subject.kind == "failover" else ""
-        for one in (one for one in subject.findings if one.severity.value != "hint"):
-            yield Finding(
-                rule=one.rule,
-                subject=subject.name,
-                summary=one.summary,
-                fix=one.fix,
-                severity=Severity(one.severity.value),
-                evidence=one.evidence,
-                topic=topic,
-            )
+        yield from (replace(finding, topic=topic) for finding in subject.findings if finding.is_open)
         for gap in subject.gaps:
             if gap.is_essential or subject.status == "unknown":
                 yield Gap(

@@ -6,20 +6,21 @@ import ipaddress
 import re
 from typing import Final
 
+from watchtower.audit.findings import Finding
 from watchtower.audit.route53.evidence import (
     WEB_PORTS,
     Evidence,
-    Finding,
     Findings,
     Gap,
-    Severity,
     address_of,
     check_text,
     path_text,
+    violation,
 )
 from watchtower.aws.inventory import SECONDARY, HealthCheck, Zone, is_placeholder
 from watchtower.aws.partitions import region_of
 from watchtower.core.formatting import plural
+from watchtower.core.model import Severity
 
 INVERTED_TAG: Final = "watchtower:expected-inverted"
 REGIONS_MIN: Final = 3
@@ -85,7 +86,7 @@ def _missing(evidence: Evidence, check_id: str, what: str) -> Finding | Gap:
         return Gap(("R03",), f"{what} ({check_id}) is not in this file and may not exist", is_essential=True)
     else:
         proof = f"{check_id} is not the id of a health check"
-    return Finding(
+    return violation(
         "R03", Severity.CRITICAL, f"{what} does not exist", proof, "create a health check and use its id"
     )
 
@@ -103,7 +104,7 @@ def _disabled(evidence: Evidence, check: HealthCheck, top: HealthCheck, what: st
         is_fatal = side != SECONDARY and (check is top or stuck >= top.health_threshold)
         summary = f"{'never fails over: ' if is_fatal and side else ''}{what} is disabled, so always healthy"
     severity = Severity.CRITICAL if is_fatal else Severity.WARNING
-    yield Finding(
+    yield violation(
         "R04", severity, summary, f"{check_text(check)} has disabled = true", "enable the health check"
     )
 
@@ -115,7 +116,7 @@ def _inverted(evidence: Evidence, check: HealthCheck, what: str) -> Findings:
         and INVERTED_TAG not in check.tags
         and "tags" not in check.unknown
     ):
-        yield Finding(
+        yield violation(
             "R05",
             Severity.WARNING,
             f"{what} is inverted: healthy when it fails, unhealthy when it passes",
@@ -126,7 +127,7 @@ def _inverted(evidence: Evidence, check: HealthCheck, what: str) -> Findings:
 
 def _shallow(check: HealthCheck, what: str) -> Findings:
     if check.scheme == "tcp" and check.port in WEB_PORTS:
-        yield Finding(
+        yield violation(
             "R12",
             Severity.WARNING,
             f"{what} only opens TCP port {check.port}: HTTP errors pass",
@@ -134,9 +135,9 @@ def _shallow(check: HealthCheck, what: str) -> Findings:
             f"replace it with a health check of type {WEB_PORTS[check.port].upper()}",
         )
     if check.type in ("HTTP", "HTTPS") and not check.is_inverted and _STATIC.fullmatch(path_text(check)):
-        yield Finding(
+        yield violation(
             "R11",
-            Severity.HINT,
+            Severity.INFO,
             f"{what} asks {path_text(check)}, which may answer while the application is broken",
             f"{check_text(check)} has no search string",
             "ask a path that uses the application's dependencies, or set a search string",
@@ -146,7 +147,7 @@ def _shallow(check: HealthCheck, what: str) -> Findings:
 def _port(evidence: Evidence, check: HealthCheck, what: str) -> Findings:
     ports = evidence.listeners.get(check.address or check.fqdn)
     if ports and check.port not in ports and "port" not in check.unknown:
-        yield Finding(
+        yield violation(
             "R07",
             Severity.WARNING,
             f"{what} asks port {check.port}, on which the load balancer does not listen",
@@ -157,7 +158,7 @@ def _port(evidence: Evidence, check: HealthCheck, what: str) -> Findings:
 
 def _checkers(evidence: Evidence, zone: Zone, check: HealthCheck, what: str) -> Findings:
     if 0 < len(check.regions) < REGIONS_MIN and not check.is_private:
-        yield Finding(
+        yield violation(
             "R14",
             Severity.WARNING,
             f"{what} runs in only {plural(len(check.regions), 'region')}",
@@ -175,7 +176,7 @@ def _checkers(evidence: Evidence, zone: Zone, check: HealthCheck, what: str) -> 
         is_blocked = shares[0] <= BLOCKED_PERCENT or max(shares) < 100
     if is_blocked:
         history = ", ".join(f"{share:.0f} %" for share in reversed(shares))
-        yield Finding(
+        yield violation(
             "R14",
             Severity.WARNING,
             f"{what} passes at only {shares[0]:.0f} % of Route 53's checkers: the rest may be blocked",
@@ -189,7 +190,7 @@ def _threshold(check: HealthCheck, what: str) -> Findings:
     is_too_high = needed > children and "child_healthchecks" not in check.unknown
     if (needed == 0 or is_too_high) and "child_health_threshold" not in check.unknown:
         state = "healthy" if is_too_high == check.is_inverted else "unhealthy"
-        yield Finding(
+        yield violation(
             "R15",
             Severity.CRITICAL,
             f"{what} is always {state}: it needs {needed} of {children} children healthy",
@@ -205,7 +206,7 @@ def _alarm(evidence: Evidence, check: HealthCheck, what: str) -> Findings:
         at for (at, its), found in evidence.alarms.items() if its == name and at and found != "MISSING"
     )
     if state == "MISSING" or (state is None and others and evidence.is_terraform):
-        yield Finding(
+        yield violation(
             "R16",
             Severity.WARNING,
             f"{what} follows the alarm {name}, which does not exist in {region}",
@@ -217,9 +218,9 @@ def _alarm(evidence: Evidence, check: HealthCheck, what: str) -> Findings:
         yield Gap(("R16",), f"the alarm {name} is not in this file and may not exist", is_essential=True)
     yield Gap(("R07",), f"what the alarm {name} measures is not read")
     if check.insufficient_data == "Healthy":
-        yield Finding(
+        yield violation(
             "R16",
-            Severity.HINT if state in ("OK", "ALARM") else Severity.WARNING,
+            Severity.INFO if state in ("OK", "ALARM") else Severity.WARNING,
             f"{what} is healthy when its alarm has no data, and a dead host sends none",
             f"{check_text(check)}: the alarm {name} is {state or 'in an unknown state'}",
             "set insufficient_data_health_status to Unhealthy, and make sure that the metric is sent",
@@ -234,7 +235,7 @@ def _private(evidence: Evidence, zone: Zone, check: HealthCheck, what: str) -> F
     if not check.is_private and (
         check.id in evidence.private_checks or (ends and all(map(_is_private, ends)))
     ):
-        yield Finding(
+        yield violation(
             "R20",
             Severity.CRITICAL,
             f"{what} asks a private address, which Route 53's public checkers cannot reach",

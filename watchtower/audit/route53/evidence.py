@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterator
-from enum import StrEnum
 from typing import Final
 
 from msgspec import Struct
 
+from watchtower.audit.findings import Finding
 from watchtower.aws.inventory import (
     ADDRESS_TYPES,
     UNREAD_POLICIES,
@@ -19,28 +19,11 @@ from watchtower.aws.inventory import (
     is_placeholder,
 )
 from watchtower.aws.partitions import region_of
+from watchtower.core.model import Severity
 
 WEB_PORTS: Final = {80: "http", 8000: "http", 8080: "http", 443: "https", 8443: "https"}
 USER_NAMES_MAX: Final = 8
 _METADATA_V6: Final = ipaddress.ip_network("fd00:ec2::/32")
-
-
-class Severity(StrEnum):
-    """Worst first."""
-
-    CRITICAL = "critical"
-    WARNING = "warning"
-    HINT = "hint"
-
-
-class Finding(Struct, frozen=True):
-    """A rule that is broken."""
-
-    rule: str
-    severity: Severity
-    summary: str
-    evidence: str
-    fix: str
 
 
 class Gap(Struct, frozen=True):
@@ -56,6 +39,11 @@ class Gap(Struct, frozen=True):
 
 
 Findings = Iterator[Finding | Gap]
+
+
+def violation(rule: str, severity: Severity, summary: str, evidence: str, fix: str) -> Finding:
+    """A finding whose subject is filled in by the report. `route53 audit` shows severity INFO as a hint."""
+    return Finding(rule=rule, subject="", severity=severity, summary=summary, evidence=evidence, fix=fix)
 
 
 class Location(Struct, frozen=True, kw_only=True):

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from watchtower.audit.route53.evidence import (
     Evidence,
-    Finding,
     Findings,
     Gap,
     Group,
-    Severity,
     record_text,
     side_text,
+    violation,
 )
 from watchtower.aws.alias_targets import CLOUDFRONT, LOAD_BALANCER, S3
 from watchtower.aws.inventory import UNREAD_POLICIES, Record, is_untraced
 from watchtower.aws.routing import fallbacks, is_standby
+from watchtower.core.model import Severity
 
 
 def judge_policy(evidence: Evidence, group: Group) -> Findings:
@@ -41,9 +41,9 @@ def _unmonitored(group: Group) -> Findings:
         effect = "the records of weight 0 never take over"
     else:
         effect = "they get traffic even when dead"
-    yield Finding(
+    yield violation(
         "R18",
-        Severity.WARNING if group.is_failover else Severity.HINT,
+        Severity.WARNING if group.is_failover else Severity.INFO,
         f"no health check on {len(bare)} of {len(records)} {group.policy} records: {effect}",
         "; ".join(map(record_text, bare)),
         "give every record a health check; evaluate_target_health is enough only for an alias of a "
@@ -61,7 +61,7 @@ def _failing(evidence: Evidence, group: Group) -> Findings:
         if evidence.healthy.get(record.check_id) is not False:
             failing = [one for one in others if record.area or is_standby(one, group.records)]
         if failing:
-            yield Finding(
+            yield violation(
                 "R09",
                 Severity.CRITICAL,
                 f"nothing to fail over to; failing now: {', '.join(map(side_text, failing))}",
@@ -72,9 +72,9 @@ def _failing(evidence: Evidence, group: Group) -> Findings:
 
 def _default(group: Group) -> Findings:
     if all(one.area for one in group.records):
-        yield Finding(
+        yield violation(
             "R27",
-            Severity.WARNING if any(map(group.zone.is_monitored, group.records)) else Severity.HINT,
+            Severity.WARNING if any(map(group.zone.is_monitored, group.records)) else Severity.INFO,
             f"there is no default {group.policy} record: clients in other locations get no answer",
             "; ".join(map(record_text, group.records)),
             f"add a record for the location {'Global' if group.policy == 'az_affinity' else '*'}",
@@ -91,7 +91,7 @@ def _larger_area(evidence: Evidence, group: Group, record: Record) -> Findings:
     if record.area:
         fix = f"give the default or a larger area a record with another target and health check, or {fix}"
     if not larger:
-        severity = Severity.CRITICAL if record.area else Severity.HINT
+        severity = Severity.CRITICAL if record.area else Severity.INFO
         summary = f"{side} never fails over: Route 53 falls back only on a larger area, and there is none"
     elif set(theirs) <= set(own) and not any(map(is_untraced, own)):
         severity, summary = Severity.WARNING, f"{side} falls back only on its own target"
@@ -99,7 +99,7 @@ def _larger_area(evidence: Evidence, group: Group, record: Record) -> Findings:
         severity, summary = Severity.WARNING, f"{side} falls back only on records with its own health check"
     else:
         return
-    yield Finding("R27", severity, summary, "; ".join(map(record_text, (record, *larger))), fix)
+    yield violation("R27", severity, summary, "; ".join(map(record_text, (record, *larger))), fix)
 
 
 def judge_aliases(group: Group) -> Findings:
@@ -111,7 +111,7 @@ def judge_aliases(group: Group) -> Findings:
         alike = [one for one in group.records if one.alias and one.alias.kind == kind]
         targets = {target for one in alike for target in one.targets if not is_untraced(target)}
         if len(targets) > 1 or len(alike) == len(group.records) > 1:
-            yield Finding(
+            yield violation(
                 "R28",
                 Severity.WARNING,
                 f"{len(alike)} records are aliases to {kind.name}, "
@@ -132,9 +132,9 @@ def _target_health(group: Group, record: Record, *, is_checked: bool) -> Finding
             reason = f"cannot tell whether Route 53 learns of a failure of {alias.name} ({alias.kind.name})"
             yield Gap(("R02", "R09", "R18"), reason, is_assumption=True)
     elif alias.kind == LOAD_BALANCER and is_checked and alias.evaluate_target_health is False:
-        yield Finding(
+        yield violation(
             "R17",
-            Severity.HINT,
+            Severity.INFO,
             f"the alias of {side} ignores the health of its load balancer: only the health check counts",
             f"{record_text(record)}, evaluate_target_health is false",
             "set evaluate_target_health = true, so that a target group without a healthy target counts too",

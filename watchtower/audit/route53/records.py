@@ -8,18 +8,17 @@ from watchtower.audit.route53.checks import judge_check
 from watchtower.audit.route53.evidence import (
     USER_NAMES_MAX,
     Evidence,
-    Finding,
     Findings,
     Gap,
     Group,
     Request,
     Response,
-    Severity,
     address_of,
     check_text,
     path_text,
     record_text,
     side_text,
+    violation,
 )
 from watchtower.audit.route53.policies import judge_aliases, judge_policy
 from watchtower.aws.alias_targets import API_GATEWAY, LOAD_BALANCER, S3, kind_of
@@ -37,6 +36,7 @@ from watchtower.aws.partitions import region_of
 from watchtower.aws.routing import is_standby
 from watchtower.core.formatting import listed
 from watchtower.core.keys import InvalidValue
+from watchtower.core.model import Severity
 from watchtower.core.values import parse_duration
 
 RTO_TAG: Final = "watchtower:rto"
@@ -110,7 +110,7 @@ def _pair(group: Group) -> Findings:
     proof = "; ".join(map(record_text, group.records))
     for present, absent in ((PRIMARY, SECONDARY), (SECONDARY, PRIMARY)):
         if group.side(present) and not group.side(absent):
-            yield Finding(
+            yield violation(
                 "R01",
                 Severity.CRITICAL,
                 f"nothing to fail over to: {present} has no {absent}",
@@ -119,7 +119,7 @@ def _pair(group: Group) -> Findings:
             )
             return
     if len(group.records) > 2:
-        yield Finding(
+        yield violation(
             "R01",
             Severity.CRITICAL,
             f"{len(group.records)} records, but Route 53 accepts only one PRIMARY and one SECONDARY",
@@ -143,7 +143,7 @@ def _alias_target(evidence: Evidence, group: Group, record: Record) -> Findings:
     else:
         summary = f"{what}, which has no {record.type} record"
     fix = f"point the alias at another {record.type} record of the zone"
-    yield Finding("R01", Severity.CRITICAL, summary, record_text(record), fix)
+    yield violation("R01", Severity.CRITICAL, summary, record_text(record), fix)
 
 
 def _unmonitored_text(record: Record) -> str:
@@ -166,7 +166,7 @@ def _primary(group: Group) -> Findings:
         return
     fix = "attach a health check that asks the primary itself (health_check_id)"
     if not group.zone.is_monitored(primary):
-        yield Finding(
+        yield violation(
             "R02",
             Severity.CRITICAL,
             f"never fails over: {_unmonitored_text(primary)}",
@@ -174,7 +174,7 @@ def _primary(group: Group) -> Findings:
             fix,
         )
         if _could_evaluate(primary):
-            yield Finding(
+            yield violation(
                 "R17",
                 Severity.CRITICAL,
                 "the alias of PRIMARY ignores the health of its target",
@@ -182,7 +182,7 @@ def _primary(group: Group) -> Findings:
                 "set evaluate_target_health = true",
             )
     elif not any(record.check_id for record in group.deciding(primary)):
-        yield Finding(
+        yield violation(
             "R25",
             Severity.WARNING,
             "PRIMARY has no health check of its own: only its target's view of itself can start a failover",
@@ -196,7 +196,7 @@ def _secondary(evidence: Evidence, group: Group, served: list[str]) -> Findings:
     if secondary is None:
         return
     if not group.zone.is_monitored(secondary):
-        yield Finding(
+        yield violation(
             "R09",
             Severity.WARNING,
             f"{_unmonitored_text(secondary)}: nobody notices when the standby is dead",
@@ -211,7 +211,7 @@ def _secondary(evidence: Evidence, group: Group, served: list[str]) -> Findings:
         proof = _response_text(*errors[0])
     else:
         return
-    yield Finding(
+    yield violation(
         "R09",
         Severity.CRITICAL,
         "nothing to fail over to: SECONDARY is failing now",
@@ -225,7 +225,7 @@ def _one_target(evidence: Evidence, group: Group) -> Findings:
     ids = {record.check_id for record in group.records}
     evaluates = any(one.alias and one.alias.evaluate_target_health for one in group.records)
     if len(ends) > 1 and len(ids) == 1 and all(ids) and not evaluates:
-        yield Finding(
+        yield violation(
             "R06",
             Severity.CRITICAL,
             f"never fails over: all {group.policy} records have the same health check",
@@ -241,7 +241,7 @@ def _one_target(evidence: Evidence, group: Group) -> Findings:
     if any(map(is_untraced, shared)):
         yield _maybe_shared(shared[0])
     elif shared:
-        yield Finding(
+        yield violation(
             "R06",
             Severity.WARNING,
             f"nothing to fail over to: all {group.policy} records lead to {', '.join(shared)}",
@@ -266,7 +266,7 @@ def _shared(evidence: Evidence, group: Group) -> Findings:
     common = [one for one in both if not is_untraced(one)]
     here, there = (evidence.location(group.zone, record) for record in (primary, secondary))
     if primary.check_id and primary.check_id == secondary.check_id:
-        yield Finding(
+        yield violation(
             "R06",
             Severity.CRITICAL,
             "never fails over: PRIMARY and SECONDARY have the same health check",
@@ -285,10 +285,10 @@ def _shared(evidence: Evidence, group: Group) -> Findings:
     elif here.region and here.region == there.region:
         what, value = "region", here.region
     elif here.account and here.account == there.account:
-        what, value, severity = "account", "", Severity.HINT
+        what, value, severity = "account", "", Severity.INFO
     else:
         return
-    yield Finding(
+    yield violation(
         "R06",
         severity,
         f"PRIMARY and SECONDARY share the same {what} {value}".rstrip(),
@@ -300,9 +300,9 @@ def _shared(evidence: Evidence, group: Group) -> Findings:
 def _ipv6(group: Group) -> Findings:
     others = group.zone.group(group.name, "AAAA")
     if group.type == "A" and not any(record.failover for record in others):
-        yield Finding(
+        yield violation(
             "R24",
-            Severity.HINT,
+            Severity.INFO,
             "IPv6 clients do not fail over" if others else "there is no AAAA pair for IPv6 clients",
             f"{group.name} has failover records of type A, but none of type AAAA",
             "add a PRIMARY and a SECONDARY of type AAAA",
@@ -313,7 +313,7 @@ def _ttl(evidence: Evidence, group: Group) -> Findings:
     record = max(group.records, key=lambda one: evidence.inventory.ttl_s(group.zone, one))
     ttl_s = evidence.inventory.ttl_s(group.zone, record)
     if ttl_s > TTL_WARNING_S:
-        yield Finding(
+        yield violation(
             "R10",
             Severity.CRITICAL if ttl_s > TTL_CRITICAL_S else Severity.WARNING,
             f"TTL {ttl_s} s: clients keep the address of {side_text(record)} that long after it has failed",
@@ -338,7 +338,7 @@ def _rto(evidence: Evidence, group: Group) -> Findings:
     if total_s is None:
         yield Gap(("R23",), "without a health check of an endpoint, the time to notice a failure is unknown")
     elif total_s > rto_s:
-        yield Finding(
+        yield violation(
             "R23",
             Severity.WARNING,
             f"the failover takes {total_s} s, more than the RTO of {rto_s:g} s",
@@ -357,7 +357,7 @@ def _aim(evidence: Evidence, group: Group, record: Record) -> Findings:
     for check in checks:
         names = () if check.address else evidence.trail(zone, check.fqdn)
         if any(one.name == group.name for name in names for one in zone.matching(name)):
-            yield Finding(
+            yield violation(
                 "R08",
                 Severity.CRITICAL,
                 f"the health check of {side} asks the failover name itself, so traffic flips back and forth",
@@ -385,7 +385,7 @@ def _aim(evidence: Evidence, group: Group, record: Record) -> Findings:
     )
     if others or (not is_alike and _are_distinct(evidence, ends)):
         target = side_text(others[0]) if others else checks[0].address or checks[0].fqdn
-        yield Finding(
+        yield violation(
             "R07",
             Severity.WARNING,
             f"the health check of {side} asks {target}, not what the record points at",
@@ -410,7 +410,7 @@ def _outvoted(
         if asked.keys().isdisjoint(served) and (asked.keys() & sides.keys() or _are_distinct(evidence, ends)):
             strays.append(check)
     if 0 < top.health_threshold <= len(strays) and not top.is_inverted:
-        yield Finding(
+        yield violation(
             "R07",
             Severity.WARNING,
             f"the health check of {side_text(record)} stays healthy when its target fails: "
@@ -495,7 +495,7 @@ def _unresolvable(evidence: Evidence, group: Group, record: Record) -> Findings:
         return
     ends = evidence.ends(group.zone, *record.targets)
     if ends and all(end in evidence.unresolvable for end in ends):
-        yield Finding(
+        yield violation(
             "R29",
             Severity.CRITICAL,
             f"{side_text(record)} leads to {ends[0]}, which users cannot resolve",
@@ -516,7 +516,7 @@ def _users(evidence: Evidence, group: Group, record: Record, served: list[str]) 
         yield Gap(("R13", "R26"), reason)
     for request, response in responses:
         if response.certificate:
-            yield Finding(
+            yield violation(
                 "R13",
                 Severity.CRITICAL,
                 f"users reject the certificate of {side}, and Route 53 does not check certificates",
@@ -530,7 +530,7 @@ def _users(evidence: Evidence, group: Group, record: Record, served: list[str]) 
         elif response.status >= 500 and (passing := _passing(evidence, group, record)):
             check, how = passing
             whose = "" if side == PRIMARY else f" of {side}"
-            yield Finding(
+            yield violation(
                 "R26",
                 Severity.CRITICAL,
                 f"the health check{whose} {how}, users get {response.status} on {request.path}",

@@ -9,20 +9,14 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.audit.findings import Finding
 from watchtower.audit.route53.checks import judge_check
-from watchtower.audit.route53.evidence import (
-    Evidence,
-    Finding,
-    Gap,
-    Group,
-    Severity,
-    check_text,
-    side_text,
-)
+from watchtower.audit.route53.evidence import Evidence, Gap, Group, check_text, side_text, violation
 from watchtower.audit.route53.records import judge_group, time_to_move
 from watchtower.audit.route53.zones import is_leftover, judge_reach, judge_zone, mark_unused
 from watchtower.aws.inventory import Zone, is_untraced
 from watchtower.core.formatting import clean, listed, plural
+from watchtower.core.model import Severity
 
 TEXT_MAX: Final = 1_000
 STATUSES: Final = ("critical", "warning", "unknown", "ok")
@@ -140,15 +134,21 @@ def _judged(evidence: Evidence, subject: Subject, results: Iterable[Finding | Ga
         return _shown(evidence, text)
 
     unique = dict.fromkeys(results)
-    gaps = [replace(one, reason=shown(one.reason)) for one in unique if isinstance(one, Gap)]
+    gaps = [replace(gap, reason=shown(gap.reason)) for gap in unique if isinstance(gap, Gap)]
     findings = [
-        replace(one, summary=shown(one.summary), evidence=shown(one.evidence), fix=shown(one.fix))
-        for one in unique
-        if isinstance(one, Finding)
+        replace(
+            finding,
+            subject=shown(subject.name),
+            summary=shown(finding.summary),
+            evidence=shown(finding.evidence),
+            fix=shown(finding.fix),
+        )
+        for finding in unique
+        if isinstance(finding, Finding)
     ]
-    findings.sort(key=lambda one: (list(Severity).index(one.severity), one.rule))
+    findings.sort(key=lambda finding: (finding.severity.rank, finding.rule))
     status, summary = "ok", shown(subject.summary)
-    if findings and findings[0].severity is not Severity.HINT:
+    if findings and findings[0].severity is not Severity.INFO:
         status, summary = findings[0].severity.value, findings[0].summary
     elif essential := [gap for gap in gaps if gap.is_essential]:
         status, summary = "unknown", essential[0].reason
@@ -189,13 +189,13 @@ def _unused_checks(evidence: Evidence) -> Iterator[Subject]:
     for check in checks:
         if check.id in used or check.linked_service:
             continue
-        unused = Finding(
+        unused = violation(
             "R21",
-            Severity.HINT,
+            Severity.INFO,
             "no record and no calculated check uses this health check, and it costs money",
             check_text(check),
             "attach it to its record, or delete it unless an alarm or another account needs it",
         )
         others = judge_check(evidence, Zone(id="", name=""), check.id, "")
-        hints = (replace(one, severity=Severity.HINT) for one in others if isinstance(one, Finding))
+        hints = (replace(other, severity=Severity.INFO) for other in others if isinstance(other, Finding))
         yield _judged(evidence, Subject(kind="health_check", name=check.id), (unused, *hints))

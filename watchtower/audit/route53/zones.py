@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from watchtower.audit.route53.evidence import Evidence, Finding, Findings, Gap, Group, Severity
+from watchtower.audit.route53.evidence import Evidence, Findings, Gap, Group, violation
 from watchtower.aws.inventory import Zone, is_placeholder, served_by
+from watchtower.core.model import Severity
 
 
 def mark_unused(evidence: Evidence) -> None:
@@ -34,7 +35,7 @@ def judge_zone(evidence: Evidence, zone: Zone, *, has_groups: bool) -> Findings:
     if zone.id in evidence.inventory.unused and not has_groups and (used := _namesakes(evidence, zone)):
         reason = f"nobody asks hosted zone {zone.id}: DNS delegates {zone.name} to {used[0].id}"
         proof = f"zone {used[0].id} has {', '.join(used[0].nameservers)}"
-        yield Finding("R19", Severity.HINT, reason, proof, "delete it before somebody edits the wrong zone")
+        yield violation("R19", Severity.INFO, reason, proof, "delete it before somebody edits the wrong zone")
         return
     yield from _delegation(evidence, zone)
     yield from _providers(zone)
@@ -46,7 +47,7 @@ def judge_reach(evidence: Evidence, group: Group) -> Findings:
     if zone.is_private or not zone.name:
         return
     if cut := zone.cut(group.name):
-        yield Finding(
+        yield violation(
             "R19",
             Severity.CRITICAL,
             f"nobody gets these records: {zone.name} delegates {cut} to other nameservers",
@@ -106,7 +107,7 @@ def _delegation(evidence: Evidence, zone: Zone) -> Findings:
     is_listed = set(found) == set(zone.ns_values(zone.name))
     if is_listed and evidence.trail(zone, *found).keys() & evidence.trail(zone, *zone.nameservers).keys():
         return
-    yield Finding(
+    yield violation(
         "R19",
         Severity.CRITICAL,
         f"the delegation of {zone.name} differs from the nameservers of its hosted zone"
@@ -121,9 +122,9 @@ def _delegation(evidence: Evidence, zone: Zone) -> Findings:
 def _providers(zone: Zone) -> Findings:
     servers = zone.ns_values(zone.name) or zone.nameservers
     if all(".awsdns-" in server or server in zone.nameservers for server in servers):
-        yield Finding(
+        yield violation(
             "R22",
-            Severity.HINT,
+            Severity.INFO,
             "Route 53 is the only DNS provider of this zone",
             f"its nameservers are {', '.join(servers) or 'those of Route 53'}",
             "serve the zone from a second provider too, or accept the risk",
