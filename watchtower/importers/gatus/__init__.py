@@ -16,7 +16,7 @@ from watchtower.core.values import read_timezone
 from watchtower.importers.foreign_yaml import items, mapping
 from watchtower.importers.gatus.alerts import Alerts
 from watchtower.importers.gatus.endpoints import Endpoint
-from watchtower.importers.gatus.source import Section, read
+from watchtower.importers.gatus.source import GatusSection, read
 from watchtower.importers.result import TITLE_MAX, CannotImport, Result
 from watchtower.importers.text import duration, line
 from watchtower.importers.variables import MARKER, shown
@@ -38,17 +38,17 @@ _SETTINGS: Final = {
 def convert(paths: Sequence[Path]) -> Result:
     """The configuration in these files and folders. Raises CannotImport."""
     result = Result(source="Gatus")
-    return _Conversion(Section(read(paths, result)), result).run()
+    return _Conversion(GatusSection(read(paths, result)), result).run()
 
 
 class _Conversion:
-    def __init__(self, root: Section, result: Result) -> None:
+    def __init__(self, root: GatusSection, result: Result) -> None:
         self._root = root
         self._result = result
         self._variables = result.variables
         self._alerts = Alerts(root.take("alerting"), result)
         self._rows: dict[str, str] = {}
-        self._is_private = bool(root.values.get("security"))
+        self._is_private = bool(root.content.get("security"))
         self._domains: set[str] = set()
         # Each of these has the services to which one entry applies.
         self._notes: dict[str, list[str]] = defaultdict(list)
@@ -59,10 +59,10 @@ class _Conversion:
         root = self._root
         # Before version 3.3 endpoints were called services.
         keys = ["endpoints", "external-endpoints"] + ["services"] * isinstance(
-            root.values.get("services"), list
+            root.content.get("services"), list
         )
-        found = [(key, Section(one)) for key in keys for one in items(root.take(key))]
-        suites = [Section(one) for one in items(root.take("suites"))]
+        found = [(key, GatusSection(one)) for key in keys for one in items(root.take(key))]
+        suites = [GatusSection(one) for one in items(root.take("suites"))]
         if not found and not suites:
             raise CannotImport("nothing to import: no `endpoints` of Gatus were found")
         uses = Counter(source.text("name") for _, source in found)
@@ -75,7 +75,7 @@ class _Conversion:
             except CannotImport as error:
                 self._result.skip("monitor", shown(name), shown(str(error)))
         for suite in suites:
-            steps = listed([Section(one).text("name") for one in items(suite.take("endpoints"))], 10)
+            steps = listed([GatusSection(one).text("name") for one in items(suite.take("endpoints"))], 10)
             self._result.skip(
                 "monitor", shown(suite.text("name")), shown(f"a service cannot run steps: {steps}")
             )
@@ -87,7 +87,7 @@ class _Conversion:
         self._report()
         return self._result
 
-    def _endpoint(self, name: str, source: Section, *, is_external: bool) -> None:
+    def _endpoint(self, name: str, source: GatusSection, *, is_external: bool) -> None:
         endpoint = Endpoint(source)
         if is_external:
             endpoint.convert_external()
@@ -151,7 +151,7 @@ class _Conversion:
         name = "maintenance" if service == "*" else f"maintenance of {service}"
         try:
             if value:
-                self._windows[_schedule(source := Section(value))].append(service)
+                self._windows[_schedule(source := GatusSection(value))].append(service)
                 for key in source.unread():
                     self._result.lose("setting", name, f"`{shown(key)}` is left out")
         except CannotImport as error:
@@ -176,12 +176,12 @@ class _Conversion:
         )
 
     def _status_page(self) -> None:
-        if not (ui := Section(self._root.take("ui"), "ui.")).values:
+        if not (ui := GatusSection(self._root.take("ui"), "ui")).content:
             return
         self._rows = {
             key: name for key, name in self._rows.items() if "enabled" not in self._result.services[key]
         }
-        if self._root.values.get("security") or not self._rows:
+        if self._root.content.get("security") or not self._rows:
             why = (
                 "`security` protects the dashboard, and a status page is public"
                 if self._rows
@@ -191,7 +191,7 @@ class _Conversion:
             return
         title = ui.text("header") or ui.text("title") or ui.text("dashboard-heading") or "Health Dashboard"
         page: dict[str, Any] = {"title": title if MARKER.search(title) else line(title, TITLE_MAX)}
-        if re.match(r"https?://", str(ui.values.get("link"))):
+        if re.match(r"https?://", str(ui.content.get("link"))):
             page["website"] = ui.text("link")
         self._result.sections["status_pages"] = {
             "main": self._variables.restore(page | {"services": self._rows})
@@ -215,7 +215,7 @@ class _Conversion:
         if self._root.flag("metrics"):
             result.note("/metrics is always on, and its metrics have other names than those of Gatus")
         for key in self._root.unread():
-            if key in _SETTINGS or isinstance(self._root.values[key], str):
+            if key in _SETTINGS or isinstance(self._root.content[key], str):
                 result.skip("setting", shown(key), _SETTINGS.get(key, "there is no such setting"))
             else:
                 result.note(
@@ -234,7 +234,7 @@ def _matches(services: list[str]) -> list[dict[str, Any]]:
     return [{"service": services[at : at + _MATCHED_MAX]} for at in range(0, len(services), _MATCHED_MAX)]
 
 
-def _schedule(window: Section) -> tuple[str, str, str]:
+def _schedule(window: GatusSection) -> tuple[str, str, str]:
     """The cron line, length and time zone of a maintenance window."""
     if not window.flag("enabled", default=True):
         raise CannotImport("it is disabled")

@@ -10,7 +10,7 @@ from watchtower.importers.channel_urls import placeholder
 from watchtower.importers.foreign_yaml import items, mapping, string
 from watchtower.importers.gatus.endpoints import Endpoint
 from watchtower.importers.gatus.providers import Provider
-from watchtower.importers.gatus.source import Section
+from watchtower.importers.gatus.source import GatusSection
 from watchtower.importers.result import CannotImport, Result
 from watchtower.importers.text import duration
 from watchtower.importers.validation import channel_error
@@ -42,7 +42,7 @@ class Alerts:
             for override in [None, *items(provider.get("overrides"))]:
                 self._channels(kind, string(mapping(override).get("group")), {})
 
-    def apply(self, source: Section, endpoint: Endpoint) -> float:
+    def apply(self, source: GatusSection, endpoint: Endpoint) -> float:
         """Set who is notified of `endpoint`, and when. Returns the time between reminders, or 0."""
         found = (
             self._alert(mapping(one), source.text("group"), endpoint) for one in items(source.take("alerts"))
@@ -75,7 +75,7 @@ class Alerts:
 
     def _alert(self, own: dict[str, Any], group: str, endpoint: Endpoint) -> _Alert | None:
         kind = string(own.pop("type", None))
-        source = Section(mapping(self._providers.get(kind, {}).get("default-alert")) | own, "alerts.")
+        source = GatusSection(mapping(self._providers.get(kind, {}).get("default-alert")) | own, "alerts")
         if not source.flag("enabled", default=True):
             return None
         channels = self._channels(kind, group, mapping(source.take("provider-override")))
@@ -110,10 +110,10 @@ class Alerts:
         settings |= {key: value for key, value in own.items() if value}
         identity = repr((kind, settings))
         if identity not in self._by_settings:
-            self._by_settings[identity] = self._add(kind, shown(name), Section(settings))
+            self._by_settings[identity] = self._add(kind, shown(name), GatusSection(settings))
         return self._by_settings[identity]
 
-    def _add(self, kind: str, name: str, source: Section) -> list[str]:
+    def _add(self, kind: str, name: str, source: GatusSection) -> list[str]:
         provider = Provider(source)
         try:
             urls = provider.urls(kind)

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from watchtower.importers.foreign_yaml import mapping
 from watchtower.importers.gatus.conditions import Inverted, status_lines, translate
-from watchtower.importers.gatus.source import Section
+from watchtower.importers.gatus.source import GatusSection
 from watchtower.importers.http_differences import REDIRECTS
 from watchtower.importers.result import CannotImport
 from watchtower.importers.text import duration
@@ -27,7 +27,7 @@ _LOCAL: Final = re.compile(r"\w+://(?:localhost|127\.0\.0\.1|\[::1\])(?:[:/]|$)"
 class Endpoint:
     """The conversion of one endpoint. `lost` and `notes` are for the report."""
 
-    def __init__(self, source: Section) -> None:
+    def __init__(self, source: GatusSection) -> None:
         self._source = source
         self._client = source.section("client")
         self.settings: dict[str, Any] = {}
@@ -64,7 +64,7 @@ class Endpoint:
             self._tls()
         if kind in ("http", "ws"):
             headers = self._source.section("headers")
-            self.settings["headers"] = {name: headers.text(name).strip() for name in headers.values}
+            self.settings["headers"] = {name: headers.text(name).strip() for name in headers.content}
         if kind == "http":
             self._request()
             self._connection()
@@ -79,7 +79,7 @@ class Endpoint:
             self.lost.append("the SSH login, the command and its exit status: only the greeting is read")
         self._conditions(kind)
         ui = self._source.section("ui")
-        if hidden := [key for key in ui.values if key.startswith("hide-") and ui.flag(key)]:
+        if hidden := [key for key in ui.content if key.startswith("hide-") and ui.flag(key)]:
             self.is_hidden = True
             self.lost.append(f"`ui` ({', '.join(hidden)}): only status pages hide addresses and errors")
 
@@ -94,7 +94,7 @@ class Endpoint:
 
     def _target(self) -> str:
         url = self._source.required("url")
-        if (dns := self._source.section("dns")).values:
+        if (dns := self._source.section("dns")).content:
             name, record = dns.required("query-name"), dns.required("query-type")
             self.settings |= {"dns": name, "type": record, "servers": [url]}
             return "dns"
@@ -161,7 +161,7 @@ class Endpoint:
                 headers["Content-Type"] = "application/json"
         method = self._source.text("method")
         self.settings |= {"method": "" if method == "GET" else method, "body": body}
-        if (oauth2 := self._client.section("oauth2")).values:
+        if (oauth2 := self._client.section("oauth2")).content:
             login = {
                 key.replace("-", "_"): oauth2.required(key)
                 for key in ("token-url", "client-id", "client-secret")

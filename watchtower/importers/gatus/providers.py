@@ -15,7 +15,7 @@ from watchtower.importers.channel_urls import (
     slack_compatible,
     with_options,
 )
-from watchtower.importers.gatus.source import Section
+from watchtower.importers.gatus.source import GatusSection
 from watchtower.importers.result import CannotImport
 from watchtower.importers.variables import MARKER, marker
 
@@ -26,7 +26,7 @@ _WITHOUT_TLS: Final = ("gotify:", "json:", "mailto:", "matrix:", "mmost:", "ntfy
 class Provider:
     """The conversion of one provider, with its overrides applied. `lost` is for the report."""
 
-    def __init__(self, source: Section) -> None:
+    def __init__(self, source: GatusSection) -> None:
         self._source = source
         self.lost: list[str] = []
 
@@ -193,7 +193,7 @@ class Provider:
         headers = self._source.section("headers")
         sent = {
             name: text
-            for name in headers.values
+            for name in headers.content
             if (text := headers.text(name)) and name.lower() != "content-type"
         }
         if re.search(r"\[(?:ALERT|ENDPOINT|RESULT)_", url):

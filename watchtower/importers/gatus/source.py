@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from watchtower.importers.foreign_yaml import SUFFIXES, flag, items, mapping, string
+from watchtower.importers.foreign_yaml import SUFFIXES, items, mapping
 from watchtower.importers.kubernetes import Found, Search
 from watchtower.importers.result import CannotImport, Result, check_monitor_count
+from watchtower.importers.section import Section
 from watchtower.importers.text import go_duration
 from watchtower.importers.variables import TEMPLATED, marker
 
@@ -19,75 +20,43 @@ _FLUX_DEFAULT: Final = re.compile(r"(?<!\$)(\$\{\w+):?=")
 _SECTIONS: Final = ("alerting", "ui", "maintenance", "security", "storage", "web", "connectivity")
 
 
-class Section:
-    """A mapping that remembers which keys were read, so that all others can be reported."""
+class GatusSection(Section):
+    """A section under Gatus's rules, where any single value may be a variable.
 
-    def __init__(self, value: object, prefix: str = "") -> None:
-        self.values = mapping(value)
-        self._prefix = prefix
-        self._read: set[str] = set()
-        self._children: dict[str, Section] = {}
+    A boolean, number or duration that cannot be parsed is therefore reported as unread instead of raising.
+    """
 
-    def take(self, key: str) -> Any:
-        """The value as it is."""
-        self._read.add(key)
-        return self.values.get(key)
+    def __init__(self, content: object, path: str = "") -> None:
+        super().__init__(mapping(content), path)
 
-    def text(self, key: str) -> str:
-        """A single value; empty if it is missing."""
+    def entries(self, key: str) -> list[object]:
+        """A list. Gatus does not accept a single value in its place."""
         try:
-            return string(self.take(key))
-        except CannotImport as error:
-            raise CannotImport(f"`{self._prefix}{key}`: {error}") from None
-
-    def required(self, key: str) -> str:
-        """A single value that is not empty."""
-        if text := self.text(key).strip():
-            return text
-        raise CannotImport(f"`{self._prefix}{key}` is missing")
-
-    def texts(self, key: str) -> list[str]:
-        """A list of single values."""
-        try:
-            return [string(item) for item in items(self.take(key))]
+            return items(self.take(key))
         except CannotImport as error:
             raise CannotImport(f"`{self._prefix}{key}`: {error}") from None
 
     def flag(self, key: str, *, default: bool = False) -> bool:
-        """A boolean. Anything else, such as a variable, counts as unread."""
+        """A boolean, or `default`."""
         try:
-            return flag(text) if (text := self.text(key)) else default
+            return super().flag(key, default=default)
         except CannotImport:
             self._read.discard(key)
             return default
 
     def count(self, key: str) -> int:
-        """A whole number, or 0. Anything else counts as unread."""
+        """An integer, or 0."""
         if re.fullmatch(r"-?[0-9]{1,9}", text := self.text(key)):
             return int(text)
         self._read.discard(key)
         return 0
 
     def seconds(self, key: str) -> float:
-        """A duration, or 0. Anything else counts as unread."""
+        """A Go duration in seconds, or 0."""
         found_s = go_duration(self.text(key))
         if found_s is None:
             self._read.discard(key)
         return found_s or 0
-
-    def section(self, key: str) -> Section:
-        """A mapping within this one."""
-        if key not in self._children:
-            self._children[key] = Section(self.take(key), f"{self._prefix}{key}.")
-        return self._children[key]
-
-    def unread(self) -> Iterator[str]:
-        """The keys that have a value and were not read."""
-        yield from (
-            self._prefix + key for key, value in self.values.items() if value and key not in self._read
-        )
-        for child in self._children.values():
-            yield from child.unread()
 
 
 def read(paths: Sequence[Path], result: Result) -> dict[str, Any]:

@@ -12,8 +12,9 @@ from watchtower.importers.prometheus.matchers import braced, matcher, matchers, 
 from watchtower.importers.prometheus.own_incidents import arrange_channels, with_own_routes
 from watchtower.importers.prometheus.receivers import Receivers
 from watchtower.importers.prometheus.routes import Tree, written
-from watchtower.importers.prometheus.section import Section, time_within
+from watchtower.importers.prometheus.values import time_within
 from watchtower.importers.result import CannotImport, Result
+from watchtower.importers.section import Section, key_list
 
 RECEIVERS_MAX: Final = 2_000
 _ANY: Final = (matcher("alertname", "=~", ".*"),)
@@ -50,7 +51,7 @@ def _inhibition(rule: Section, result: Result) -> dict[str, Any]:
     made = {"source": texts(source or _ANY), "target": texts(target or _ANY)}
     if equal := rule.texts("equal"):
         made["equal"] = equal
-    if unread := ", ".join(rule.unread()):
+    if unread := key_list(rule.unread()):
         result.lose("inhibition", f"{braced(source)} mutes {braced(target)}", f"no equivalent of {unread}")
     return {**made, "probes": False}
 
@@ -59,7 +60,7 @@ def _report(file: Section, result: Result) -> None:
     if file.entries("templates"):
         result.skip("setting", "templates", "Go templates are not read; see a channel's `template`")
     for key in file.unread():
-        result.skip("setting", key.strip("`"), "there is no equivalent, or no channel uses it")
+        result.skip("setting", key, "there is no equivalent, or no channel uses it")
     if names := [name for name in result.channels if "resolved" in result.channel(name)]:
         result.note(
             f"{listed(names, 10)}: `resolved: false` stands for `send_resolved`, which is off by default "

@@ -20,8 +20,8 @@ from watchtower.importers.kubernetes import Search
 from watchtower.importers.prometheus.modules import convert_module
 from watchtower.importers.prometheus.probe_objects import is_wanted, plain
 from watchtower.importers.prometheus.relabeling import relabel
-from watchtower.importers.prometheus.section import Section
 from watchtower.importers.result import MONITORS_MAX, CannotImport, Result, check_monitor_count
+from watchtower.importers.section import Section, key_list
 from watchtower.importers.text import Expanded, duration, host_port, slug
 from watchtower.importers.variables import marked, shown
 from watchtower.probes.probe import ConditionTimeoutError
@@ -60,7 +60,7 @@ def convert(paths: Sequence[Path]) -> Result:
     for job, targets in _probing_jobs(jobs, defaults, result):
         try:
             monitors += _monitors(job, targets, modules, result)
-            if unread := ", ".join(key for key in job.unread() if not key.endswith("_sd_configs`")):
+            if unread := key_list(key for key in job.unread() if not key.endswith("_sd_configs")):
                 result.lose("job", job.text("job_name"), f"no equivalent of {unread}")
         except CannotImport as error:
             result.skip("job", job.text("job_name"), str(error))
@@ -91,7 +91,7 @@ def _jobs(path: Path, file: Section, result: Result) -> Iterator[Section]:
         for document in documents(other, _prepared):
             yield from Section(document).sections("scrape_configs")
     file.section("global").ignore("scrape_interval", "scrape_timeout")
-    if unread := ", ".join(file.unread()):
+    if unread := key_list(file.unread()):
         result.note(f"Settings of Prometheus itself are not converted: {unread}.")
 
 
@@ -132,8 +132,8 @@ def _targets(job: Section, folder: Path, result: Result) -> Iterator[dict[str, s
             else:
                 result.skip("monitor", name, "its hosts are in DNS records, and the import does not ask DNS")
     for key in job.unread():
-        if key.endswith("_sd_configs`"):
-            result.skip("job", job.text("job_name"), f"the targets of {key} are known only at run time")
+        if key.endswith("_sd_configs"):
+            result.skip("job", job.text("job_name"), f"the targets of `{key}` are known only at run time")
 
 
 def _probing_jobs(

@@ -12,8 +12,8 @@ from watchtower.core.schema.label_matchers import text_of
 from watchtower.importers.foreign_yaml import flag, items, mapping, string
 from watchtower.importers.kubernetes import Found, Search, at, over
 from watchtower.importers.prometheus.matchers import matcher, matchers, texts
-from watchtower.importers.prometheus.section import Section
 from watchtower.importers.result import CannotImport, Result
+from watchtower.importers.section import Section
 from watchtower.importers.text import slug
 from watchtower.importers.variables import marked, marker, shown
 

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from itertools import groupby
 from typing import Final
 
-from watchtower.importers.prometheus.section import Section
 from watchtower.importers.result import CannotImport
+from watchtower.importers.section import Section, key_list
 
 _DAYS: Final = ("sun", "mon", "tue", "wed", "thu", "fri", "sat")
 _DAY_MINUTES: Final = 1440
@@ -51,7 +51,7 @@ def _minutes(interval: Section) -> set[int]:
         range(_minute(times.text("start_time")), _minute(times.text("end_time")))
         for times in interval.sections("times")
     ] or [range(_DAY_MINUTES)]
-    if unread := ", ".join(interval.unread()):
+    if unread := key_list(interval.unread()):
         raise CannotImport(f"routes have no equivalent of {unread}; see `maintenance`")
     return {day * _DAY_MINUTES + minute for day in days for span in spans for minute in span}
 

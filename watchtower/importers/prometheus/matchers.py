@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from watchtower.core.model import Matcher, Syntax
 from watchtower.core.schema.label_matchers import NoMatcher, accepts, make, parse, text_of
-from watchtower.importers.prometheus.section import Section
 from watchtower.importers.result import CannotImport
+from watchtower.importers.section import Section
 from watchtower.importers.variables import MARKER, shown
 
 Match = tuple[Matcher, ...]

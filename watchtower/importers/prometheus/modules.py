@@ -10,8 +10,9 @@ from urllib.parse import urlsplit
 
 from watchtower.importers.http_differences import REDIRECTS
 from watchtower.importers.prometheus.patterns import python_pattern
-from watchtower.importers.prometheus.section import Section, authorization, header_values
+from watchtower.importers.prometheus.values import authorization, header_values, secret
 from watchtower.importers.result import CannotImport
+from watchtower.importers.section import Section, key_list
 from watchtower.importers.text import operand
 from watchtower.importers.variables import MARKER
 
@@ -57,7 +58,7 @@ def convert_module(module: Section, target: str, hostname: str) -> Probe:
             probe.keys["ip"] = version
         else:
             probe.lost.append(f"the probe is not limited to IPv{version}")
-    if unread := ", ".join(module.unread()):
+    if unread := key_list(module.unread()):
         probe.lost.append(f"no equivalent of {unread}")
     return probe
 
@@ -118,7 +119,7 @@ def _http(probe: Probe, http: Section) -> None:
     probe.keys.update(
         method=None if method in {"", "GET"} else method,
         headers=headers or None,
-        body=http.secret("body") or None,
+        body=secret(http, "body") or None,
         proxy=http.text("proxy_url") or None,
         auth=_login(probe, http),
     )
@@ -156,10 +157,10 @@ def _host(probe: Probe, http: Section, headers: dict[str, str]) -> None:
 def _login(probe: Probe, http: Section) -> dict[str, Any] | None:
     basic, oauth = http.section("basic_auth"), http.section("oauth2")
     if basic.content:
-        return {"basic": {"user": basic.secret("username"), "password": basic.secret("password")}}
+        return {"basic": {"user": secret(basic, "username"), "password": secret(basic, "password")}}
     if not oauth.content:
         return None
-    keys = {key: oauth.secret(key) for key in ("token_url", "client_id", "client_secret")}
+    keys = {key: secret(oauth, key) for key in ("token_url", "client_id", "client_secret")}
     if scopes := oauth.texts("scopes"):
         keys["scope"] = " ".join(scopes)
     if oauth.section("endpoint_params").text("grant_type") not in {"", "client_credentials"}:
@@ -325,7 +326,7 @@ def _websocket(probe: Probe, websocket: Section) -> None:
     client = websocket.section("http_config")
     headers, basic = _headers(probe, websocket, client), client.section("basic_auth")
     if basic.content:
-        login = (basic.secret("username"), basic.secret("password"))
+        login = (secret(basic, "username"), secret(basic, "password"))
         if any(MARKER.search(part) for part in login):
             raise CannotImport("its login is in a file or variable; write it into the URL with `${...}`")
         headers["Authorization"] = "Basic " + b64encode(":".join(login).encode()).decode()

@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from watchtower.importers.foreign_yaml import mapping, parse
 from watchtower.importers.kubernetes import Found, at, over
-from watchtower.importers.prometheus.section import Section
 from watchtower.importers.result import Result
+from watchtower.importers.section import Section, key_list
 
 _INTERVAL: Final = "30s"
 _AS_TARGET: Final = {"source_labels": ["__address__"], "target_label": "__param_target"}
@@ -109,6 +109,6 @@ def _operator_job(probe: Section, result: Result) -> dict[str, Any]:
     is_discovered = "ingress" in spec.section("targets").content
     prober.ignore("url", "scheme")
     spec.section("targets").ignore("ingress")
-    if unread := ", ".join(spec.unread()):
+    if unread := key_list(spec.unread()):
         result.lose("job", str(job["job_name"]), f"no equivalent of {unread}")
     return job | ({"kubernetes_sd_configs": "ingress"} if is_discovered else {})

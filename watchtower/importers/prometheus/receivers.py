@@ -16,8 +16,9 @@ from watchtower.importers.channel_urls import (
     slack_compatible,
     with_options,
 )
-from watchtower.importers.prometheus.section import Section, authorization, header_values, time_within
+from watchtower.importers.prometheus.values import authorization, header_values, secret, time_within
 from watchtower.importers.result import CannotImport, Result
+from watchtower.importers.section import Section, key_list
 from watchtower.importers.text import slug, user_info
 from watchtower.importers.validation import channel_error
 from watchtower.importers.variables import MARKER, marker, shown
@@ -37,7 +38,7 @@ class _Integration:
 
     def get(self, key: str, global_key: str = "") -> str:
         """A value that is the same for every alert."""
-        value = self.own.secret(key) or self.shared.secret(global_key)
+        value = secret(self.own, key) or secret(self.shared, global_key)
         if "{{" in value and "password" not in key:
             raise CannotImport(f"`{key}` is a template; write a channel and a route for each of its values")
         return value
@@ -78,7 +79,7 @@ class Receivers:
                 one = _Integration(own, self._shared, name)
                 for url in self._urls(kind, one):
                     keys.append(self._channel(f"{short}-{kind}" if kinds[1:] else short, kind, url, one))
-        if unread := ", ".join(receiver.unread()):
+        if unread := key_list(receiver.unread()):
             self._result.lose("receiver", name, f"no equivalent of {unread}")
         return tuple(dict.fromkeys(keys))
 
@@ -94,11 +95,11 @@ class Receivers:
             self._result.skip("channel", f"{one.receiver} ({kind})", reason)
             return [""]
         unread = [key.replace(f"{kind}_configs.", "", 1) for key in one.own.unread()]
-        templates = [key for key in unread if "{{" in str(one.own.content.get(key.strip("`")))]
+        templates = [key for key in unread if "{{" in str(one.own.content.get(key))]
         if templates:
-            one.lost.append(f"Go templates are not converted: {', '.join(templates)}")
+            one.lost.append(f"Go templates are not converted: {key_list(templates)}")
         if others := [key for key in unread if key not in templates]:
-            one.lost.append(f"not carried over: {', '.join(others)}")
+            one.lost.append(f"not carried over: {key_list(others)}")
         return urls
 
     def _channel(self, name: str, kind: str, url: str, one: _Integration) -> str:
@@ -223,7 +224,7 @@ def _webhook(one: _Integration) -> list[str]:
     headers = {name: ", ".join(header_values(given, name)) for name in given.content}
     if header := f"Bearer {token}" if token else authorization(client):
         headers["Authorization"] = header
-    user, password, tls = basic.secret("username"), basic.secret("password"), client.section("tls_config")
+    user, password, tls = secret(basic, "username"), secret(basic, "password"), client.section("tls_config")
     if tls.flag("insecure_skip_verify") and not url.startswith("http:"):
         one.lost.append("certificates of channels are always verified: name the authority in `ca`")
     if not MARKER.match(url) and urlsplit(url).scheme not in {"http", "https"}:

@@ -8,8 +8,8 @@ from hashlib import md5
 from typing import Final
 
 from watchtower.importers.prometheus.patterns import python_pattern
-from watchtower.importers.prometheus.section import Section
 from watchtower.importers.result import CannotImport
+from watchtower.importers.section import Section
 from watchtower.probes.probe import cpu_limit
 
 VALUE_MAX: Final = 65536

@@ -13,8 +13,9 @@ from typing import Any, Final
 
 from watchtower.importers.prometheus.intervals import active_hours
 from watchtower.importers.prometheus.matchers import Match, both, braced, covers, matchers, texts
-from watchtower.importers.prometheus.section import Section, time_within
+from watchtower.importers.prometheus.values import time_within
 from watchtower.importers.result import CannotImport, Result
+from watchtower.importers.section import Section, key_list
 from watchtower.importers.variables import shown
 
 ROUTES_MAX: Final = 1_000
@@ -171,7 +172,7 @@ class Tree:
 
     def _list_unread(self, route: Section, name: str) -> None:
         route.ignore("continue", "routes")
-        if unread := ", ".join(route.unread()):
+        if unread := key_list(route.unread()):
             self.result.lose("route", name, f"no equivalent of {unread}")
 
     def _children(self, route: Section, own: Row, path: str) -> list[Row]:

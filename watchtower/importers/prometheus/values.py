@@ -1,0 +1,62 @@
+"""Reads the values that Prometheus, blackbox_exporter and Alertmanager share: secrets, headers, durations."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from watchtower.importers.result import CannotImport, Result
+from watchtower.importers.section import Section
+from watchtower.importers.text import duration
+from watchtower.importers.variables import MARKER, marker, shown
+
+_UNRENDERED: Final = re.compile(
+    r"\{\{[^{}]{0,100}\.Values\.|\{\{ *(?!(?:end|else|if)\b)[A-Za-z][\w.]* *(?:\}\}|[|(])"
+    r"|<path:[^<>]*>"
+)
+
+
+def secret(section: Section, key: str) -> str:
+    """The text of `key`, or a reference to the file that `key_file` names."""
+    text, path = section.text(key), section.text(f"{key}_file")
+    if _UNRENDERED.search(text):
+        raise CannotImport(f"`{key}` is filled in by Helm, Ansible or the like; write ${{VAR}} there")
+    if text == "<secret>":
+        raise CannotImport(f"`{key}` is masked; import the file, not the copy on the status page")
+    if text.startswith("ENC["):
+        raise CannotImport(f"`{key}` is encrypted; decrypt the file first")
+    return from_file(path) if path else text
+
+
+def from_file(path: str) -> str:
+    """A value that each peer reads from a file."""
+    if re.search(r"[${}]|:-", shown(path)):
+        raise CannotImport("the name of a file contains `$`, `:-` or a brace")
+    return marker(f"file:{path}")
+
+
+def authorization(client: Section) -> str:
+    """The Authorization header that the token keys of an HTTP client ask for, or ""."""
+    given = client.section("authorization")
+    scheme, token = given.text("type") or "Bearer", secret(given, "credentials")
+    token = token or secret(client, "bearer_token")
+    return f"{scheme} {token}" if token else ""
+
+
+def header_values(headers: Section, name: str) -> list[str]:
+    """The values of one of `headers` or `http_headers`."""
+    if not isinstance(headers.content[name], dict):
+        return headers.texts(name)
+    sources = headers.section(name)
+    return [*sources.texts("values", "secrets"), *map(from_file, sources.texts("files"))]
+
+
+def time_within(section: Section, key: str, limits_s: tuple[float, float], result: Result) -> str:
+    """A duration as the configuration spells it, or "". One beyond the limits is cut and reported."""
+    if not (text := section.text(key)) or MARKER.search(text):
+        return text
+    wanted_s = section.seconds(key)
+    kept_s = min(max(wanted_s, limits_s[0]), limits_s[1])
+    if kept_s != wanted_s:
+        result.lose("setting", f"{key}: {text}", f"it is {duration(kept_s)}, which is the limit")
+    return duration(kept_s)
