@@ -60,7 +60,7 @@ class _Watch:
     retry_boot: float = float("-inf")
 
 
-class Duties:
+class ExperimentSupervisor:
     """Runs on every peer, and acts while it is the alerter. A successor continues from the ledger."""
 
     def __init__(self, snapshot: Callable[[], Snapshot], submit: Submit) -> None:
@@ -159,6 +159,9 @@ class Duties:
         command = proposals.update(run.id, update, snap)
         if (command.update.outcome, command.update.events) != (run.outcome, run.events):
             await self._submit(command)
+
+
+Duties = ExperimentSupervisor  # The former name is a public interface.
 
 
 def _is_abandoned(run: Run, watch: _Watch, snap: Snapshot) -> bool:

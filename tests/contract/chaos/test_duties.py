@@ -12,7 +12,7 @@ from support.core.runs import RunBook, starting
 from support.sinks.http import HttpSink
 from support.web.world import World
 
-from watchtower.chaos.duties import Duties
+from watchtower.chaos.duties import ExperimentSupervisor
 from watchtower.core.chaos.restores import hashes_of, keyed
 from watchtower.core.commands import Answer, Command
 from watchtower.core.records.chaos import Restored, RunOutcome
@@ -34,7 +34,7 @@ class _Alerter(RunBook):
         )
         self.sink, self.boot, self.is_alerter = sink, 0, True
         self._base = World(self.settings).snap
-        self._duties = Duties(self._snapshot, self._submit)
+        self._supervisor = ExperimentSupervisor(self._snapshot, self._submit)
 
     def _snapshot(self) -> Snapshot:
         view, now = self.decided(self.settings, self.boot)[1], instant(self.boot)
@@ -59,7 +59,7 @@ class _Alerter(RunBook):
         """The state of the run after a step each second."""
         while self.boot < boot:
             self.boot += 1
-            asyncio.run(self._duties.step())
+            asyncio.run(self._supervisor.step())
         return f"{self.last.outcome} {self.last.restored}"
 
 
