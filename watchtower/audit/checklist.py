@@ -1,4 +1,4 @@
-"""The checklist: seven practices, each summed up from what the rules returned. Pure."""
+"""The checklist of seven practices, each of which summarizes the outcomes of the rules. Pure."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _TOPICS: Final = {
     "experiments": (
         "experiments in staging",
         "no fallback, failover or mitigation is declared that could be tested",
-        "add one, test it in staging, and record the day as `proven:`",
+        "add one, test it in staging, and record the date as `proven:`",
     ),
     "people": (
         "no sole holder of credentials or knowledge",
@@ -39,7 +39,7 @@ _TOPICS: Final = {
     ),
     "monitoring": ("redundant monitoring", "no configuration was read", "add --config"),
 }
-"""The title of each line, and its evidence and next step when no rule has anything to say."""
+"""The title of each line, and the evidence and next step to show when no rule has an outcome for it."""
 
 
 class Line(Struct, frozen=True):
@@ -53,22 +53,25 @@ class Line(Struct, frozen=True):
 
 
 def checklist(outcomes: Sequence[Outcome]) -> tuple[Line, ...]:
-    """A line passes only with evidence for it, none against it, and no gap."""
-    return tuple(_line(topic, [one for one in outcomes if one.topic == topic]) for topic in _TOPICS)
+    """Build the checklist. A line passes only with evidence for it, none against it, and no gap."""
+    return tuple(
+        _line(topic, [outcome for outcome in outcomes if outcome.topic == topic]) for topic in _TOPICS
+    )
 
 
 def _line(topic: str, outcomes: Sequence[Outcome]) -> Line:
     title, nothing, first_step = _TOPICS[topic]
     failed = [
-        one
-        for one in outcomes
-        if isinstance(one, Failed) or (isinstance(one, Finding) and one.severity is not Severity.INFO)
+        outcome
+        for outcome in outcomes
+        if isinstance(outcome, Failed)
+        or (isinstance(outcome, Finding) and outcome.severity is not Severity.INFO)
     ]
     if failed:
         return Line(topic, title, "fail", tuple(map(_text, failed)), failed[0].fix)
-    if gaps := [one for one in outcomes if isinstance(one, Gap)]:
+    if gaps := [outcome for outcome in outcomes if isinstance(outcome, Gap)]:
         return Line(topic, title, "unknown", tuple(map(_text, gaps)), gaps[0].fix or first_step)
-    if passed := [one for one in outcomes if isinstance(one, Passed)]:
+    if passed := [outcome for outcome in outcomes if isinstance(outcome, Passed)]:
         return Line(topic, title, "pass", tuple(map(_text, passed)))
     return Line(topic, title, "unknown", (nothing,), first_step)
 

@@ -1,4 +1,4 @@
-"""What the rules of the audit know about the parts of the dependency map. Pure."""
+"""The input of the audit rules: the dependency map and the known facts about its parts. Pure."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from watchtower.core.settings import Service, Settings
 QUARTER_DAYS: Final = 92
 """The longest quarter, so that a review on the same day of each quarter is never late."""
 NAMES_MAX: Final = 8
-"""Names that a sentence lists."""
+"""The maximum number of names listed in one sentence."""
 _PLACEHOLDER: Final = re.compile(
     r"\W*(?:$|(?:todo|tbd|none yet|not yet|no mitigation)\b"
     r"|(?:none|no|nothing|false|n/a|unknown|planned)(?:$|[.,:;!)]| \W))",
@@ -32,12 +32,15 @@ _PLACEHOLDER: Final = re.compile(
 
 
 def is_mitigated(part: Part) -> bool:
-    """Whether it has a mitigation. People also fill in the key to say that there is none."""
+    """Whether the part has a mitigation. Placeholders such as `none` or `TODO` do not count."""
     return not _PLACEHOLDER.match(part.mitigation)
 
 
 def proofs_of(runs: Iterable[Run], settings: Settings) -> dict[str, Proof]:
-    """What runs of experiments say about each part. The loss of several at once blames none alone."""
+    """The latest experiment result for each part.
+
+    A run that broke several parts blames none of them alone.
+    """
     return {
         part: Proof(
             on=started[:10],
@@ -51,11 +54,12 @@ def proofs_of(runs: Iterable[Run], settings: Settings) -> dict[str, Proof]:
 
 
 class Evidence(Struct, frozen=True, kw_only=True, dict=True):
-    """The map, and what else is known on the day `today`. `settings` is None for a map file alone.
+    """The dependency map and the other facts known on `today`.
 
-    `results` are those of probes. `lost` says of services that have lost their redundancy what the peers see.
-    `uplinks` are those of the peers that have reported them.
-    `failing_over` are the parts that demand a failover, where `settings` are not at hand.
+    `settings` is None when only a map file is audited.
+    `results` holds probe results. `lost` gives the reason for each service that has lost its redundancy.
+    `uplinks` holds the nameservers and proxies of the peers that have reported them.
+    `failing_over` names the parts that require automatic failover, for use when `settings` is None.
     """
 
     map: DependencyMap
@@ -77,7 +81,7 @@ class Evidence(Struct, frozen=True, kw_only=True, dict=True):
         return self.map.single_failures()
 
     def services_lost(self, name: str) -> Loss:
-        """What the failure of a part or a shared cause does to services."""
+        """The services that go down or degrade when a part or a shared cause fails."""
         loss, parts = self.losses.get(name, Loss()), self.map.parts
         return Loss(
             down=tuple(one for one in loss.down if parts[one].is_service),
@@ -85,7 +89,7 @@ class Evidence(Struct, frozen=True, kw_only=True, dict=True):
         )
 
     def fact(self, part: Part, field: str) -> float | str | None:
-        """What a probe has read, if anything."""
+        """The value that the part's probe measured for `field`, if any."""
         return self.results[part.name].facts.get(field) if part.name in self.results else None
 
     def demands_failover(self, part: Part) -> bool:
@@ -106,7 +110,7 @@ class Evidence(Struct, frozen=True, kw_only=True, dict=True):
         )
 
     def is_redundant(self, part: Part) -> bool:
-        """Whether a replica takes over by itself: as measured, or else as the file says."""
+        """Whether a replica takes over automatically. Measurements override the configuration."""
         if part.name in self.lost or self.fact(part, "replicas") == 0:
             return False
         if failover := self.fact(part, "failover"):
@@ -116,7 +120,7 @@ class Evidence(Struct, frozen=True, kw_only=True, dict=True):
         return part.replicas > 0
 
     def proof(self, part: Part) -> Proof | None:
-        """The newer of the last experiment and the date in the file. A date to come proves nothing."""
+        """The newer of the last experiment and the `proven:` date. A future date is ignored."""
         found = [self.proofs[part.name]] if part.name in self.proofs else []
         if part.proven and not self.is_ahead(part.proven):
             found.append(Proof(on=part.proven.isoformat()))

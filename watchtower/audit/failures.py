@@ -1,4 +1,4 @@
-"""Rules about failures: of one part, of what several parts share, and of two parts at once. Pure."""
+"""Rules about the failure of one part, of a shared cause, and of two parts at once. Pure."""
 
 from __future__ import annotations
 
@@ -14,11 +14,13 @@ from watchtower.core.model import Severity
 from watchtower.core.schema.parts import Part
 
 PAIRS_SHOWN_MAX: Final = 100
-_EXPERIMENT: Final = "take it away in staging: with `watchtower chaos run`, or by hand and note `proven:`"
+_EXPERIMENT: Final = (
+    "test its failure in staging: with `watchtower chaos run`, or by hand and record `proven:`"
+)
 
 
 def single_failures(evidence: Evidence) -> Outcomes:
-    """What each part takes along, and whether the fallback or mitigation was tested."""
+    """Report the services that each part's failure affects, and whether its fallback was tested."""
     parts = evidence.map.parts.values()
     if not any(part.needs for part in parts):
         fix = "add `needs:` to each service that depends on another"
@@ -30,7 +32,7 @@ def single_failures(evidence: Evidence) -> Outcomes:
             yield _disproven(evidence, part, loss, proof)
             continue
         if proof and not proof.held:
-            fix = "see why with `watchtower chaos list`, repair that, and repeat the experiment"
+            fix = "find the cause with `watchtower chaos list`, fix it, and repeat the experiment"
             yield Failed(part.name, f"{proof.by} failed on {proof.on}", fix, "experiments")
             proof = None
         if loss.down and not is_redundant:
@@ -40,25 +42,25 @@ def single_failures(evidence: Evidence) -> Outcomes:
         elif loss.degraded and not loss.down:
             yield _fallback(evidence, part, loss, proof)
         if proof or loss.degraded or (loss.down and (is_mitigated(part) or is_redundant)):
-            yield _tested(evidence, part, proof)
+            yield _proof_outcome(evidence, part, proof)
 
 
 def _single_point(evidence: Evidence, part: Part, loss: Loss, proof: Proof | None) -> Finding:
-    summary = f"single point of failure: {_takes(evidence, loss)}."
+    summary = f"single point of failure: {_impact_text(evidence, loss)}."
     fix = "add a replica with automatic failover, or a fallback (`degraded:`), or state the `mitigation:`"
     severity = _severity(evidence, loss)
     if is_mitigated(part):
         summary += f" Mitigation: {part.mitigation.rstrip('.')}. {_proof_text(evidence, proof)}"
         fix, severity = "" if proof else _EXPERIMENT, Severity.INFO
-        if part.claims_spof and not proof:  # its authors say that it is one in spite of the mitigation
+        if part.claims_spof and not proof:  # The map sets isSPOF despite the mitigation.
             fix = "prove the mitigation in staging; then describe it as degradedBehavior, and correct isSPOF"
             severity = Severity.WARNING
     else:
         summary += " No mitigation."
         if part.replicas:
-            fix = "a replica helps once it is promoted: automate that, and `warn: [failover == automatic]`"
+            fix = "automate the promotion of the replica, and add `warn: [failover == automatic]`"
     if part.claims_spof is False:
-        summary += " The map claims that it is none."
+        summary += " The map wrongly sets isSPOF to false."
         fix, severity = "correct isSPOF, or add the missing degradedBehavior", _severity(evidence, loss)
     return _finding(
         part, loss, proof, rule="single-point-of-failure", severity=severity, summary=summary, fix=fix
@@ -77,8 +79,8 @@ def _claimed_single_point(evidence: Evidence, part: Part, loss: Loss, proof: Pro
         proof,
         rule="claim-contradicted",
         severity=Severity.WARNING,
-        summary=f"claimed isSPOF, yet by this map {effect}. {_proof_text(evidence, proof)}",
-        fix="take it away in staging; then correct isSPOF, or remove the degradedBehavior of what went down",
+        summary=f"marked isSPOF, but according to the map {effect}. {_proof_text(evidence, proof)}",
+        fix="test its failure in staging; then correct isSPOF, or remove any disproved degradedBehavior",
     )
 
 
@@ -131,7 +133,7 @@ def _finding(
     )
 
 
-def _tested(evidence: Evidence, part: Part, proof: Proof | None) -> Passed | Failed:
+def _proof_outcome(evidence: Evidence, part: Part, proof: Proof | None) -> Passed | Failed:
     if proof is None:
         return Failed(part.name, "never proven", _EXPERIMENT, "experiments")
     if evidence.is_overdue(date.fromisoformat(proof.on)):
@@ -140,15 +142,15 @@ def _tested(evidence: Evidence, part: Part, proof: Proof | None) -> Passed | Fai
 
 
 def shared_causes(evidence: Evidence) -> Iterator[Finding]:
-    """Zones, providers, accounts and people with which several parts fail at once."""
+    """Report the zones, providers, accounts and people whose loss breaks several parts at once."""
     for cause, parts in evidence.map.causes.items():
         hit = [name for name in parts if (cause,) in evidence.map.parts[name].cause_groups]
-        if len(hit) == 1 and _takes_replicas(evidence, cause, hit[0]):
+        if len(hit) == 1 and _defeats_replicas(evidence, cause, hit[0]):
             hit.append("its replicas")
-        if len(hit) < 2:  # the rules about that one part say it
+        if len(hit) < 2:  # The rules for single parts cover this case.
             continue
         loss = evidence.services_lost(cause)
-        effect = f": {_takes(evidence, loss)}" if loss.down or loss.degraded else ""
+        effect = f": {_impact_text(evidence, loss)}" if loss.down or loss.degraded else ""
         yield Finding(
             rule="shared-cause",
             subject=cause,
@@ -161,7 +163,7 @@ def shared_causes(evidence: Evidence) -> Iterator[Finding]:
         )
 
 
-def _takes_replicas(evidence: Evidence, cause: str, name: str) -> bool:
+def _defeats_replicas(evidence: Evidence, cause: str, name: str) -> bool:
     """Whether `cause` defeats redundancy that services rely on. Zones and people have rules of their own."""
     return (
         cause.startswith(("provider:", "account:"))
@@ -171,7 +173,7 @@ def _takes_replicas(evidence: Evidence, cause: str, name: str) -> bool:
 
 
 def double_failures(evidence: Evidence, pairs: Pairs) -> Outcomes:
-    """The worst pairs of parts. Every redundant pair is one, so they are only notes."""
+    """Report the worst pairs of failures. Every redundant pair qualifies, so these are only notes."""
     parts = evidence.map.parts
     found = [
         (f"{pair.first} + {pair.second}", down)
@@ -179,29 +181,29 @@ def double_failures(evidence: Evidence, pairs: Pairs) -> Outcomes:
         if (down := tuple(name for name in pair.down if parts[name].is_service))
     ]
     for subject, down in sorted(found, key=lambda one: -len(one[1]))[:PAIRS_SHOWN_MAX]:
-        summary = f"the failure of both {_takes(evidence, Loss(down=down, degraded={}))}."
+        summary = f"the failure of both {_impact_text(evidence, Loss(down=down, degraded={}))}."
         yield Finding(
             rule="pair", subject=subject, severity=Severity.INFO, summary=summary, fix="", down=down
         )
     if len(found) > PAIRS_SHOWN_MAX:
         yield Gap("pairs", f"only the worst {PAIRS_SHOWN_MAX} of {len(found):,} are listed")
     if pairs.error:
-        yield Gap("pairs", f"the search {pairs.error}; single failures are complete")
+        yield Gap("pairs", f"the search {pairs.error}; all single failures were checked")
     elif not pairs.is_complete:
         limit = f"{pairs.limit:,} pairs" if len(pairs.found) >= pairs.limit else "work"
-        yield Gap("pairs", f"the search reached its limit of {limit}; single failures are complete")
+        yield Gap("pairs", f"the search reached its limit of {limit}; all single failures were checked")
 
 
 def loss_text(loss: Loss, limit: int, separator: str) -> str:
-    """`down: login, api; degraded: shop (carts from the database)`, with up to `limit` names each."""
+    """Format a loss as `down: login, api; degraded: shop (no carts)`, with up to `limit` names per list."""
     lists = {"down": loss.down, "degraded": [f"{name} ({text})" for name, text in loss.degraded.items()]}
     return separator.join(f"{label}: {listed(names, limit)}" for label, names in lists.items() if names)
 
 
-def _takes(evidence: Evidence, loss: Loss) -> str:
+def _impact_text(evidence: Evidence, loss: Loss) -> str:
     affected, services = {*loss.down, *loss.degraded}, evidence.map.services
     names = [name for name in services if name in affected]
-    return f"takes {len(names)} of {plural(len(services), 'service')} along ({listed(names, NAMES_MAX)})"
+    return f"affects {len(names)} of {plural(len(services), 'service')} ({listed(names, NAMES_MAX)})"
 
 
 def _severity(evidence: Evidence, loss: Loss) -> Severity:

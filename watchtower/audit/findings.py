@@ -1,4 +1,4 @@
-"""What the rules of the audit return. Pure."""
+"""The outcomes that audit rules return. Pure."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from watchtower.core.model import Severity
 
 
 class Proof(Struct, frozen=True, kw_only=True):
-    """The last experiment that took a part away, on the day `on` (ISO 8601), and whether the rest held."""
+    """The last experiment that broke a part: its date `on` (ISO 8601), and whether its expectations held."""
 
     on: str
     by: str = ""
     held: bool = True
     fell: tuple[str, ...] = ()
-    """What went down. An experiment can also fail without that, as when no alert arrives."""
+    """The services that went down. An experiment can fail without any, for example if no alert arrives."""
 
 
 class Acceptance(Struct, frozen=True, kw_only=True):
-    """Who accepts a risk, up to and including the day `until` (ISO 8601)."""
+    """The acceptance of a risk by `owner`, up to and including the date `until` (ISO 8601)."""
 
     owner: str
     until: str
@@ -29,9 +29,9 @@ class Acceptance(Struct, frozen=True, kw_only=True):
 
 
 class Finding(Struct, frozen=True, kw_only=True):
-    """A rule that `subject` breaks. `topic` is the line of the checklist that it fails.
+    """A violation of a rule by `subject`. `topic` is the checklist line that it fails.
 
-    `down` and `degraded` are the services that its failure affects.
+    `down` and `degraded` are the services affected when the subject fails.
     """
 
     rule: str
@@ -50,15 +50,15 @@ class Finding(Struct, frozen=True, kw_only=True):
 
     @property
     def is_open(self) -> bool:
-        """Whether it makes the audit fail."""
+        """Whether the finding makes the audit fail."""
         return self.severity is not Severity.INFO and (self.accepted is None or self.accepted.expired)
 
 
 class Gap(Struct, frozen=True, rename={"is_essential": "essential", "is_tolerated": "tolerated"}):
     """Something that could not be checked. With an essential gap the audit is never clean.
 
-    The line `topic` of the checklist cannot pass. If the gap is tolerated, that changes no exit code.
-    A subject that ends with `*` stands for all that begin like it.
+    The checklist line `topic` cannot pass. A tolerated gap does not change the exit code.
+    A subject that ends with `*` matches every subject with that prefix.
     """
 
     subject: str
@@ -70,7 +70,7 @@ class Gap(Struct, frozen=True, rename={"is_essential": "essential", "is_tolerate
 
 
 class Passed(Struct, frozen=True):
-    """Something that was checked and is in order."""
+    """A check that found nothing wrong."""
 
     subject: str
     summary: str

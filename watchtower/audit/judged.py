@@ -1,6 +1,6 @@
-"""The part of an audit that needs the configuration, as a peer hands it to `watchtower audit`. Pure.
+"""The part of an audit that needs the configuration, which a peer computes for `watchtower audit`. Pure.
 
-The search for pairs is left to the command, because it can take a peer's memory.
+The search for pairs is left to the command, because it can exhaust a peer's memory.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ class Judged(Struct, frozen=True, kw_only=True):
 
     @property
     def outcomes(self) -> list[Outcome]:
-        """Of all types."""
+        """The outcomes of all types."""
         return [*self.findings, *self.gaps, *self.passed, *self.failed]
 
     def evidence(self, now_wall: float) -> Evidence:
-        """Enough to judge pairs of failures."""
+        """The evidence needed to evaluate pairs of failures."""
         return Evidence(
             map=DependencyMap(self.parts),
             today=day_of(now_wall),
@@ -43,8 +43,8 @@ class Judged(Struct, frozen=True, kw_only=True):
         )
 
 
-def judged(settings: Settings, state: State, now_wall: float) -> Judged:
-    """Apply the rules, with the experiments in the ledger."""
+def peer_audit(settings: Settings, state: State, now_wall: float) -> Judged:
+    """Apply the rules, using the experiment results in the ledger."""
     proofs = proofs_of(state.runs or (), settings)
     evidence = Evidence(map=map_of(settings), settings=settings, today=day_of(now_wall), proofs=proofs)
     parts, outcomes = list(evidence.map.parts.values()), list(judge(evidence, now_wall))
@@ -53,8 +53,8 @@ def judged(settings: Settings, state: State, now_wall: float) -> Judged:
         accepted=settings.audit.accepted,
         proofs=proofs,
         failing_over=frozenset(part.name for part in parts if evidence.demands_failover(part)),
-        findings=[one for one in outcomes if isinstance(one, Finding)],
-        gaps=[one for one in outcomes if isinstance(one, Gap)],
-        passed=[one for one in outcomes if isinstance(one, Passed)],
-        failed=[one for one in outcomes if isinstance(one, Failed)],
+        findings=[outcome for outcome in outcomes if isinstance(outcome, Finding)],
+        gaps=[outcome for outcome in outcomes if isinstance(outcome, Gap)],
+        passed=[outcome for outcome in outcomes if isinstance(outcome, Passed)],
+        failed=[outcome for outcome in outcomes if isinstance(outcome, Failed)],
     )

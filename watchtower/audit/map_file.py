@@ -2,7 +2,7 @@
 
     {"redis": {"dependents": ["shop"], "degradedBehavior": {"shop": "no carts"}, "isSPOF": true}}
 
-Such files are kept for other readers too, so further keys are ignored.
+Other tools may read the same file, so unknown keys are ignored.
 """
 
 from __future__ import annotations
@@ -39,7 +39,10 @@ _NO_FALLBACK: Final = re.compile(
     r"(?:$|[.,:;!]| \W)",
     re.IGNORECASE,
 )
-"""What people write where there is no degraded behaviour. `fail open` is one."""
+"""Phrases that mean that there is no degraded behaviour.
+
+`fail open` is a real fallback and does not match.
+"""
 
 
 class _Entry(Struct, frozen=True, rename={"degraded": "degradedBehavior", "is_spof": "isSPOF"}):
@@ -54,7 +57,7 @@ class _Entry(Struct, frozen=True, rename={"degraded": "degradedBehavior", "is_sp
         return [self.dependents] if isinstance(self.dependents, str) else self.dependents
 
     def behaviours(self) -> dict[str, str]:
-        """How each dependent runs without the part; "" if it does not."""
+        """The behaviour of each dependent without the part, or "" if the dependent goes down."""
         names = self.listed
         texts = self.degraded if isinstance(self.degraded, dict) else dict.fromkeys(names, self.degraded)
         given = {_dependent(name): _text(text) for name, text in texts.items()}
@@ -64,7 +67,7 @@ class _Entry(Struct, frozen=True, rename={"degraded": "degradedBehavior", "is_sp
 
 
 def read_map(path: str | Path, known: DependencyMap | None = None) -> DependencyMap:
-    """The map in the file, added to `known`; where they differ, the file wins. Raises ConfigError."""
+    """Read a map file and merge it into `known`. The file takes precedence. Raises ConfigError."""
     try:
         with Path(path).open("rb") as handle:
             entries = _entries(_content(handle.read(ALL_BYTES_MAX + 1), Path(path).suffix.lower()))
@@ -84,10 +87,10 @@ def _content(raw: bytes, suffix: str) -> object:
         # Given bytes, json recognizes UTF-16 and byte order marks.
         return json.loads(raw, object_pairs_hook=_unique, parse_int=float)
     except json.JSONDecodeError as error:
-        what = f"not JSON at line {error.lineno}, column {error.colno}"
+        what = f"invalid JSON at line {error.lineno}, column {error.colno}"
         if unseen := invisible(error.doc.split("\n")[error.lineno - 1].rstrip("\r")):
             what += f"; the line has {unseen}"
-        raise InvalidValue(what, "JSON has double quotes, no comments and no trailing commas") from None
+        raise InvalidValue(what, "use double quotes, and remove comments and trailing commas") from None
     except UnicodeDecodeError:
         raise InvalidValue("not UTF-8 text", "save the file as UTF-8") from None
     except RecursionError:
@@ -96,7 +99,7 @@ def _content(raw: bytes, suffix: str) -> object:
 
 def _entries(content: object) -> dict[str, _Entry]:
     if not isinstance(content, dict) or not content:
-        raise InvalidValue("not an object with an entry for each part", _EXAMPLE)
+        raise InvalidValue("expected an object with an entry for each part", _EXAMPLE)
     if len(content) > PARTS_MAX:
         raise InvalidValue(*_TOO_LARGE)
     entries = {}
@@ -120,11 +123,11 @@ def _check_size(entries: Mapping[str, _Entry]) -> None:
 
 
 def _unique(items: list[tuple[str, Any]]) -> dict[str, Any]:
-    """A repeated key would silently drop the dependents of the first."""
+    """Reject duplicate keys, which would silently drop the dependents of the first entry."""
     content = dict(items)
     if len(content) < len(items):
         ((name, _),) = Counter(name for name, _ in items).most_common(1)
-        raise InvalidValue(f"`{clean(name)}` is there twice", "keep one of the two")
+        raise InvalidValue(f"`{clean(name)}` is defined twice", "keep one of the two")
     return content
 
 
@@ -155,7 +158,7 @@ def _merged(entries: Mapping[str, _Entry], known: Mapping[str, Part]) -> Depende
 
 
 def _with_needs(part: Part, added: Mapping[str, Need]) -> Part:
-    """Groups are kept, because this format cannot express them."""
+    """Add or replace the needs of a part. Groups are kept, because this format cannot express them."""
     kept = [need for need in part.needs if len(need.names) > 1 or need.names[0] not in added]
     named = {part.name, *(name for need in kept for name in need.names)}
     return replace(part, needs=(*kept, *(need for name, need in added.items() if name not in named)))
@@ -163,9 +166,9 @@ def _with_needs(part: Part, added: Mapping[str, Need]) -> Part:
 
 def _new_part(name: str) -> Part:
     if not name.strip() or len(name) > NAME_MAX or not is_line(name):
-        why = f": it has {unseen}" if (unseen := invisible(name[:NAME_MAX])) else ""
+        why = f": it contains {unseen}" if (unseen := invisible(name[:NAME_MAX])) else ""
         raise InvalidValue(
-            f"`{clean(name)}` is not a name{why}", f"write one line of 1 to {NAME_MAX} characters"
+            f"`{clean(name)}` is not a valid name{why}", f"write one line of 1 to {NAME_MAX} characters"
         )
     if name.startswith(("zone:", "provider:", "account:", "person:")):
         raise InvalidValue(f"`{clean(name)}` is reserved for a shared cause", "write it without the colon")

@@ -1,7 +1,7 @@
 """Finds the dependency map in a JavaScript or TypeScript file, and reads it as JSON5. Nothing is run.
 
-Only the extent of the object literal is found here. What a program would compute in it is refused, because
-a map that is read in part would pass an audit that it has not earned.
+This module only locates the object literal. Computed values in it are rejected, because a map that is
+only partly read could wrongly pass the audit.
 """
 
 from __future__ import annotations
@@ -31,7 +31,10 @@ _CHANGE: Final = (
     r"(?<!\. )(?<!\S)NAME(?: \. \S+| \[ [^]]{1,200} \]){1,9} (?:= (?!=)|\. (?:push|unshift) )"
     r"|, \.\.\. NAME [,}]|\.\.\. NAME , [^}]|Object \. assign \( (?:[^()]{0,200} , )?NAME [,)]"
 )
-"""In tokens with a blank between them: `map.a = b`, `map.a.dependents.push(b)`, `{...map, ...more}`."""
+"""Statements that extend the map, matched against space-separated tokens.
+
+Examples are `map.a = b`, `map.a.dependents.push(b)` and `{...map, ...more}`.
+"""
 _POSITION: Final = re.compile(r"<string>:(\d+) ")
 _Tokens = list[re.Match[str]]
 
@@ -51,7 +54,7 @@ def read_literal(raw: bytes, on_object: Callable[[Any], Any]) -> object:
     if others:
         raise InvalidValue(
             f"the objects in lines {first} and {others[0]} both list `dependents`",
-            "keep the whole map in one",
+            "keep the whole map in one object",
         )
     if change := _change(code, maps[0]):
         number = text.count("\n", 0, change.start()) + 1
@@ -69,7 +72,7 @@ def read_literal(raw: bytes, on_object: Callable[[Any], Any]) -> object:
 
 
 def _literals(tokens: _Tokens) -> Iterator[_Tokens]:
-    """The outermost object literals, without the declarations of types."""
+    """The outermost object literals, without type declarations."""
     start = depth = 0
     for at, token in enumerate(tokens):
         if token[0] == "{" and (depth or at == 0 or tokens[at - 1][0] in _BEFORE_VALUE):
@@ -83,7 +86,10 @@ def _literals(tokens: _Tokens) -> Iterator[_Tokens]:
 
 
 def _lists_dependents(tokens: _Tokens) -> bool:
-    """Whether it names a dependent. A function may return an object with an empty or a computed list."""
+    """Whether the literal names a dependent.
+
+    A function may return an object with an empty or a computed list.
+    """
     is_nested = any(token[0] == "{" for token in tokens[1:])
     return any(
         key[0].strip("'\"") == "dependents"
@@ -97,7 +103,7 @@ def _lists_dependents(tokens: _Tokens) -> bool:
 
 
 def _change(code: _Tokens, literal: _Tokens) -> re.Match[str] | None:
-    """The first token of a statement after which the map would be more than its literal."""
+    """The first token of a statement that extends the map beyond its literal, if there is one."""
     start = code.index(literal[0])
     declared = [at for at in range(start) if code[at][0] in ("const", "let", "var")]
     name = code[declared[-1] + 1][0] if declared else ""

@@ -1,4 +1,4 @@
-"""Rules about watchtower itself: its peers, and the ways by which its alerts reach people. Pure."""
+"""Rules about watchtower itself: its peers, and the channels through which its alerts reach people. Pure."""
 
 from __future__ import annotations
 
@@ -33,11 +33,11 @@ _VENDORS: Final = {
     "pagerduty": "PagerDuty",
     "opsgenie": "Opsgenie",
 }
-"""By scheme, the hosted services whose channels all fail together."""
+"""The hosted services, by URL scheme. All channels of one service fail together."""
 
 
 def monitoring(settings: Settings, now_wall: float) -> Outcomes:
-    """Whether one failure can leave everybody without alerts."""
+    """Check whether one failure can leave everybody without alerts."""
     yield from _peers(settings.cluster)
     yield from _channels(settings, now_wall)
 
@@ -50,15 +50,15 @@ def _peers(cluster: ClusterSettings) -> Outcomes:
         return
     shared: dict[tuple[str, str], list[str]] = defaultdict(list)
     for peer in peers:
-        # A declared zone outweighs an equal address, which may be that of a tunnel.
-        place = ("zone", f"stand in {peer.zone}") if peer.zone else ("host", f"run on {peer.raft_host}")
+        # A declared zone overrides a shared address, which may belong to a tunnel.
+        place = ("zone", f"are in {peer.zone}") if peer.zone else ("host", f"run on {peer.raft_host}")
         shared[place].append(peer.name)
         if peer.provider:
             shared["provider", f"run at {peer.provider}"].append(peer.name)
     for (key, where), names in shared.items():
         if _survives(cluster, names):
             continue
-        who = _who(cluster, names)
+        who = _peer_count_text(cluster, names)
         fix = f"spread the peers so that a majority survives the loss of any {key}"
         yield _finding(f"peers-share-{key}", f"{who} {where}", fix, f"peers {', '.join(names)}")
     if unplaced := [peer.name for peer in peers if not peer.zone]:
@@ -68,7 +68,7 @@ def _peers(cluster: ClusterSettings) -> Outcomes:
 
 
 def shared_uplinks(cluster: ClusterSettings, reported: Mapping[str, Uplinks]) -> Outcomes:
-    """The nameservers and proxies that several peers report. They are notes, and change no exit code."""
+    """Report nameservers and proxies that several peers share. These notes do not change the exit code."""
     asking: dict[str, list[str]] = defaultdict(list)
     sending: dict[str, list[str]] = defaultdict(list)
     for peer, uplinks in reported.items():
@@ -80,13 +80,15 @@ def shared_uplinks(cluster: ClusterSettings, reported: Mapping[str, Uplinks]) ->
         yield _shared_nameservers(cluster, shared)
     for proxy, names in sending.items():
         if len(names) > 1 and not _is_local(re.sub(r":\d+$", "", proxy)):
-            summary = f"{_who(cluster, names)} send through the proxy {clean(proxy)}"
-            fix = "give one peer another way out, or a channel a `fallback` that needs no proxy"
+            summary = f"{_peer_count_text(cluster, names)} send through the proxy {clean(proxy)}"
+            fix = (
+                "give one peer a different outbound route, or give a channel a `fallback` that needs no proxy"
+            )
             found = _finding("peers-share-proxy", summary, fix, f"peers {', '.join(names)}")
             yield replace(found, severity=Severity.INFO)
     if stubs := [peer for peer, one in reported.items() if all(map(_is_local, one.nameservers))]:
-        reason = f"peers that ask a resolver on their own host: {', '.join(stubs)}"
-        yield Gap(SELF, reason, "compare the nameservers that those resolvers ask")
+        reason = f"peers that use a resolver on their own host: {', '.join(stubs)}"
+        yield Gap(SELF, reason, "compare the upstream nameservers of those resolvers")
     if reported and (silent := [peer for peer in cluster.peer_names if peer not in reported]):
         yield Gap(SELF, f"peers that have not reported their nameservers and proxies: {', '.join(silent)}")
 
@@ -96,30 +98,31 @@ def _shared_nameservers(cluster: ClusterSettings, shared: Mapping[str, list[str]
     for server, names in shared.items():
         groups[tuple(names)].append(clean(server))
     summary = "; ".join(
-        f"{_who(cluster, names)} ask the nameserver{'s' * (len(servers) > 1)} {', '.join(servers)}"
+        f"{_peer_count_text(cluster, names)} use the nameserver{'s' * (len(servers) > 1)} "
+        f"{', '.join(servers)}"
         for names, servers in groups.items()
     )
-    fix = "give each peer two nameservers, and not the same one first"
+    fix = "give each peer two nameservers, and list a different one first on each peer"
     peers = sorted({name for names in groups for name in names})
     found = _finding("peers-share-nameserver", summary, fix, f"peers {', '.join(peers)}")
     return replace(found, severity=Severity.INFO)
 
 
 def _is_local(host: str) -> bool:
-    """Whether the same address means another machine on each host."""
+    """Whether the address refers to a different machine on each host."""
     with suppress(ValueError):
         address = ip_address(host.strip("[]"))
         return address.is_loopback or address.is_link_local or address.is_unspecified
     return host == "localhost"
 
 
-def _who(cluster: ClusterSettings, names: Sequence[str]) -> str:
+def _peer_count_text(cluster: ClusterSettings, names: Sequence[str]) -> str:
     count = len(cluster.peers)
     return f"{_ALL.get(count, 'all')} peers" if len(names) == count else f"{len(names)} of {count} peers"
 
 
 def _survives(cluster: ClusterSettings, lost: list[str]) -> bool:
-    """Raft needs a majority of all peers, a verdict one of those that probe."""
+    """Whether two majorities remain: of all peers for Raft, and of the probing peers for a status."""
     groups = (cluster.peer_names, cluster.voter_names)
     return all(2 * len(set(names).difference(lost)) > len(names) for names in groups)
 
@@ -130,7 +133,7 @@ def _channels(settings: Settings, now_wall: float) -> Outcomes:
         return
     people = read_by_people(settings)
     ways = {
-        one.name: _ways(
+        one.name: _delivery_paths(
             settings,
             (call.channel for call in routing.of_service(one, settings, now_wall).calls),
             now_wall,
@@ -152,8 +155,13 @@ def _channels(settings: Settings, now_wall: float) -> Outcomes:
         yield _finding("no-channel", f"nobody is notified about {listed(silent, NAMES_MAX)}", fix)
 
 
-def _ways(settings: Settings, channels: Iterable[str], now_wall: float, people: tuple[str, ...]) -> set[str]:
-    """The independent ways among these channels and their fallbacks that `people` read."""
+def _delivery_paths(
+    settings: Settings, channels: Iterable[str], now_wall: float, people: tuple[str, ...]
+) -> set[str]:
+    """The independent delivery paths among these channels and their fallbacks.
+
+    Only the channels in `people`, which are read by people, count.
+    """
     reached: dict[str, Channel] = {}
     for first in channels:
         name = first

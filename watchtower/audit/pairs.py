@@ -16,11 +16,11 @@ from watchtower.core.schema.parts import Part
 from watchtower.process import end_with, module_command
 
 TIMEOUT_S: Final = 120.0
-"""Far more than the search needs to reach its own limits."""
+"""This is far longer than the search needs to reach its own limits."""
 
 
 def find_pairs(graph: DependencyMap, limit: int = PAIRS_MAX, timeout_s: float = TIMEOUT_S) -> Pairs:
-    """Blocks until the search has ended. If the child fails, the result is empty and says why."""
+    """Run the search and wait for it. If the child process fails, the result is empty and has the reason."""
     if not graph.groups:
         return Pairs(limit=limit)
     request = msgspec.json.encode((os.getpid(), limit, list(graph.parts.values())))

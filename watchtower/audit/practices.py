@@ -17,7 +17,7 @@ _HELD_BY_PEOPLE: Final = ("credential", "knowledge", "pipeline")
 
 
 def is_about_breaker(condition: Condition) -> bool:
-    """Whether it reads an application's circuit breaker, as `json.breakers.redis == closed` does."""
+    """Whether the condition reads a circuit breaker, as `json.breakers.redis == closed` does."""
     return any(_BREAKER.match(clause.field) for clause in condition.clauses)
 
 
@@ -30,15 +30,17 @@ def breakers(evidence: Evidence) -> Outcomes:
         if hard := [one for need in needs if not need.degraded for one in need.names if one not in covered]:
             fix = "put the calls behind a circuit breaker, and describe the fallback as `degraded:`"
             yield Failed(name, f"no fallback for {listed(hard, NAMES_MAX)}", fix, "breakers")
-        yield from _monitored(evidence, name, [one for need in needs if need.degraded for one in need.names])
+        yield from _breaker_monitoring(
+            evidence, name, [one for need in needs if need.degraded for one in need.names]
+        )
 
 
-def _monitored(evidence: Evidence, name: str, with_fallback: list[str]) -> Outcomes:
+def _breaker_monitoring(evidence: Evidence, name: str, with_fallback: list[str]) -> Outcomes:
     service, result = evidence.service(name), evidence.results.get(name)
     read = list(filter(is_about_breaker, (*service.expect, *service.warn))) if service else []
     fields = [_words(clause.field) for one in read for clause in one.clauses]
     if unread := [one for one in with_fallback if not any(_words(one) in field for field in fields)]:
-        fix = f"show it in the health check, and add `warn: [json.breakers.{unread[0]} == closed]`"
+        fix = f"expose the breaker in the health check, and add `warn: [json.breakers.{unread[0]} == closed]`"
         yield Gap(name, f"no breaker is monitored for {listed(unread, NAMES_MAX)}", fix, "breakers")
     if not read:
         return
@@ -55,12 +57,12 @@ def _monitored(evidence: Evidence, name: str, with_fallback: list[str]) -> Outco
 
 
 def _words(text: str) -> str:
-    """`text` in a form in which `user-db` is found in `json.breakers.userDb.state`."""
+    """Normalize `text` so that `user-db` is found in `json.breakers.userDb.state`."""
     return re.sub(r"[\W_]+", " ", re.sub(r"(?<=[a-z0-9])(?=[A-Z])", " ", f" {text} ")).lower()
 
 
 def people(evidence: Evidence) -> Outcomes:
-    """Credentials, knowledge and pipelines need two people."""
+    """Check that each credential, piece of knowledge and pipeline has at least two people."""
     for part in evidence.map.parts.values():
         if len({name.casefold() for name in part.people}) == 1:
             verb = {"credential": "holds", "knowledge": "knows"}.get(part.kind, "can operate")
@@ -73,7 +75,7 @@ def people(evidence: Evidence) -> Outcomes:
 
 
 def pipelines(evidence: Evidence) -> Outcomes:
-    """No part may stop two pipelines, be it one of them or something that they share."""
+    """Check that no single failure, of a pipeline or of a shared dependency, stops two pipelines."""
     parts = evidence.map.parts
     names = [name for name, part in parts.items() if part.kind == "pipeline"]
     if len(names) == 1:
@@ -99,7 +101,7 @@ def pipelines(evidence: Evidence) -> Outcomes:
 
 
 def upkeep(evidence: Evidence) -> Outcomes:
-    """Each part is probed, or else confirmed by a person every quarter."""
+    """Check that each part is either probed or confirmed by a person every quarter."""
     parts = evidence.map.parts.values()
     if count := sum(len(need.names) for part in parts for need in part.needs):
         size = f"{plural(len(parts), 'part')}, {plural(count, 'dependency', 'dependencies')}"
@@ -107,13 +109,13 @@ def upkeep(evidence: Evidence) -> Outcomes:
     if evidence.settings is None:
         yield Gap("map", "it does not say what is monitored", "add --config", "map")
         return
-    yield from filter(None, (_confirmed(evidence, part) for part in parts))
+    yield from filter(None, (_review_finding(evidence, part) for part in parts))
     for name in evidence.settings.paused:
         yield Gap(name, "it is not enabled, so it is left out", "enable or remove it", "map")
 
 
-def _confirmed(evidence: Evidence, part: Part) -> Outcome | None:
-    review = "check that it is as described, and record the day as `confirmed:`"
+def _review_finding(evidence: Evidence, part: Part) -> Outcome | None:
+    review = "check that it is as described, and record the date as `confirmed:`"
     if part.confirmed is None and not part.is_probed:
         fix = f"probe it as a service; if that is impossible, {review}"
         return _finding(part, "unmonitored", "nobody monitors it, and it was never confirmed.", fix, "map")

@@ -1,4 +1,7 @@
-"""A report as lines of text or Markdown. Names and texts come from files and probes, and are cleaned here."""
+"""Renders a report as text or Markdown.
+
+Names and texts come from files and probes, and are sanitized here.
+"""
 
 from __future__ import annotations
 
@@ -22,15 +25,15 @@ _Row = tuple[str, str]
 
 def brief(report: Report) -> list[str]:
     """A line for each open finding, and one for the checklist."""
-    return [*_rows(_open(report), is_aligned=False), _checklist_title(report)]
+    return [*_rows(_open_rows(report), is_aligned=False), _checklist_title(report)]
 
 
 def text(report: Report, *, is_aligned: bool, is_complete: bool) -> Iterator[str]:
-    """Every open finding on a line, then the details, which are shortened unless `is_complete`."""
+    """Render one line per open finding, and then the details, which are truncated unless `is_complete`."""
     opened = [one for one in report.findings if one.is_open]
     others = [one for one in report.findings if not one.is_open]
     if opened:
-        yield from _rows(_open(report), is_aligned=is_aligned)
+        yield from _rows(_open_rows(report), is_aligned=is_aligned)
         yield ""
     yield _clean(report.summary)
     for finding in opened if is_complete else opened[:_ROWS_MAX]:
@@ -38,7 +41,7 @@ def text(report: Report, *, is_aligned: bool, is_complete: bool) -> Iterator[str
         yield from (f"    {label:<10}  {_clean(value)}" for label, value in _details(finding))
     if not is_complete and len(opened) > _ROWS_MAX:
         yield f"  and {len(opened) - _ROWS_MAX} more; add --all"
-    # Those about the monitor come first, so that shortening does not hide what its peers share.
+    # Notes about watchtower come first, so that truncation does not hide what its peers share.
     notes = sorted((one for one in others if not one.accepted), key=lambda one: one.subject != SELF)
     sections = {
         "Accepted risks": [(one.subject, _summary(one)) for one in others if one.accepted],
@@ -63,7 +66,10 @@ def checklist_text(report: Report, *, is_complete: bool) -> Iterator[str]:
 
 
 def _gaps(report: Report, *, is_complete: bool) -> list[_Row]:
-    """Unless `is_complete`, without what is only undeclared and is shown by the checklist."""
+    """The rows under "Not checked".
+
+    Unless `is_complete`, missing declarations that the checklist shows are omitted.
+    """
     shown = {one for line in report.checklist for one in line.evidence[:_EVIDENCE_MAX]}
     return [
         (gap.subject, gap.reason)
@@ -98,14 +104,24 @@ def markdown(report: Report) -> Iterator[str]:
     yield from ("# Single points of failure", "", f"{_cell(report.summary)} ({report.at})", "")
     columns = ("part", "rule", "severity", "finding", "evidence", "owner", "fix")
     sections = {
-        "Open findings": [one for one in report.findings if one.is_open],
-        "Accepted risks": [one for one in report.findings if not one.is_open and one.accepted],
-        "Notes": [one for one in report.findings if not one.is_open and not one.accepted],
+        "Open findings": [finding for finding in report.findings if finding.is_open],
+        "Accepted risks": [
+            finding for finding in report.findings if not finding.is_open and finding.accepted
+        ],
+        "Notes": [finding for finding in report.findings if not finding.is_open and not finding.accepted],
     }
     for title, findings in sections.items():
         rows = [
-            (one.subject, one.rule, one.severity, _summary(one), one.evidence, one.owner, one.fix)
-            for one in findings
+            (
+                finding.subject,
+                finding.rule,
+                finding.severity,
+                _summary(finding),
+                finding.evidence,
+                finding.owner,
+                finding.fix,
+            )
+            for finding in findings
         ]
         yield from _table(title, columns, rows)
     yield from _gaps_table(report)
@@ -137,9 +153,9 @@ def _checklist_table(report: Report) -> Iterator[str]:
     return _table(_checklist_title(report), ("status", "practice", "evidence", "next step"), rows)
 
 
-def _open(report: Report) -> list[_Row]:
-    """The short findings about watchtower share the last line."""
-    rows = [(one.subject, _summary(one)) for one in report.findings if one.is_open]
+def _open_rows(report: Report) -> list[_Row]:
+    """The rows of the open findings. The short findings about watchtower share the last row."""
+    rows = [(finding.subject, _summary(finding)) for finding in report.findings if finding.is_open]
     own = "; ".join(summary for subject, summary in rows if subject == SELF)
     return [row for row in rows if row[0] != SELF] + ([(SELF, own)] if own else [])
 

@@ -20,7 +20,7 @@ _ADD_REPLICA: Final = "add a replica in another zone, and `warn: [replicas >= 1,
 
 
 def redundancy(evidence: Evidence) -> Outcomes:
-    """Judge each part that should have replicas, and each group of alternatives."""
+    """Evaluate each part that should have replicas, and each group of alternatives."""
     parts = evidence.map.parts
     needs = [need for part in parts.values() for need in part.needs]
     groups = {(frozenset(one.names), one.at_least): one for one in needs if one.at_least < len(one.names)}
@@ -29,8 +29,8 @@ def redundancy(evidence: Evidence) -> Outcomes:
     )
     for part in parts.values():
         is_claimed = part.replicas > 0 or evidence.demands_failover(part) or evidence.demands_zones(part)
-        if why := _missing(evidence, part):
-            summary = f"redundancy is claimed and not there: {why}."
+        if why := _missing_redundancy(evidence, part):
+            summary = f"the declared redundancy is missing: {why}."
             yield _finding(evidence, part, "redundancy-missing", summary, "restore the replicas and failover")
         elif is_claimed or (part.kind in _REPLICATED and part.name not in replaceable):
             yield _replicas(evidence, part, is_claimed=is_claimed)
@@ -39,12 +39,12 @@ def redundancy(evidence: Evidence) -> Outcomes:
     for name, needed, cause in evidence.map.circular_failovers():
         circular.setdefault(name, []).append(f"{needed} fails with {cause}")
     for name, reasons in circular.items():
-        summary = f"its failover needs what it protects: {listed(reasons, NAMES_MAX)}."
-        fix = f"make what `failover_needs` names independent of {name} and of where it runs"
+        summary = f"its failover has a circular dependency: {listed(reasons, NAMES_MAX)}."
+        fix = f"make the parts in `failover_needs` independent of {name} and of where it runs"
         yield _finding(evidence, parts[name], "circular-failover", summary, fix)
 
 
-def _missing(evidence: Evidence, part: Part) -> str:
+def _missing_redundancy(evidence: Evidence, part: Part) -> str:
     if evidence.fact(part, "finding") in tuple(RedundancyLoss):
         return evidence.results[part.name].text
     if evidence.fact(part, "replicas") == 0 and (part.replicas or _NAMES_REPLICAS.search(part.mitigation)):
@@ -62,7 +62,7 @@ def _replicas(evidence: Evidence, part: Part, *, is_claimed: bool) -> Outcome:
     if not measured and not is_claimed:
         fix = _ADD_REPLICA if part.is_probed else "add a second one in another zone, and `replicas: 1`"
         return Failed(part.name, "no replica is declared", fix, _TOPIC)
-    seen = evidence.fact(part, "zones.names")  # only AWS says where the members are
+    seen = evidence.fact(part, "zones.names")  # Only AWS probes report the zones of members.
     zones = tuple(str(seen).split(", ")) if seen else part.zones
     if len(zones) == 1:
         summary = f"it and its replicas are all in {zones[0]}."
@@ -82,7 +82,7 @@ def _group(evidence: Evidence, need: Need) -> Outcome:
         return Finding(
             rule="redundancy-missing",
             subject=subject,
-            summary="redundancy is claimed and not there: these alternatives have the same address.",
+            summary="the declared redundancy is missing: these alternatives have the same address.",
             fix="probe each member at its own address",
             topic=_TOPIC,
         )

@@ -21,8 +21,27 @@ from watchtower.core.model import Severity
 from watchtower.core.schema.parts import AcceptedRisk
 from watchtower.core.settings import Settings
 
-Verdict = Literal["clean", "findings", "not_judged"]
+AuditResult = Literal["clean", "findings", "not_judged"]
 EXIT_CODES: Final = {"clean": 0, "findings": 1, "not_judged": 3}
+_REWORDED: Final = {
+    "claimed isSPOF, yet by this map": "marked isSPOF, but according to the map",
+    "redundancy is claimed and not there": "the declared redundancy is missing",
+    "its failover needs what it protects": "its failover has a circular dependency",
+    " peers stand in ": " peers are in ",
+    " ask the nameserver": " use the nameserver",
+    "does not work now: ": "currently unavailable: ",
+    "AWS need not keep": "AWS is not required to keep",
+    "its target's view of itself can start": "the target's self-reported health can trigger",
+    "nobody gets these records": "these records are never served",
+    "nobody asks ": "nobody queries ",
+    " asks ": " probes ",
+    " that ask other hosts": " that probe other hosts",
+}
+"""Phrases in the summaries of earlier releases, and their replacements, which are applied in this order.
+
+Add an entry when you reword a summary. Otherwise its finding differs from a saved report and shows as
+changed.
+"""
 
 
 class Change(Struct, frozen=True):
@@ -35,9 +54,9 @@ class Change(Struct, frozen=True):
 
 
 class Report(Struct, frozen=True, kw_only=True):
-    """What `--json` prints. `since` is the time of the report that `changes` refer to."""
+    """The document that `--json` prints. `since` is the time of the report that `changes` refer to."""
 
-    result: Verdict
+    result: AuditResult
     summary: str
     at: str
     findings: tuple[Finding, ...]
@@ -47,8 +66,8 @@ class Report(Struct, frozen=True, kw_only=True):
     changes: tuple[Change, ...] = ()
 
     @property
-    def checklist_result(self) -> Verdict:
-        """The result by the checklist alone."""
+    def checklist_result(self) -> AuditResult:
+        """The result according to the checklist alone."""
         if any(line.status == "fail" for line in self.checklist):
             return "findings"
         tolerated = {gap.topic for gap in self.not_checked}.difference(
@@ -91,7 +110,7 @@ def judge(evidence: Evidence, now_wall: float) -> Outcomes:
 
 
 def report_of(outcomes: Iterable[Outcome], accepted: Sequence[AcceptedRisk], now_wall: float) -> Report:
-    """Open findings come first, and among them those that take most along."""
+    """Build the report. Open findings come first, starting with those that affect the most services."""
     every = list(outcomes)
     findings = list(_accept([one for one in every if isinstance(one, Finding)], accepted, day_of(now_wall)))
     findings.sort(key=_rank)
@@ -100,10 +119,10 @@ def report_of(outcomes: Iterable[Outcome], accepted: Sequence[AcceptedRisk], now
     opened = sum(one.is_open for one in findings)
     essential = [f"{gap.subject}: {gap.reason}" for gap in gaps if gap.is_essential]
     summary = plural(opened, "open finding") if opened else "No open findings"
-    if count := sum(_standing(one) == "accepted" for one in findings):
+    if count := sum(_disposition(one) == "accepted" for one in findings):
         summary += f", {count} accepted"
     if essential:
-        summary = (f"{summary}. " if opened else "") + f"Not judged: {listed(essential, 1)}"
+        summary = (f"{summary}. " if opened else "") + f"Audit incomplete: {listed(essential, 1)}"
     return Report(
         result="findings" if opened else "not_judged" if essential else "clean",
         summary=summary,
@@ -120,7 +139,7 @@ def _rank(finding: Finding) -> tuple[int, ...]:
     return not finding.is_open, not has_failed, -len(finding.down), -len(finding.degraded), severity
 
 
-def _standing(finding: Finding) -> str:
+def _disposition(finding: Finding) -> str:
     return "open" if finding.is_open else "accepted" if finding.accepted else "a note"
 
 
@@ -152,7 +171,7 @@ def _accept(findings: Sequence[Finding], risks: Sequence[AcceptedRisk], today: d
 
 
 def compared(report: Report, earlier: Report) -> Report:
-    """`report` with its changes. A finding that is gone is resolved only if everything could be judged."""
+    """Add the changes since `earlier`. A missing finding counts as resolved only if it could be checked."""
     before, after = ({(one.rule, one.subject): one for one in each.findings} for each in (earlier, report))
     changes = []
     for key, finding in after.items():
@@ -173,7 +192,7 @@ def compared(report: Report, earlier: Report) -> Report:
     ]
     statuses = {line.topic: line.status for line in earlier.checklist}
     changes += [
-        Change("changed", line.topic, "checklist", f"{line.title}: was {was}, is {line.status}")
+        Change("changed", line.topic, "checklist", f"{line.title}: was {was}, now {line.status}")
         for line in report.checklist
         if (was := statuses.get(line.topic, line.status)) != line.status
     ]
@@ -181,7 +200,10 @@ def compared(report: Report, earlier: Report) -> Report:
 
 
 def _difference(old: Finding, new: Finding) -> str:
-    """Summaries that count services are not compared: one more service would change them all."""
+    """Describe how a finding has changed, or return "".
+
+    Summaries that count services are not compared, because adding a service would change them all.
+    """
     names = {
         "now takes down": set(new.down).difference(old.down),
         "no longer takes down": set(old.down).difference(new.down),
@@ -189,11 +211,17 @@ def _difference(old: Finding, new: Finding) -> str:
         "no longer affects": set(old.degraded).difference(new.degraded, new.down),
     }
     texts = [f"{verb} {listed(sorted(some), NAMES_MAX)}" for verb, some in names.items() if some]
-    if _standing(old) != _standing(new):
-        texts.append(f"was {_standing(old)}, is {_standing(new)}")
+    if _disposition(old) != _disposition(new):
+        texts.append(f"was {_disposition(old)}, now {_disposition(new)}")
     if old.mitigation != new.mitigation:
         texts.append(f"mitigation: {new.mitigation or 'none'}")
     if old.proven != new.proven:
         texts.append(f"proven: {new.proven.on if new.proven else 'never'}")
-    is_reworded = not new.down and not new.degraded and old.summary != new.summary
-    return "; ".join(texts) or (new.summary if is_reworded else "")
+    has_new_summary = _current_wording(old.summary) != _current_wording(new.summary)
+    return "; ".join(texts) or (new.summary if has_new_summary and not new.down and not new.degraded else "")
+
+
+def _current_wording(summary: str) -> str:
+    for former, current in _REWORDED.items():
+        summary = summary.replace(former, current)
+    return summary

@@ -25,7 +25,7 @@ RETRY_S: Final = 3_600.0
 LINES_MAX: Final = 10
 GAPS_MAX: Final = 5
 KEYS_MAX: Final = 3_000
-"""So that the command fits into one log entry."""
+"""This limit keeps the command within one log entry."""
 _LINE_CHARS_MAX: Final = 280
 
 
@@ -39,7 +39,10 @@ async def send_audits(snapshot: Callable[[], Snapshot], submit: Submit) -> None:
 
 
 def is_due(state: State, settings: Settings, now_wall: float) -> bool:
-    """The first audit is due at once, which proves the channel. Of several missed ones, one is sent."""
+    """Whether an audit is due.
+
+    The first one is due immediately, which tests the channel. Several missed audits are sent as one.
+    """
     wanted = settings.audit
     if (
         not wanted.notify
@@ -52,7 +55,7 @@ def is_due(state: State, settings: Settings, now_wall: float) -> bool:
 
 
 def audit_command(state: State, settings: Settings, now_wall: float) -> SendAudit:
-    """Audit the configuration and the redundancy that is lost now."""
+    """Audit the configuration, including any redundancy that is currently lost."""
     from watchtower.audit.evidence import proofs_of  # noqa: PLC0415 - most peers never need this memory
     from watchtower.audit.render import brief  # noqa: PLC0415 - as above
     from watchtower.audit.report import audit  # noqa: PLC0415 - as above
@@ -63,9 +66,9 @@ def audit_command(state: State, settings: Settings, now_wall: float) -> SendAudi
     if gaps := [clean(f"{gap.subject}: {gap.reason}", _LINE_CHARS_MAX) for gap in report.not_checked]:
         checklist += NOT_CHECKED + "\n".join(with_more(gaps[:GAPS_MAX], len(gaps)))
     subjects = {
-        hashlib.sha256(f"{one.rule} {one.subject}".encode()).hexdigest()[:10]: one.subject
-        for one in report.findings
-        if one.is_open
+        hashlib.sha256(f"{finding.rule} {finding.subject}".encode()).hexdigest()[:10]: finding.subject
+        for finding in report.findings
+        if finding.is_open
     }
     sent = SentAudit(
         at_wall=now_wall,
@@ -81,14 +84,14 @@ def audit_command(state: State, settings: Settings, now_wall: float) -> SendAudi
 
 
 def audit_on_request(snap: Snapshot) -> Struct:
-    """For `watchtower audit`. Blocks."""
-    from watchtower.audit.judged import judged  # noqa: PLC0415 - most peers never need this memory
+    """Run the audit for `watchtower audit`. This call blocks."""
+    from watchtower.audit.judged import peer_audit  # noqa: PLC0415 - most peers never need this memory
 
-    return judged(snap.settings, snap.state, snap.now.wall)
+    return peer_audit(snap.settings, snap.state, snap.now.wall)
 
 
 def _changes(last: SentAudit, subjects: dict[str, str]) -> str:
-    """`1 new (nat), 2 no longer open since 2026-10-01 UTC`."""
+    """Summarize the changes, as in `1 new (nat), 2 no longer open since 2026-10-01 UTC`."""
     if len(last.keys) >= KEYS_MAX:
         return f"not compared: the last audit had {KEYS_MAX} findings or more"
     known = set(last.keys)

@@ -1,1 +1,1 @@
-"""Read-only access to AWS, and what is read: from the API or from Terraform."""
+"""Read-only access to AWS, and the model of its resources as read from the API or from Terraform."""

@@ -1,4 +1,4 @@
-"""What an alias record can point at outside its zone, and whether Route 53 learns of its failure. Pure."""
+"""The kinds of alias targets outside a zone, and whether Route 53 detects their failure. Pure."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from watchtower.aws.partitions import SUFFIX
 
 
 class AliasKind(Struct, frozen=True):
-    """`host` is a pattern for its names, and `resources` are its types in Terraform.
+    """A kind of alias target. `host` matches its host names, and `resources` are its Terraform types.
 
-    `has_health`: whether `evaluate_target_health` notices a failed application; None if that is not known.
+    `has_health` is whether `evaluate_target_health` detects a failed application, or None if unknown.
     """
 
     name: str
@@ -53,7 +53,7 @@ KINDS: Final = (
     CLOUDFRONT,
     API_GATEWAY,
     S3,
-    # Only an environment with a load balancer has a health, and its name does not tell.
+    # Only an environment with a load balancer reports its health, and the name does not reveal which.
     AliasKind(
         "Elastic Beanstalk",
         rf"\.(elasticbeanstalk\.com|eb\.{SUFFIX})$",

@@ -1,7 +1,7 @@
-"""Calls to AWS: within a budget, behind a circuit breaker, with errors in plain words.
+"""Calls AWS with a rate limit and a circuit breaker, and translates errors into plain messages.
 
 boto3 takes 40 MiB and is an optional extra, so the first call imports it. Credentials and the endpoint are
-boto3's own business: environment, profile, SSO or instance role.
+left to boto3, which uses the environment, a profile, SSO or the instance role.
 """
 
 from __future__ import annotations
@@ -63,11 +63,11 @@ ACTIONS: Final = (
 )
 """Every call that monitoring makes. The client refuses others, so the policy cannot fall behind the code."""
 RATE_PER_S: Final = 0.5
-"""Route 53 throttles by account, so the console and Terraform need what we leave."""
+"""Route 53 throttles per account, so this rate leaves room for the console and Terraform."""
 CONNECT_TIMEOUT_S: Final = 3.0
 READ_TIMEOUT_S: Final = 8.0
 DEADLINE_S: Final = 30.0
-"""For a whole call, with the import of boto3 and the search for credentials."""
+"""The limit for a whole call, including the import of boto3 and the search for credentials."""
 PAGES_MAX: Final = 2_000
 
 _BOTO_NAMES: Final = {"elasticloadbalancing": "elbv2", "es": "opensearch"}
@@ -94,7 +94,7 @@ def has_local_endpoint() -> bool:
 
 
 class Trouble(StrEnum):
-    """Why a call had no result."""
+    """The reason why a call failed."""
 
     MISSING_EXTRA = "missing_extra"
     CREDENTIALS = "credentials"
@@ -105,7 +105,7 @@ class Trouble(StrEnum):
 
 
 class AwsError(WatchtowerError):
-    """A call had no result. `action` is its name in IAM. The message holds no secret."""
+    """A call failed. `action` is its name in IAM. The message contains no secrets."""
 
     def __init__(self, trouble: Trouble, action: str, text: str) -> None:
         super().__init__(text)
@@ -116,10 +116,10 @@ class AwsError(WatchtowerError):
 class AwsClient:
     """Makes one call at a time: `burst` without a pause, then `rate_per_s`.
 
-    A call that is throttled or meets a server error is made up to `attempts` times, each within the budget.
+    A call that is throttled or gets a server error is tried up to `attempts` times, within the rate limit.
     `breaker` returns the breaker to use, which a reload may replace; without it the client has its own.
     With `is_probe` it connects as any client would, and never to a last known address.
-    `region` replaces the default region of the environment or profile, and so names the partition.
+    `region` replaces the default region of the environment or profile, and so selects the partition.
     """
 
     def __init__(
@@ -154,9 +154,10 @@ class AwsClient:
     async def call(
         self, service: str, operation: str, *, region: str | None = None, **parameters: Any
     ) -> dict[str, Any]:
-        """The answer to an operation, named as in the API: `ListHostedZones`. Raises AwsError.
+        """Call an operation by its API name, such as `ListHostedZones`. Raises AwsError.
 
-        Without `region` it goes to where the partition has Route 53; with "", to the default region.
+        Without `region` the call goes to the partition's Route 53 region. With "" it goes to the default
+        region.
         """
         action = f"{service}:{operation}"
         if action not in self._actions:
@@ -178,7 +179,10 @@ class AwsClient:
     async def pages(
         self, service: str, operation: str, markers: Mapping[str, str], **parameters: Any
     ) -> AsyncIterator[dict[str, Any]]:
-        """Each page of an answer. `markers` maps its fields to the parameters that ask for the next page."""
+        """Yield each page of a response.
+
+        `markers` maps its fields to the parameters that request the next page.
+        """
         for _ in range(PAGES_MAX):
             page = await self.call(service, operation, **parameters)
             yield page
@@ -187,7 +191,7 @@ class AwsClient:
                 return
             parameters = {k: v for k, v in parameters.items() if k not in markers.values()} | following
         action = f"{service}:{operation}"
-        raise AwsError(Trouble.REFUSED, action, f"the answer to {action} has more than {PAGES_MAX} pages")
+        raise AwsError(Trouble.REFUSED, action, f"the response to {action} has more than {PAGES_MAX} pages")
 
     def close(self) -> None:
         """Close the connections. The next call reads the credentials again."""
@@ -215,7 +219,7 @@ class AwsClient:
             breaker.succeed(call, self._clock.now().boot)
             return answer
         finally:
-            # Counted from the end: the request may have left long after the call began.
+            # The pause starts when the call ends, because the request may have been sent long after it began.
             now_boot = self._clock.now().boot
             self._free_boot = max(self._free_boot, now_boot - self._burst_s) + self._pause_s
             breaker.cancel(call, now_boot)
@@ -252,14 +256,14 @@ class AwsClient:
 
         service, _, operation = action.partition(":")
         if self._session is None:
-            # Its log has session tokens and the output of credential processes.
+            # botocore's log contains session tokens and the output of credential processes.
             logging.getLogger("botocore").setLevel(logging.CRITICAL)
             self._session = boto3.Session()
         if (service, region) not in self._clients:
             config = botocore.config.Config(
                 connect_timeout=CONNECT_TIMEOUT_S,
                 read_timeout=READ_TIMEOUT_S,
-                # Its own retries would bypass the budget.
+                # botocore's own retries would bypass the rate limit.
                 retries={"mode": "standard", "total_max_attempts": 1},
             )
             # Unlike the AWS CLI, boto3 reads only AWS_DEFAULT_REGION.
@@ -274,7 +278,7 @@ class AwsClient:
 
 
 def _explain(error: Exception, action: str) -> AwsError:
-    """Texts of boto3 are not passed on where they can quote headers or the output of a credential process."""
+    """Translate an error. Messages of boto3 are dropped if they can quote headers or credential output."""
     if isinstance(error, ImportError):
         text = "boto3 is not installed: pip install 'watchtower-ha[aws]'"
         return AwsError(Trouble.MISSING_EXTRA, action, text)
@@ -288,7 +292,7 @@ def _explain(error: Exception, action: str) -> AwsError:
             trouble = Trouble.CREDENTIALS
             text = "no AWS credentials: set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
         case exceptions.NoRegionError():
-            trouble, text = Trouble.CREDENTIALS, "no AWS region: name one, or set AWS_REGION"
+            trouble, text = Trouble.CREDENTIALS, "no AWS region: specify one, or set AWS_REGION"
         case (
             exceptions.ProfileNotFound()
             | exceptions.PartialCredentialsError()
@@ -300,7 +304,7 @@ def _explain(error: Exception, action: str) -> AwsError:
         case exceptions.CredentialRetrievalError() | exceptions.InvalidConfigError() | OSError() if (
             not isinstance(error, exceptions.ConnectionError | exceptions.HTTPClientError)
         ):
-            trouble, text = Trouble.CREDENTIALS, f"the AWS profile yields no credentials ({name})"
+            trouble, text = Trouble.CREDENTIALS, f"the AWS profile provides no credentials ({name})"
         case exceptions.ReadTimeoutError():
             trouble, text = Trouble.UNREACHABLE, f"AWS did not answer in {READ_TIMEOUT_S:g} s"
         case exceptions.ConnectionError():
@@ -323,14 +327,14 @@ def _refusal(response: Mapping[str, Any], operation: str, action: str) -> tuple[
     code = clean(str(response.get("Error", {}).get("Code", "")), 60)
     status = response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
     if status == 429 or code.startswith(_THROTTLED):
-        return Trouble.THROTTLED, f"AWS throttles {action}: too many requests in this account"
+        return Trouble.THROTTLED, f"AWS is throttling {action}: too many requests in this account"
     if status >= 500:
         return Trouble.UNREACHABLE, f"AWS is unavailable: HTTP {status} for {action}"
     if not action.endswith(f":{operation}"):
         return Trouble.CREDENTIALS, f"no AWS credentials: {operation} was refused ({code})"
     if code.startswith(("AccessDenied", "Unauthorized", "Forbidden", "403")):
         command = "route53 policy" if action in ROUTE53_ACTIONS else "audit --policy"
-        return Trouble.DENIED, f"the right {action} is missing (see `watchtower {command}`)"
+        return Trouble.DENIED, f"the IAM permission {action} is missing (see `watchtower {command}`)"
     if any(part in code for part in _BAD_CREDENTIALS):
         hint = "; for GovCloud or China, set AWS_REGION" if code == "InvalidClientTokenId" else ""
         return Trouble.CREDENTIALS, f"AWS does not accept the credentials ({code}){hint}"

@@ -1,4 +1,4 @@
-"""How redundant a data store, the NAT of a VPC or a group of servers is. Pure.
+"""Describes the redundancy of a data store, a VPC's NAT or a group of servers. Pure.
 
 The API and a Terraform plan are both read into this form, so that probes and audits agree.
 """
@@ -25,7 +25,7 @@ Kind = Literal[
     "opensearch",
 ]
 Item = Mapping[str, Any]
-"""A resource in an answer of the API."""
+"""A resource in an API response."""
 MEMBER_NOUNS: Final[dict[Kind, str]] = {
     "rds": "instance",
     "elasticache": "node",
@@ -49,7 +49,7 @@ class Zones(Struct, frozen=True):
 
     @classmethod
     def of(cls, zones: Iterable[str | None]) -> Zones:
-        """From the zone of each member, which is empty if unknown."""
+        """Build from the zone of each member. An empty value means that the zone is unknown."""
         every = list(zones)
         names = tuple(sorted({zone for zone in every if zone}))
         if all(every) or len(names) > 1:
@@ -57,25 +57,29 @@ class Zones(Struct, frozen=True):
         return cls(1 if len(every) == 1 else None)
 
     def __str__(self) -> str:
-        """`eu-west-1a, eu-west-1b`."""
+        """Format the zones, as in `eu-west-1a, eu-west-1b`."""
         return listed(self.names, 3) or ("one zone" if self.count == 1 else "several zones")
 
 
 SEVERAL: Final = Zones(2)
-"""AWS chooses the zones, and takes at least two."""
+"""AWS chooses the zones, and uses at least two."""
 
 
 class Deployment(Struct, frozen=True, kw_only=True):
-    """`members` and `zones` count what works, the primary included. None is unknown or does not apply."""
+    """A resource and its redundancy.
+
+    `members` and `zones` count only working members, including the primary. None means unknown or not
+    applicable.
+    """
 
     kind: Kind
     name: str
     aliases: tuple[str, ...] = ()
-    """Other names by which a service may ask for it, such as those of its members."""
+    """Other names by which a service may refer to it, such as those of its members."""
     members: int | None
     zones: Zones
     shard: str = ""
-    """Of several shards the weakest, to which the counts refer."""
+    """The weakest shard, if there are several. The counts refer to it."""
     is_managed: bool = False
     """Whether AWS runs members that it does not show. They count as two."""
     is_automatic: bool | None = None
@@ -87,28 +91,31 @@ class Deployment(Struct, frozen=True, kw_only=True):
     """Subnets that use the NAT gateway of another zone."""
     state: str = "available"
     outage: str = ""
-    """Why it does not work now."""
+    """The reason why it is currently unavailable."""
     troubles: tuple[str, ...] = ()
-    """Members that do not work now."""
+    """The members that are currently failing."""
     unknown: tuple[str, ...] = ()
-    """What could not be read."""
+    """The facts that could not be read."""
     assumed: tuple[str, ...] = ()
-    """What is taken to be so without proof. The verdict rests on it, so it cannot be a pass."""
+    """The unproven assumptions that the result depends on. Any of them prevents a pass."""
     unread: tuple[str, ...] = ()
-    """What also matters, but lies outside the verdict about members and zones."""
+    """Relevant facts that are not checked, and do not affect the result for members and zones."""
     unjudged: str = ""
-    """Why the rules about redundancy do not apply, as with an engine that they were not written for."""
+    """The reason why the redundancy rules do not apply, such as an unsupported engine."""
     source: str = ""
-    """What it is a replica, a global secondary or a member of. Redundancy and backups are judged there."""
+    """The deployment of which this is a replica, a global secondary or a member.
+
+    Redundancy and backups are evaluated there.
+    """
     source_ids: tuple[str, ...] = ()
-    """The names by which others have it as their `source`, besides its own."""
+    """Additional names by which other deployments refer to this one as their `source`."""
     remote_replicas: tuple[str, ...] = ()
     """Read replicas in other regions. They are not among the members."""
     no_quorum: str = ""
-    """Why one failure can leave no majority to elect a leader."""
+    """The reason why one failure can leave no majority to elect a leader."""
 
     def summary(self) -> str:
-        """`2 instances in eu-west-1a, eu-west-1b; automatic failover; backups for 14 days`."""
+        """A summary like `2 instances in eu-west-1a, eu-west-1b; automatic failover; backups for 14 days`."""
         noun = MEMBER_NOUNS[self.kind]
         text = f"{noun}s" if self.members is None or self.is_managed else plural(self.members, noun)
         text += f" in {self.zones}" if self.zones.count else ""
@@ -123,7 +130,7 @@ class Deployment(Struct, frozen=True, kw_only=True):
         return "; ".join(parts)
 
     def failover(self) -> Literal["automatic", "manual", "none"]:
-        """A setting for automatic failover is worth nothing without a second member."""
+        """The effective failover mode. Automatic failover has no effect without a second member."""
         if self.members is not None and self.members < 2:
             return "none"
         return "automatic" if self.is_automatic else "manual"
@@ -135,7 +142,10 @@ def part_of(kind: Kind, name: str, source: str) -> Deployment:
 
 
 def weakest_shard(shards: Mapping[str, Sequence[str | None]]) -> tuple[str, int, Zones]:
-    """From the zones of each shard's nodes: its name if there are several, the fewest nodes, its zones."""
+    """The weakest shard's name (if there are several), the lowest node count, and that shard's zones.
+
+    `shards` holds the zone of each node, by shard.
+    """
     zones = {name: Zones.of(nodes) for name, nodes in shards.items()}
     weakest = min(shards, key=lambda name: (min(zones[name].count or 0, 2), len(shards[name])))
     return weakest if len(shards) > 1 else "", min(map(len, shards.values())), zones[weakest]
@@ -147,7 +157,7 @@ class Gateway(Struct, frozen=True):
     name: str
     zones: tuple[str, ...] = ("",)
     is_expanding: bool = False
-    """Whether it is a regional one that AWS extends to every zone in use."""
+    """Whether it is a regional gateway that AWS extends to every zone in use."""
     state: str = "available"
     unjudged: str = ""
 
@@ -163,7 +173,10 @@ class Egress(Struct, frozen=True):
 def nat_of_vpc(
     name: str, gateways: Sequence[Gateway], routes: Sequence[Egress], unknown: Sequence[str] = ()
 ) -> Deployment:
-    """A gateway that no subnet uses protects nothing: AWS never changes a route."""
+    """The NAT deployment of a VPC.
+
+    An unused gateway adds no redundancy, because AWS never changes a route.
+    """
     used = dict.fromkeys(gateways if unknown or not routes else (one.gateway for one in routes))
     working = [one for one in used if one.state == "available"]
     is_expanding = any(one.is_expanding for one in working)
@@ -195,5 +208,5 @@ def nat_of_vpc(
 
 
 def _is_id(zone: str) -> bool:
-    """Which name belongs to an id such as `euw1-az1` differs between accounts."""
+    """Whether this is a zone id such as `euw1-az1`. Ids map to different zone names in each account."""
     return "-az" in zone

@@ -1,7 +1,7 @@
-"""What an account has in Route 53: zones, records and health checks. Pure.
+"""The Route 53 resources of an account: zones, records and health checks. Pure.
 
 Names are in lower case, without the final dot. In a Terraform plan some values are known only after apply.
-Such a text is a placeholder, like `${aws_lb.main}`; other such fields are named in `unknown`.
+Such a string is held as a placeholder, like `${aws_lb.main}`. Fields of other types are listed in `unknown`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ PRIMARY: Final = "PRIMARY"
 SECONDARY: Final = "SECONDARY"
 ADDRESS_TYPES: Final = ("A", "AAAA", "CNAME")
 ALIAS_TTL_S: Final = 60
-"""Of an alias to a load balancer or another AWS resource."""
+"""The TTL of an alias to a load balancer or another AWS resource."""
 UNREAD_POLICIES: Final = {
     "traffic_policy": "has a traffic policy whose document is not readable or not understood",
     "unknown": "has a routing policy that this release does not know",
@@ -37,7 +37,7 @@ def is_untraced(text: str) -> bool:
 
 
 def dns_name(text: str) -> str:
-    r"""A name as the inventory has it. Route 53 writes special characters in octal: `\052` is `*`."""
+    r"""Normalize a DNS name. Route 53 writes special characters in octal: `\052` is `*`."""
     if is_placeholder(text):
         return text
     return re.sub(r"\\([0-3][0-7]{2})", lambda found: chr(int(found[1], 8)), text).lower().rstrip(".")
@@ -49,13 +49,13 @@ class Alias(Struct, frozen=True, kw_only=True):
     name: str
     zone_id: str = ""
     evaluate_target_health: bool | None = False
-    """None where a traffic policy does not state it. AWS documents no default."""
+    """This is None if a traffic policy does not state it. AWS documents no default."""
     resource_type: str = ""
-    """In a plan that shows only what kind of resource the target is."""
+    """The Terraform type of the target, if the plan shows nothing more about it."""
 
     @property
     def kind(self) -> AliasKind:
-        """What the target is, unless it is another record."""
+        """The kind of the target, unless it is another record."""
         return kind_of_resource(self.resource_type) if self.resource_type else kind_of(self.name)
 
 
@@ -109,14 +109,14 @@ class Zone(Struct, frozen=True, kw_only=True, dict=True):
         return {one.alias.name: one.name for one in self.records if one.alias and one.policy != "simple"}
 
     def entry(self, name: str) -> str:
-        """The name that users ask for: in a tree of routed aliases, the one at the top."""
+        """The name that users request, which is the top of a tree of routed aliases."""
         names = [name]
         while (above := self._above.get(names[-1])) and above not in names:
             names.append(above)
         return names[-1]
 
     def contains(self, name: str) -> bool:
-        """Whether `name` is the zone's own or below it."""
+        """Whether `name` is the zone apex or below it."""
         return f".{name}".endswith(f".{self.name}")
 
     def ns_values(self, name: str) -> tuple[str, ...]:
@@ -152,7 +152,7 @@ class Zone(Struct, frozen=True, kw_only=True, dict=True):
         return self.group(record.alias.name, record.type)
 
     def chain(self, record: Record) -> list[Record]:
-        """`record` and all that its aliases lead to in this zone, each once."""
+        """`record` and all records that its aliases lead to in this zone, each once."""
         found = [record]
         for one in found:
             found += [target for target in self.behind(one) if target not in found]
@@ -175,7 +175,7 @@ class Zone(Struct, frozen=True, kw_only=True, dict=True):
         return passed[0] if passed else ()
 
     def is_monitored(self, record: Record) -> bool:
-        """Whether it may become unhealthy. An alias is healthy as long as one record behind it is."""
+        """Whether the record can become unhealthy. An alias is healthy as long as one record behind it is."""
         found = [record]
         for one in found:
             if one.check_id or one.policy in UNREAD_POLICIES:
@@ -189,7 +189,7 @@ class Zone(Struct, frozen=True, kw_only=True, dict=True):
 def served_by(namesakes: Sequence[Zone], hosts: Sequence[str]) -> list[Zone]:
     """The zones that the nameservers `hosts` serve.
 
-    NS records reveal white-label names. They come second, because they get copied from zone to zone.
+    NS records reveal white-label names. They are tried second, because people copy them between zones.
     """
     return [zone for zone in namesakes if set(hosts) & set(zone.nameservers)] or [
         zone for zone in namesakes if set(hosts) & set(zone.ns_values(zone.name))
@@ -280,11 +280,11 @@ class Inventory(Struct, frozen=True, kw_only=True, dict=True):
             yield from (self.checks[child] for child in check.children if child in self.checks)
 
     def detection_s(self, check_id: str) -> int | None:
-        """The longest that a check takes to notice a failure; None if it checks no endpoint."""
+        """The longest time that a check takes to detect a failure; None if it checks no endpoint."""
         checks = [check for check in self.family(check_id) if check.is_endpoint]
         return max((check.interval_s * check.failure_threshold for check in checks), default=None)
 
     def ttl_s(self, zone: Zone, record: Record) -> int:
-        """How long clients keep the answer. An alias has the TTL of its target."""
+        """The time for which clients cache the answer. An alias has the TTL of its target."""
         ends = [one for one in zone.chain(record) if not zone.behind(one)]
         return max((ALIAS_TTL_S if one.ttl_s is None else one.ttl_s for one in ends), default=ALIAS_TTL_S)

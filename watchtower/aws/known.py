@@ -44,11 +44,11 @@ KNOWN: Final = {
         "deleting",
     ),
 }  # fmt: skip
-"""In lower case: the API and Terraform both take and return several spellings."""
+"""The values are in lower case, because the API and Terraform both use several spellings."""
 
 
 def without_rule(**values: str | None) -> str:
-    """Why a resource with these values cannot be judged, or "". An absent value is the default of AWS."""
+    """The reason why these values cannot be evaluated, or "". A missing value means the AWS default."""
     for key, value in values.items():
         what = key.replace("_", " ")
         if value and value.lower() not in KNOWN[what]:

@@ -12,7 +12,10 @@ from msgspec import Struct
 
 
 class Partition(Struct, frozen=True):
-    """Its regions begin with `prefix`. Route 53's API and its metrics exist only in `home_region`."""
+    """An AWS partition, whose regions begin with `prefix`.
+
+    Route 53's API and metrics exist only in `home_region`.
+    """
 
     name: str
     prefix: str
@@ -31,7 +34,7 @@ PARTITIONS: Final = (
     Partition("aws", "", "us-east-1", "amazonaws.com"),
 )
 SUFFIX: Final = f"(?:{'|'.join(re.escape(one.dns_suffix) for one in PARTITIONS)})"
-"""A pattern for the end of a host name of AWS."""
+"""A pattern for the suffix of an AWS host name."""
 _PREFIX: Final = "|".join(one.prefix or "[a-z]{2}-" for one in PARTITIONS)
 _REGION: Final = re.compile(
     rf"[.-]((?:eusc-[a-z]{{2}}-|{_PREFIX})[a-z]+-\d+)\.(?:[a-z0-9-]+\.)?(?:{SUFFIX}|elasticbeanstalk\.com)$"

@@ -1,4 +1,4 @@
-"""Reads the sides of names and Route 53's view of them. In a cluster the alerter does, for all peers.
+"""Reads the sides of each name and their health from Route 53. The alerter does this for all peers.
 
 Whole zones are read, and all health checks in one call, so the number of calls does not grow with the names.
 """
@@ -35,7 +35,7 @@ from watchtower.supervision import TaskSupervisor
 log = logging.getLogger(__name__)
 
 VALUES_MAX: Final = 100
-"""Addresses and host names of all sides of one name."""
+"""The maximum number of addresses and host names across all sides of one name."""
 POLL_MIN_S: Final = 4.0
 POLL_MAX_S: Final = 60.0
 """CloudWatch has one value a minute."""
@@ -45,7 +45,7 @@ _TICK_S: Final = 1 / RATE_PER_S
 _ONCE_BURST: Final = 5
 
 FindDelegations = Callable[[Sequence[Service]], Awaitable[Mapping[str, Delegation]]]
-"""Asks DNS, which is the business of the probes."""
+"""Queries DNS for delegations. The probes provide the implementation."""
 
 
 class Reader:
@@ -63,7 +63,7 @@ class Reader:
     async def read(
         self, services: Sequence[Service], before: Mapping[str, Reading], max_age_s: float = 0.0
     ) -> dict[str, Reading]:
-        """A reading for each key. Where AWS fails, it has the error, and the sides from `before`."""
+        """Return a reading for each key. If AWS fails, it holds the error and the sides from `before`."""
         keys = sorted({one.target.aws_record() for one in services})
         try:
             if (
@@ -98,7 +98,7 @@ class Reader:
 
     async def _read_inventory(self, services: Sequence[Service], keys: Sequence[str]) -> None:
         zones = HostedZones(self._client, await route53.list_zones(self._client))
-        # While DNS does not answer, the last delegation stands. Names without one get the time first.
+        # While DNS does not answer, the last delegation is kept. Names without one are queried first.
         waiting = sorted(services, key=lambda one: one.target.aws_record() in self._delegations)
         seen = {**self._delegations, **await self._find(waiting)}
         self._delegations = {key: seen[key] for key in keys if key in seen}
@@ -107,13 +107,13 @@ class Reader:
         for key in keys:
             try:
                 groups[key] = await zones.group(key, seen.get(key))
-            except (AwsError, UnusableError) as error:  # rights may be given zone by zone
+            except (AwsError, UnusableError) as error:  # Permissions may be granted per zone.
                 errors[key] = error
         self._inventory = Inventory(checks=await route53.list_checks(self._client))
         self._groups, self._errors, self._keys, self._read_at = groups, errors, keys, self._clock.now()
 
     def _failed(self, before: Reading | None, error: str) -> Reading:
-        """Sides seldom change and stay useful; an old view of their health would mislead."""
+        """A reading with an error. It keeps the sides, which rarely change, but drops their stale health."""
         old = before or Reading()
         sides = tuple(replace(side, is_healthy=None) for side in old.layout.sides)
         return replace(old, layout=replace(old.layout, sides=sides), peer=self._me, error=clean(error, 240))
@@ -157,7 +157,7 @@ def _fallbacks(zone: Zone, record: Record, records: Sequence[Record]) -> tuple[i
     if record.policy not in BY_CLIENT or (record.area is None and zone.is_monitored(record)):
         return None
     others = fallbacks(record, records) if zone.is_monitored(record) else []
-    # Only an area without a larger one is a flaw by itself, unless the choice is made behind the record.
+    # An area with no larger area is a flaw in itself, unless the failover happens behind the record.
     is_flaw = (
         record.area
         and not fallbacks(record, records)
@@ -167,7 +167,7 @@ def _fallbacks(zone: Zone, record: Record, records: Sequence[Record]) -> tuple[i
 
 
 def _without_fallbacks(reading: Reading) -> Reading:
-    """For a cluster with peers that would drop the field, and so come to another state."""
+    """Drop `fallbacks`, which older peers would ignore, so that their state would diverge."""
     sides = tuple(replace(side, fallbacks=None) for side in reading.layout.sides)
     return replace(reading, layout=replace(reading.layout, sides=sides))
 
@@ -182,7 +182,7 @@ def _side(inventory: Inventory, zone: Zone, record: Record, health: Mapping[str,
         values=tuple(dict.fromkeys(values)),
         is_healthy=health[record.check_id].is_healthy if record.check_id in health else None,
     )
-    # An inverted check asks something else than the side, such as a switch.
+    # An inverted check probes something other than the side, such as a switch.
     checks = (check for one in chain for check in inventory.family(one.check_id))
     check = next((one for one in checks if one.is_endpoint and not one.is_inverted), None)
     if check is None:
@@ -251,7 +251,7 @@ class Poller:
     async def _poll(self, settings: Settings) -> None:
         services = [one for one in settings.services.values() if one.target.aws_record()]
         every_s = max(min([POLL_MAX_S, *(2 * one.interval_s for one in services)]), POLL_MIN_S)
-        # The previous alerter may take a tick to stop, and the budget is the account's.
+        # The previous alerter may take a tick to stop, and the rate limit applies to the whole account.
         pause_s = 2 * _TICK_S if self._state().lease.epoch > 1 else 0.0
         while services or self._state().readings:
             await asyncio.sleep(pause_s)  # noqa: TID251 - a periodic task
@@ -278,7 +278,7 @@ class Poller:
 
 
 def _batches(changes: Mapping[str, Reading | None]) -> Iterator[dict[str, Reading | None]]:
-    """Parts that each fit into one log entry."""
+    """Split the changes into batches that each fit into one log entry."""
     batch: dict[str, Reading | None] = {}
     used = 0
     for key, reading in changes.items():

@@ -33,16 +33,16 @@ from watchtower.supervision import TaskSupervisor
 RATE_PER_S: Final = 2.0
 BURST: Final = 10
 FRESH_S: Final = 10.0
-"""How long a reading serves all probes before AWS is asked again."""
+"""The time for which all probes share a reading before AWS is queried again."""
 STALE_S: Final = 300.0
-"""How long it serves while the next one takes more than a probe's timeout."""
+"""The maximum age of a reading that is reused while the next one outlasts a probe's timeout."""
 
 _NOT_WORKING: Final = (
     "creat", "deleted", "deleting", "failed", "inaccessible-", "incompatible-create", "incompatible-network",
     "incompatible-parameters", "incompatible-restore", "insufficient-capacity", "migration-failed",
     "cloning-failed", "rebooting", "restore-", "starting", "stop", "storage-full",
 )  # fmt: skip
-"""Beginnings of states in RDS and ElastiCache. The others, such as `upgrading`, prove no outage."""
+"""The prefixes of RDS and ElastiCache states that mean an outage. Others, such as `upgrading`, may not."""
 _PLANNED: Final = ("creating", "deleting")
 """Such a member does not count, but has not failed: auto scaling adds and removes some every day."""
 _MARKERS: Final = {
@@ -51,7 +51,7 @@ _MARKERS: Final = {
     "rds": {"Marker": "Marker"},
 }
 _DOMAINS_PER_CALL: Final = 5
-"""AWS refuses more."""
+"""AWS rejects requests for more domains."""
 
 
 class Region:
@@ -81,10 +81,13 @@ class Region:
         try:
             return await readers[kind]()
         except (LookupError, TypeError, ValueError, AttributeError):
-            raise AwsError(Trouble.REFUSED, kind, f"the answer of AWS about {kind} is incomplete") from None
+            raise AwsError(Trouble.REFUSED, kind, f"the AWS response for {kind} is incomplete") from None
 
     async def recent(self, kind: Kind, within_s: float) -> list[Deployment]:
-        """As `read`, but shared by all callers. A reading that takes too long goes on for the next call."""
+        """Like `read`, but shared by all callers.
+
+        A slow read continues in the background for the next call.
+        """
         if self._age_s(kind) > FRESH_S:
             if kind not in self._tasks or self._tasks[kind].done():
                 self._tasks[kind] = self._supervisor.once("reading a region of AWS", self._refresh(kind))
@@ -123,7 +126,7 @@ class Region:
         instances, clusters = await self._list("rds", "DBInstances"), await self._list("rds", "DBClusters")
         wholes: list[Item] = []
         if not self._is_probe and any(one.get("GlobalClusterIdentifier") for one in clusters):
-            with suppress(AwsError):  # the right is optional, and a role that is guessed is reported as such
+            with suppress(AwsError):  # This permission is optional; a guessed role is reported.
                 wholes = await self._list("rds", "GlobalClusters")
         return list(databases(instances, clusters, wholes))
 
@@ -247,7 +250,7 @@ def _db_trouble(instance: Item) -> str:
 
 
 def _replication_trouble(name: str, replica: Item) -> str:
-    """A replica whose replication has ended is still `available`."""
+    """A replica whose replication has stopped is still `available`."""
     for info in replica.get("StatusInfos", ()):
         if info.get("Normal") is False or info["Status"] not in ("replicating", "replication stop point set"):
             return f"replication to {name}: {info['Status']}"
@@ -293,7 +296,10 @@ def _db_instance(own: Item, by_name: Mapping[str, Item]) -> Deployment:
 
 
 def _db_cluster(own: Item, by_name: Mapping[str, Item], replicas: Sequence[Item], writer: str) -> Deployment:
-    """Its `AvailabilityZones` are where instances could be, so the instances are asked."""
+    """Read a cluster.
+
+    Its `AvailabilityZones` are only possible locations, so the instances' zones are used.
+    """
     members = sorted(own.get("DBClusterMembers", ()), key=lambda one: one.get("PromotionTier", 1))
     roles = {one["DBInstanceIdentifier"]: one.get("IsClusterWriter") for one in members}
     # A member may be newer than the list of instances.
@@ -326,7 +332,7 @@ def _db_cluster(own: Item, by_name: Mapping[str, Item], replicas: Sequence[Item]
         state=own["Status"],
         outage=_outage(own["Status"]) or ("" if working or needs_none else "no instance works"),
         troubles=(*_db_troubles((*instances.values(), *replicas)), *filter(None, [stalled])),
-        assumed=("it has no writer, and is taken to be a secondary",) if is_guess else (),
+        assumed=("it has no writer, and is assumed to be a secondary",) if is_guess else (),
         source=source,
         source_ids=(arn, "" if source else whole, *copies),
         unjudged=unjudged,
@@ -344,7 +350,7 @@ def _restorable_wall(database: Item) -> float | None:
 def caches(
     groups: Sequence[Item], clusters: Sequence[Item], snapshots: Sequence[Item]
 ) -> Iterator[Deployment]:
-    """Replication groups, each by its weakest shard, and the clusters outside of groups."""
+    """The replication groups, each rated by its weakest shard, and the clusters that are in no group."""
     states = {one["CacheClusterId"]: one["CacheClusterStatus"] for one in clusters}
     found = [_cache_group(one, states) for one in groups]
     found += (_cache_cluster(one) for one in clusters if not one.get("ReplicationGroupId"))
@@ -359,7 +365,7 @@ def caches(
 
 
 def _cache_group(own: Item, states: Mapping[str, str]) -> Deployment:
-    """The group stays `available` while a node is not, so the nodes are asked."""
+    """Read a replication group. It stays `available` when a node fails, so the node states are used."""
     shards = {one["NodeGroupId"]: one.get("NodeGroupMembers", ()) for one in own.get("NodeGroups", ())}
     names = [node["CacheClusterId"] for nodes in shards.values() for node in nodes]
     failed = {name: state for name in names if _outage(state := states.get(name, "deleted"))}
@@ -399,7 +405,7 @@ def _cache_group(own: Item, states: Mapping[str, str]) -> Deployment:
 
 
 def _cache_cluster(own: Item) -> Deployment:
-    """One node of Redis, or Memcached, whose clients move to the nodes that are left."""
+    """Read a single Redis node, or a Memcached cluster, whose clients move to the remaining nodes."""
     nodes, state = own.get("CacheNodes", ()), own["CacheClusterStatus"]
     working = [one for one in nodes if not _outage(one["CacheNodeStatus"])]
     zones = [one.get("CustomerAvailabilityZone") for one in working]
@@ -459,7 +465,10 @@ def vpcs(gateways: Sequence[Item], subnets: Sequence[Item], tables: Sequence[Ite
 
 
 def _gateway(own: Item, zones: Mapping[str, str]) -> Gateway:
-    """`zones` are by the id of a subnet or a zone. In manual mode a gateway is where it has addresses."""
+    """Read a NAT gateway. In manual mode it serves only the zones where it has an address.
+
+    `zones` maps subnet ids and zone ids to zone names.
+    """
     mode, provisioning = own.get("AvailabilityMode"), own.get("AutoProvisionZones")
     unjudged = without_rule(availability_mode=mode, zone_provisioning=provisioning)
     found = Gateway(own["NatGatewayId"], state=own["State"], unjudged=unjudged)
@@ -492,13 +501,13 @@ def _target_group(own: Item, targets: Sequence[Item], zones: Mapping[str, str]) 
         members=len(working),
         zones=Zones.of(None if zone == "all" else zone for zone in working.values()),
         outage="" if working or unjudged else "no target is healthy",
-        assumed=("targets without a health check are taken to work",) if "unavailable" in states else (),
+        assumed=("targets without a health check are assumed to work",) if "unavailable" in states else (),
         unjudged=unjudged,
     )
 
 
 def _scaling_group(own: Item) -> Deployment:
-    """It is only as redundant as the size to which it may shrink."""
+    """Read an auto scaling group, which is only as redundant as its minimum size."""
     zones = [
         one["AvailabilityZone"]
         for one in own.get("Instances", ())

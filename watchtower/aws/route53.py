@@ -1,4 +1,4 @@
-"""Reads the inventory and the state of health checks from Route 53 and CloudWatch. All raise AwsError."""
+"""Reads the inventory and health check states from Route 53 and CloudWatch. All calls can raise AwsError."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from watchtower.aws.client import AwsClient, AwsError, Trouble
 from watchtower.aws.inventory import Alias, HealthCheck, Record, Zone, dns_name
 from watchtower.aws.routing import POLICIES, affinity_area, cidr_area, geographic_area
-from watchtower.aws.traffic_policies import expanded
+from watchtower.aws.traffic_policies import policy_records
 
 HEALTH_WINDOW_S: Final = 600
 """Metrics have one value a minute and arrive a few minutes late."""
@@ -27,7 +27,10 @@ _RECORD_MARKERS: Final = {
 
 
 class CheckHealth(Struct, frozen=True, kw_only=True):
-    """What Route 53 believed at `at_wall`. `percentages` of its checkers succeeded, newest minute first."""
+    """Route 53's view at `at_wall`.
+
+    `percentages` is the share of passing checkers per minute, newest first.
+    """
 
     is_healthy: bool
     at_wall: float
@@ -36,11 +39,13 @@ class CheckHealth(Struct, frozen=True, kw_only=True):
 
 @contextlib.contextmanager
 def _reading(action: str) -> Iterator[None]:
-    """boto3 accepts any well-formed page as an answer, such as that of a proxy."""
+    """Turn a malformed response into AwsError. boto3 accepts any well-formed page, even one from a proxy."""
     try:
         yield
     except (KeyError, TypeError, AttributeError):
-        raise AwsError(Trouble.UNREACHABLE, action, f"the answer to {action} is not one of AWS") from None
+        raise AwsError(
+            Trouble.UNREACHABLE, action, f"the response to {action} did not come from AWS"
+        ) from None
 
 
 async def list_zones(client: AwsClient) -> tuple[Zone, ...]:
@@ -84,7 +89,7 @@ async def list_records(client: AwsClient, zone: Zone, name: str = "") -> tuple[R
 
 
 async def _traffic_policy(client: AwsClient, zone: Zone, record: Record, instance_id: str) -> list[Record]:
-    """Without the rights for it, only this name is not judged."""
+    """Expand a traffic policy. If permissions are missing, only this name is left unevaluated."""
     try:
         answer = await client.call("route53", "GetTrafficPolicyInstance", Id=instance_id)
         instance = answer["TrafficPolicyInstance"]
@@ -94,7 +99,9 @@ async def _traffic_policy(client: AwsClient, zone: Zone, record: Record, instanc
             Id=instance["TrafficPolicyId"],
             Version=instance["TrafficPolicyVersion"],
         )
-        return expanded(replace(record, ttl_s=instance["TTL"]), zone.id, answer["TrafficPolicy"]["Document"])
+        return policy_records(
+            replace(record, ttl_s=instance["TTL"]), zone.id, answer["TrafficPolicy"]["Document"]
+        )
     except KeyError:
         return [record]
     except AwsError as error:
@@ -222,7 +229,7 @@ async def check_health(client: AwsClient, ids: Sequence[str], now_wall: float) -
 async def _metric_points(
     client: AwsClient, queries: list[Any], minute_wall: int
 ) -> dict[str, list[tuple[float, float]]]:
-    """Time and value by the id of the query, newest first."""
+    """The (time, value) points of each query id, newest first."""
     points: dict[str, list[tuple[float, float]]] = {}
     window = {"StartTime": minute_wall - HEALTH_WINDOW_S, "EndTime": minute_wall + 60}
     with _reading("cloudwatch:GetMetricData"):

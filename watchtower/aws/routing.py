@@ -1,7 +1,7 @@
 """The routing policies of Route 53: which records take over when one is unhealthy. Pure.
 
 A record's `area` is the path from the whole world to the clients that it serves, like `("NA", "US", "CA")`.
-That of a default record is empty. A step that is not known is "", and matches any.
+The area of a default record is empty. An unknown step is "" and matches anything.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ POLICIES: Final = {
     "TrafficPolicyInstanceId": "traffic_policy",
     "SetIdentifier": "unknown",
 }
-"""By the field of a record in the API. The first that is present decides."""
+"""The policy that each field of an API record indicates. The first field that is present decides."""
 BY_CLIENT: Final = ("latency", "geolocation", "geoproximity", "cidr", "az_affinity")
-"""The answer depends on who asks, so a peer never sees most of the records."""
+"""With these policies the answer depends on the client, so a peer never sees most of the records."""
 _COUNTRIES: Final = {
     "AF": "AO BF BI BJ BW CD CF CG CI CM CV DJ DZ EG ER ET GA GH GM GN GQ GW KE KM LR LS LY MA MG ML MR "
     "MU MW MZ NA NE NG RE RW SC SD SH SL SN SO SS ST SZ TD TG TN TZ UG YT ZA ZM ZW",
@@ -41,7 +41,7 @@ _COUNTRIES: Final = {
     "OC": "AS AU CK FJ FM GU KI MH MP NC NF NR NU NZ PF PG PN PW SB TK TL TO TV UM VU WF WS",
     "SA": "AR BO BR CL CO EC FK GF GY PE PY SR UY VE",
 }
-"""From "Values specific for geolocation records" in the Route 53 Developer Guide."""
+"""The source is "Values specific for geolocation records" in the Route 53 Developer Guide."""
 _CONTINENTS: Final = {country: name for name, some in _COUNTRIES.items() for country in some.split()}
 
 
@@ -76,7 +76,7 @@ def affinity_area(level: str, location: str) -> tuple[str, ...] | None:
 
 
 def fallbacks(record: Record, group: Sequence[Record]) -> list[Record]:
-    """Those that can take over from `record`: the records of larger areas, or else all others."""
+    """The records that can take over from `record`: the records of larger areas, or else all others."""
     area = record.area
     return [
         one
@@ -90,5 +90,8 @@ def _contains(outer: tuple[str, ...], inner: tuple[str, ...]) -> bool:
 
 
 def is_standby(record: Record, group: Sequence[Record]) -> bool:
-    """Whether it gets traffic only when the others are unhealthy. Weights that are all 0 are equal."""
+    """Whether the record gets traffic only when the others are unhealthy.
+
+    Weights that are all 0 are equal.
+    """
     return record.failover == SECONDARY or (record.weight == 0 and any(one.weight for one in group))

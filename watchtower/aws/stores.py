@@ -1,4 +1,4 @@
-"""Amazon MQ, MSK, MemoryDB and OpenSearch as deployments: from their settings, and from the API. Pure."""
+"""Builds deployments for Amazon MQ, MSK, MemoryDB and OpenSearch, from settings or API responses. Pure."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from watchtower.aws.known import without_rule
 from watchtower.core.formatting import plural
 
 _BROKERS: Final = {"single_instance": 1, "active_standby_multi_az": 2, "cluster_multi_az": 3}
-"""By deployment mode. AWS puts each in a zone of its own."""
+"""The number of brokers in each deployment mode. AWS puts each broker in a different zone."""
 _NOT_WORKING: Final = ("creat", "delet", "failed", "isolated")
 _IMPAIRED: Final = ("critical_action_required", "healing")
 
 
 def serverless(kind: Kind, name: str) -> Deployment:
-    """AWS runs it in several zones, and has no setting against that."""
+    """A serverless deployment, which AWS always runs in several zones."""
     return Deployment(kind=kind, name=name, members=2, zones=SEVERAL, is_managed=True)
 
 
@@ -41,7 +41,7 @@ def kafka(name: str, brokers: int | None, zones: Zones, distribution: str | None
         name=name,
         members=brokers,
         zones=zones,
-        unread=("whether its topics have replicas is not read",),
+        unread=("the replication of its topics is not checked",),
         unjudged=without_rule(broker_distribution=distribution),
     )
 
@@ -59,24 +59,24 @@ def search_domain(name: str, nodes: int | None, zones: int | None, masters: int 
         members=nodes,
         zones=Zones(zones),
         no_quorum=no_quorum,
-        unread=("whether its indexes have replicas is not read",),
+        unread=("the replication of its indexes is not checked",),
     )
 
 
-# ---- Answers of the API
+# ---- API responses
 
 
 def listed_broker(own: Item) -> Deployment:
-    """From ListBrokers."""
+    """Read an item of ListBrokers."""
     found = broker(own["BrokerName"], own.get("EngineType"), own["DeploymentMode"])
     if own["DeploymentMode"] == "CLUSTER_MULTI_AZ":
-        found = replace(found, unread=("whether it has endpoints in several subnets is not read",))
+        found = replace(found, unread=("the subnets of its endpoints are not checked",))
     state = own.get("BrokerState", "")
     return _in_state(found, state, without_rule(broker_state=state))
 
 
 def listed_kafka(own: Item) -> Deployment:
-    """From ListClustersV2. AWS requires each subnet to be in another zone."""
+    """Read an item of ListClustersV2. AWS requires each subnet to be in a different zone."""
     name, state = own["ClusterName"], own.get("State", "")
     unjudged = without_rule(cluster_type=own["ClusterType"], cluster_state=state)
     if own["ClusterType"] != "PROVISIONED":
@@ -88,7 +88,7 @@ def listed_kafka(own: Item) -> Deployment:
 
 
 def listed_memorydb(own: Item) -> Deployment:
-    """From DescribeClusters with the details of shards."""
+    """Read an item of DescribeClusters, including the shard details."""
     mode = own.get("AvailabilityMode", "").lower()
     shards = {
         shard["Name"]: [one.get("AvailabilityZone") for one in nodes if not _outage(one.get("Status", ""))]
@@ -114,7 +114,7 @@ def listed_memorydb(own: Item) -> Deployment:
 
 
 def listed_domain(own: Item) -> Deployment:
-    """From DescribeDomains. A count stays in the answer after its feature is switched off."""
+    """Read an item of DescribeDomains. A count stays in the response after its feature is disabled."""
     config = own["ClusterConfig"]
     zones = config.get("ZoneAwarenessConfig", {}).get("AvailabilityZoneCount", 2)
     found = search_domain(

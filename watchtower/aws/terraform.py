@@ -16,7 +16,7 @@ from msgspec import Struct, ValidationError
 
 from watchtower.errors import WatchtowerError
 
-HOW: Final = "make it with `terraform plan -out=plan && terraform show -json plan > plan.json`"
+HOW: Final = "create it with `terraform plan -out=plan && terraform show -json plan > plan.json`"
 _STEP: Final = re.compile(r'([\w-]+)(?:\[("(?:[^"\\]|\\.)*"|\d+)\])?')
 
 Key = str | int | None
@@ -25,12 +25,12 @@ Module = tuple[Step, ...]
 
 
 class TerraformError(WatchtowerError):
-    """The file is no plan or state."""
+    """The file is not a Terraform plan or state."""
 
 
 @contextmanager
 def checked_structure() -> Iterator[None]:
-    """Turn what Python raises while a file of the wrong shape is read into a TerraformError."""
+    """Turn the exceptions caused by a malformed file into TerraformError."""
     try:
         yield
     except (LookupError, TypeError, AttributeError, ValueError, RecursionError, ValidationError):
@@ -52,7 +52,7 @@ class Resource(Struct, kw_only=True, eq=False):
     unknown: Mapping[str, Any]
     sensitive: Mapping[str, Any]
     before: Mapping[str, Any] | None = None
-    """The values until now, if the plan updates it in place."""
+    """The previous values, if the plan updates the resource in place."""
 
     def get(self, path: str) -> Any:
         """The value; None if it is unset or unknown."""
@@ -84,7 +84,7 @@ class Trace(Struct):
 
 
 class _Scope(Struct, frozen=True):
-    """Where an expression stands: the block of a resource or module call, and the key of its instance."""
+    """The context of an expression: the block of a resource or module call, and the key of its instance."""
 
     module: Module
     block: Mapping[str, Any]
@@ -138,11 +138,11 @@ class Plan:
         return [resource for resource in self.resources if resource.type == name]
 
     def expression(self, resource: Resource, path: str) -> Any:
-        """What the configuration says for an attribute, or None."""
+        """The configured expression of an attribute, or None."""
         return _dig(self._block(resource), f"expressions.{path}")
 
     def references(self, resource: Resource, path: str) -> list[str]:
-        """What the expression of an attribute refers to."""
+        """The references in the expression of an attribute."""
         return list(_references(self.expression(resource, path)))
 
     def has_configuration(self, resource: Resource) -> bool:
@@ -150,7 +150,7 @@ class Plan:
         return bool(self._block(resource))
 
     def instances(self, resource: Resource) -> list[Resource]:
-        """All that `count` or `for_each` made of the block of a resource."""
+        """All instances that `count` or `for_each` created from the resource's block."""
         return self._instances[resource.module, resource.is_data, resource.type, resource.name]
 
     def trace(self, resource: Resource, path: str) -> Trace:
@@ -172,7 +172,7 @@ class Plan:
     def each_value(self, resource: Resource, path: str) -> Any:
         """A field of `each.value`, or None. A plan has a map only if nothing in it is a reference."""
         module, expression = resource.module, self._block(resource).get("for_each_expression")
-        # `local.create` is the switch of terraform-aws-modules, and no part of the map.
+        # `local.create` is the switch of terraform-aws-modules, and not part of the map.
         while len(names := set(_references(expression)) - {"local.create"}) == 1:
             head, _, name = names.pop().partition(".")
             if head != "var":
@@ -186,7 +186,7 @@ class Plan:
         return _dig(items.get(resource.key), path) if isinstance(items, dict) else None
 
     def local(self, resource: Resource, path: str) -> str:
-        """The address of the local value that an attribute refers to, if to nothing else; or ""."""
+        """The address of the local value that is an attribute's only reference, or ""."""
         references = self.references(resource, path)
         if len(references) != 1 or not references[0].startswith("local."):
             return ""
@@ -207,7 +207,7 @@ class Plan:
         return next((one for one in found if one and isinstance(one, str)), "")
 
     def account(self, resource: Resource) -> str:
-        """A text that is equal for resources of one account, or "". It may hold credentials."""
+        """A string that is equal for resources of one account, or "". It may hold credentials."""
         login = [self._provider(resource).get(key) for key in ("profile", "assume_role", "access_key")]
         return _arn_part(resource, 4) or (json.dumps(login) if self._block(resource) else "")
 
@@ -231,7 +231,7 @@ class Plan:
         for reference in references:
             place = scope.module, scope.key, reference
             if place not in trace.visited:
-                trace.visited[place] = []  # ends a cycle
+                trace.visited[place] = []  # This breaks reference cycles.
                 trace.visited[place] = list(dict.fromkeys(self._referred(scope, _steps(reference), trace)))
             found = trace.visited[place]
             trace.is_choice |= not found
@@ -302,7 +302,7 @@ def _parse(raw: bytes) -> Any:
     ):
         raise TerraformError("this version of Terraform's format is not supported")
     if not all(isinstance(document.get(key, {}), dict) for key in ("planned_values", "values")):
-        raise TypeError("the values are no object")
+        raise TypeError("the values are not an object")
     return document
 
 
@@ -346,7 +346,7 @@ def _steps(address: str) -> list[Step]:
 
 
 def _references(expression: Any) -> Iterator[str]:
-    """Terraform follows each reference with its prefixes, `a.b.id` with `a.b`. These are left out."""
+    """The references of an expression, without the prefixes that Terraform adds (`a.b` after `a.b.id`)."""
     previous = ""
     for reference in (expression or {}).get("references", ()):
         if "." in reference and not previous.startswith((f"{reference}.", f"{reference}[")):

@@ -1,4 +1,4 @@
-"""Turns a traffic policy into the records that Route 53 makes of it and does not list. Pure."""
+"""Expands a traffic policy into the records that Route 53 creates for it but does not list. Pure."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ _RULES: Final = {
     "multivalue": ("multivalue", "Items"),
     "weighted": ("weighted", "Items"),
 }
-"""By the type of a rule: its routing policy, and the field that has its branches."""
+"""The routing policy of each rule type, and the field that holds its branches."""
 
 
-def expanded(instance: Record, zone_id: str, document: str) -> list[Record]:
+def policy_records(instance: Record, zone_id: str, document: str) -> list[Record]:
     """The records behind a policy's instance; the instance itself if the document is not understood.
 
     The first rule gets the name of the instance, and each other rule a name below it.
@@ -46,7 +46,7 @@ def _records(instance: Record, zone_id: str, document: Any) -> Iterator[Record]:
         source=instance.source,
     )
     if not document.get("StartRule"):
-        yield _pointing(base, document["Endpoints"][document["StartEndpoint"]])
+        yield _with_endpoint(base, document["Endpoints"][document["StartEndpoint"]])
         return
     waiting = [document["StartRule"]]
     names = {waiting[0]: instance.name}
@@ -69,19 +69,19 @@ def _records(instance: Record, zone_id: str, document: Any) -> Iterator[Record]:
                 check_id=str(branch.get("HealthCheck") or ""),
             )
             if not below:
-                yield _evaluating(
-                    _pointing(record, document["Endpoints"][branch["EndpointReference"]]), branch
+                yield _with_target_health(
+                    _with_endpoint(record, document["Endpoints"][branch["EndpointReference"]]), branch
                 )
                 continue
             if below not in names:
                 waiting.append(below)
                 names[below] = f"({below}).{instance.name}"
-            yield _evaluating(
+            yield _with_target_health(
                 replace(record, ttl_s=None, alias=Alias(name=names[below], zone_id=zone_id)), branch
             )
 
 
-def _pointing(record: Record, endpoint: Any) -> Record:
+def _with_endpoint(record: Record, endpoint: Any) -> Record:
     value = dns_name(endpoint["Value"])
     if endpoint["Type"] == "value":
         return replace(record, values=(value,))
@@ -90,7 +90,7 @@ def _pointing(record: Record, endpoint: Any) -> Record:
     return replace(record, ttl_s=None, alias=Alias(name=value))
 
 
-def _evaluating(record: Record, branch: Any) -> Record:
+def _with_target_health(record: Record, branch: Any) -> Record:
     if record.alias is None:
         return record
     stated = branch.get("EvaluateTargetHealth")

@@ -21,7 +21,7 @@ class UnusableError(WatchtowerError):
 
 
 class Delegation(Struct, frozen=True):
-    """The zone of a name in DNS. Without `is_referral` the nameservers are those that it lists itself."""
+    """The DNS zone of a name. Unless `is_referral`, the nameservers come from the zone's own NS records."""
 
     zone: str
     nameservers: tuple[str, ...]
@@ -50,9 +50,9 @@ class HostedZones:
         if private and (not found or (not all(best) and len(private[0].name) > len(found[0].name))):
             read = [await self._with_records(zone) for zone in private]
             if better := [zone for zone in read if _rank(zone, name, kinds) > best]:
-                return _only(better, name, kinds)
+                return _unambiguous_records(better, name, kinds)
         if found:
-            return _only(public, name, kinds)
+            return _unambiguous_records(public, name, kinds)
         if seen and not public and len(private) < len(around):
             raise UnusableError(
                 f"{NOT_FOUND}: DNS delegates {seen.zone} to {listed(seen.nameservers, 1)}, "
@@ -64,7 +64,7 @@ class HostedZones:
         )
 
     async def _public(self, name: str, zones: list[Zone], seen: Delegation | None) -> list[Zone]:
-        """Those that may be in use: by DNS, or else by the NS records of a parent in the account."""
+        """The public zones that may be in use, according to DNS or else to a parent zone in the account."""
         if seen:
             found = await self._served_by(
                 [zone for zone in zones if zone.name == seen.zone], seen.nameservers
@@ -73,7 +73,7 @@ class HostedZones:
                 return found
         closest = _closest(zones)
         if above := [zone for zone in zones if zone not in closest]:
-            with contextlib.suppress(AwsError):  # rights may be given zone by zone
+            with contextlib.suppress(AwsError):  # Permissions may be granted per zone.
                 parents = await self._public(name, above, None)
                 if all(one.matching(name) and not one.cut(name) for one in parents):
                     return parents
@@ -110,12 +110,12 @@ def _closest(zones: list[Zone]) -> list[Zone]:
 
 
 def _rank(zone: Zone, name: str, kinds: Sequence[str]) -> tuple[bool, ...]:
-    """Whoever watches a failover means routed records rather than plain ones, and rather no wildcard."""
+    """Rank a candidate zone: routed records beat plain ones, and exact names beat wildcards."""
     records = zone.choice(name, kinds)
     return (records[0].policy != "simple", name in zone.by_name) if records else ()
 
 
-def _only(zones: list[Zone], name: str, kinds: Sequence[str]) -> tuple[Zone, Sequence[Record]]:
+def _unambiguous_records(zones: list[Zone], name: str, kinds: Sequence[str]) -> tuple[Zone, Sequence[Record]]:
     first, records = zones[0], zones[0].choice(name, kinds)
     if any(zone.choice(name, kinds) != records for zone in zones):
         raise UnusableError(

@@ -1,7 +1,7 @@
-"""The agent, which runs faults on its host for peers that may not, and its client.
+"""The agent, which injects faults on its host on behalf of unprivileged peers, and its client.
 
-A request names an experiment; what that runs is read from the agent's own file. One connection is one fault,
-with a line of JSON for each request and answer. Both ends prove by TLS that they know this agent's key.
+A request names an experiment, whose steps come from the agent's own file. Each connection handles one fault,
+with one line of JSON per request and response. Both ends prove through TLS that they know this agent's key.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _LOG: Final = logging.getLogger(__name__)
 
 
 class _Request(Struct, frozen=True):
-    """`digest` is that of the steps in the runner's file, which the ledger and the report describe."""
+    """A request for one step. `digest` hashes the steps in the runner's file, which the report describes."""
 
     step: _Step
     experiment: str
@@ -52,7 +52,7 @@ class _Answer(Struct, frozen=True):
 
 
 def agent_keys(cluster: ClusterSettings, host: str, port: int) -> tuple[Secret, ...]:
-    """One for each cluster secret. It is of no use with the peers or another agent. Raises FaultError."""
+    """Derive a key from each cluster secret. Peers and other agents do not accept it. Raises FaultError."""
     if not cluster.secrets:
         raise FaultError("an agent's key is derived from cluster.secret, which is missing")
     purpose = f"chaos agent/{cluster.name}/{host}/{port}".encode()
@@ -120,7 +120,7 @@ class Agent:
                 is_armed = request.step == "arm" and not answer.error
                 _write(writer, answer)
                 request = await _next_request(reader, fault)
-            raise FaultError("the guardian is not started")
+            raise FaultError("the guardian has not been started")
         finally:
             await fault.close()
 
@@ -130,7 +130,10 @@ async def _read_request(reader: asyncio.StreamReader, timeout_s: float) -> _Requ
 
 
 async def _next_request(reader: asyncio.StreamReader, fault: Fault) -> _Request:
-    """Gives up when the guardian has ended: the runner must not judge a fault that is no longer there."""
+    """Wait for a request.
+
+    Give up if the guardian exits, so the runner does not evaluate a fault that is gone.
+    """
     for _ in range(DEADLINE_MAX_S):
         with contextlib.suppress(TimeoutError):
             return await _read_request(reader, 1.0)
@@ -170,29 +173,29 @@ class AgentFault:
     async def arm(self, deadline_s: float) -> None:
         """Have the agent start the guardian."""
         self._is_untouched = True
-        await self._ask("arm", deadline_s)
+        await self._request("arm", deadline_s)
 
     async def inject(self) -> None:
         """Have the agent run the action."""
         self._is_untouched = False
-        await self._ask("inject")
+        await self._request("inject")
 
     async def restore(self) -> None:
         """Have the agent restore."""
         if not self._is_untouched:
-            await self._ask("restore")
+            await self._request("restore")
 
     async def is_gone(self) -> bool:
         """Have the agent check."""
-        return self._is_untouched or (await self._ask("check")).is_gone
+        return self._is_untouched or (await self._request("check")).is_gone
 
     def lost(self) -> str:
-        """Say so if the connection has ended."""
+        """The reason if the connection is closed, or else ""."""
         is_open = self._stream and not (self._stream[0].at_eof() or self._stream[1].is_closing())
-        return "" if is_open else "the connection to the agent has ended"
+        return "" if is_open else "the connection to the agent was closed"
 
     async def close(self) -> None:
-        """End the connection."""
+        """Close the connection."""
         if self._stream:
             (_, writer), self._stream = self._stream, None
             writer.transport.abort()
@@ -210,7 +213,7 @@ class AgentFault:
                 )
         return self._stream
 
-    async def _ask(self, step: _Step, deadline_s: float = 0.0) -> _Answer:
+    async def _request(self, step: _Step, deadline_s: float = 0.0) -> _Answer:
         experiment, answer = self._experiment, None
         try:
             reader, writer = await self._connect()
@@ -218,14 +221,14 @@ class AgentFault:
             answer = msgspec.json.decode(await asyncio.wait_for(reader.readline(), 3 * STEP_S), type=_Answer)
         except ssl.SSLError:
             raise FaultError(
-                f"{experiment.on.text} has another key: see `watchtower chaos agent --print-key`"
+                f"{experiment.on.text} uses a different key: see `watchtower chaos agent --print-key`"
             ) from None
         except (OSError, ValueError, msgspec.DecodeError):
             raise FaultError(
                 f"{experiment.on.text} does not answer: is `watchtower chaos agent` running?"
             ) from None
         finally:
-            # Also when cancelled: a late answer would be taken for that of the next request.
+            # This includes cancellation: a late response would be mistaken for that of the next request.
             if answer is None:
                 await self.close()
         if answer.error:

@@ -23,7 +23,7 @@ AWS_ACTIONS: Final = (
     "route53:GetHealthCheck",
     "route53:UpdateHealthCheck",
 )
-"""Apart from the read-only policy of monitoring: only those who run these faults need the rights."""
+"""These are separate from the read-only monitoring policy, because only these faults need them."""
 
 
 class _CallFault(ABC):
@@ -73,7 +73,7 @@ class Request(Struct, frozen=True):
 
 
 class HttpFault(_CallFault):
-    """One request breaks, one restores, and an optional one checks. Only 2xx is success."""
+    """A fault with requests to inject, to restore and optionally to check. Only 2xx counts as success."""
 
     def __init__(self, action: Request, restore: Request, check: Request | None) -> None:
         self._action, self._undo, self._check = action, restore, check
@@ -96,7 +96,7 @@ async def _require(request: Request) -> None:
 
 
 async def _failure(request: Request) -> str:
-    """Why the request failed, or nothing. The texts of aiohttp and of the server may quote secrets."""
+    """The reason why the request failed, or "". Messages from aiohttp or the server could leak secrets."""
     defaults = {"Content-Type": "application/json"} if request.body.lstrip().startswith(("{", "[")) else {}
     timeout = aiohttp.ClientTimeout(total=HTTP_TIMEOUT_S)
     try:
@@ -115,17 +115,17 @@ async def _failure(request: Request) -> str:
     except TimeoutError:
         return f"no answer in {HTTP_TIMEOUT_S:g} s"
     except aiohttp.ClientSSLError:
-        return "the TLS handshake failed; a private CA goes into the system's trust store"
+        return "the TLS handshake failed; add a private CA to the system's trust store"
     except aiohttp.ClientConnectorError:
         return "cannot connect"
     except (aiohttp.ClientError, ValueError) as error:
-        return f"no valid answer ({type(error).__name__})"
+        return f"invalid response ({type(error).__name__})"
 
 
 class _AwsFault(_CallFault):
     def __init__(self, resource: str, region: str = "") -> None:
         self._resource = resource
-        # One attempt: a repeated call could fail over twice.
+        # There are no retries, because a repeated call could fail over twice.
         self._client = AwsClient(SystemClock(), burst=10, actions=AWS_ACTIONS, region=region)
 
     async def close(self) -> None:
@@ -137,7 +137,9 @@ class _AwsFault(_CallFault):
             return await self._client.call(service, operation, region=region, **parameters)
         except AwsError as error:
             is_denied = error.trouble is Trouble.DENIED
-            raise FaultError(f"the right {error.action} is missing" if is_denied else str(error)) from None
+            raise FaultError(
+                f"the IAM permission {error.action} is missing" if is_denied else str(error)
+            ) from None
 
 
 class RdsFailover(_AwsFault):
@@ -152,7 +154,7 @@ class RdsFailover(_AwsFault):
         if not instance.get("MultiAZ"):
             raise FaultError(f"{self._resource} is not Multi-AZ: it has no standby to fail over to")
         if instance.get("DBInstanceStatus") != "available":
-            raise FaultError(f"{self._resource} is not in the state available")
+            raise FaultError(f"{self._resource} is not in the `available` state")
 
     async def _inject(self) -> None:
         await self._call("rds", "RebootDBInstance", DBInstanceIdentifier=self._resource, ForceFailover=True)
@@ -176,7 +178,7 @@ class ElastiCacheFailover(_AwsFault):
         return next(iter(answer.get("ReplicationGroups", ())), {})
 
     async def _failovers(self) -> set[str]:
-        """When failovers were completed in the last hour, by the clock of AWS."""
+        """The completion times of the failovers in the last hour, according to AWS."""
         answer = await self._call(
             "elasticache", "DescribeEvents", SourceIdentifier=self._resource, SourceType="replication-group"
         )
@@ -191,7 +193,7 @@ class ElastiCacheFailover(_AwsFault):
         if group.get("AutomaticFailover") != "enabled":
             raise FaultError(f"{self._resource} has no automatic failover")
         if group.get("Status") != "available":
-            raise FaultError(f"{self._resource} is not in the state available")
+            raise FaultError(f"{self._resource} is not in the `available` state")
         known = [one.get("NodeGroupId", "") for one in group.get("NodeGroups", ())]
         if self._node_group not in known:
             raise FaultError(f"{self._resource} has no node group {self._node_group}")
@@ -215,7 +217,7 @@ class Route53Inversion(_AwsFault):
 
     async def _prepare(self) -> None:
         if not await self._is_gone():
-            raise FaultError(f"health check {self._resource} is inverted already")
+            raise FaultError(f"health check {self._resource} is already inverted")
 
     async def _inject(self) -> None:
         await self._call("route53", "UpdateHealthCheck", HealthCheckId=self._resource, Inverted=True)
@@ -224,7 +226,7 @@ class Route53Inversion(_AwsFault):
         try:
             await self._call("route53", "UpdateHealthCheck", HealthCheckId=self._resource, Inverted=False)
         except FaultError:
-            # Without the right to update, the action has failed too.
+            # If the permission to update is missing, the action has failed too.
             if not await self._is_gone():
                 raise
 

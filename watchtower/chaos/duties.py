@@ -1,6 +1,7 @@
-"""What the alerter does for experiments: end the runs of dead runners, see them restored, start due ones.
+"""Supervises experiments on the alerter: interrupts abandoned runs, restores faults, starts scheduled runs.
 
-It acts only on experiments of its own configuration. Of a run it takes the name and hashes, never a command.
+The supervisor acts only on experiments in its own configuration. It takes the name and hashes from a run, but
+never a command.
 """
 
 from __future__ import annotations
@@ -36,19 +37,19 @@ log = logging.getLogger(__name__)
 STEP_EVERY_S: Final = 1.0
 UNDO_EVERY_S: Final = 5.0
 RETRY_S: Final = 60.0
-"""Before a refused start, or a restore that has failed three times, is tried again."""
+"""The delay before a refused start, or a restore that has failed three times, is tried again."""
 GUARDIAN_S: Final = 5.0
-"""How long after its deadline a guardian may take."""
+"""The grace period for a guardian after its deadline."""
 RECOVER_S: Final = 120.0
-"""How long services may take to be up again, unless this peer's file has the experiment."""
+"""The time allowed for services to recover, unless this peer's configuration defines the experiment."""
 _NOT_UP: Final = "not up after the deadline: "
 _NO_MATCH: Final = "the runner is gone, and peer {} has no restore that is known to match this run"
-_Found = tuple[Restored, str]
+_RestoreResult = tuple[Restored, str]
 
 
 @dataclass(kw_only=True)
 class _Watch:
-    """Since when this alerter has seen the run and its update `rev`, and its own attempts to undo it."""
+    """The times when this alerter first saw the run and its update `rev`, and its restore attempts."""
 
     id: str
     rev: int
@@ -70,14 +71,14 @@ class ExperimentSupervisor:
         self._refused: dict[str, tuple[float, str]] = {}
 
     async def run(self, is_used: Callable[[], bool]) -> None:
-        """Until cancelled. `is_used` spares a cluster without experiments the snapshots."""
+        """Supervise until cancelled. `is_used` avoids taking snapshots in a cluster without experiments."""
         while True:
             await next_tick(STEP_EVERY_S)
             if is_used():
                 await self.step()
 
     async def step(self) -> None:
-        """Do what is due now. For a scheduled experiment, that is its whole run."""
+        """Do the work that is due. A scheduled experiment runs to completion within this call."""
         snap = self._snapshot()
         run = active_run(snap.state.runs or ())
         if run is None or not snap.is_alerter:
@@ -89,37 +90,37 @@ class ExperimentSupervisor:
         watch = self._watched(run, snap.now.boot)
         is_built_in = run.outcome is RunOutcome.RUNNING and run.experiment in BUILT_IN
         if is_built_in and not run.abort and (cause := builtin.stopped_by(run, snap)):
-            log.warning("experiment %s is stopped by %s", run.experiment, cause)
+            log.warning("experiment %s was stopped by %s", run.experiment, cause)
             await self._submit(AbortRun(id=run.id, by=clean(cause, TEXT_MAX)))
         elif is_built_in and (run.by == BY_SCHEDULE or (run.abort and _is_abandoned(run, watch, snap))):
             await self._follow(run, snap)
         elif run.outcome is not RunOutcome.RUNNING:
             await self._restore(run, watch, snap)
         elif _is_abandoned(run, watch, snap):
-            log.warning("experiment %s is interrupted: its runner stopped reporting", run.experiment)
+            log.warning("experiment %s was interrupted: its runner stopped reporting", run.experiment)
             epoch = snap.state.lease.epoch
             await self._submit(InterruptRun(epoch=epoch, id=run.id, rev=run.rev, at_wall=snap.now.wall))
-        elif _is_overrun(run, watch, snap) and (experiment := _undoable(run, snap)):
+        elif _is_overrun(run, watch, snap) and (experiment := _undoable_experiment(run, snap)):
             await _undo(experiment, run, watch, snap)
 
     def _watched(self, run: Run, now_boot: float) -> _Watch:
         if self._watch is None or self._watch.id != run.id:
             self._watch = _Watch(id=run.id, rev=run.rev, first_boot=now_boot, rev_boot=now_boot)
         elif self._watch.rev != run.rev:
-            # The runner may have acted since, so earlier attempts say nothing.
+            # The runner may have acted since, so earlier attempts no longer count.
             self._watch = _Watch(id=run.id, rev=run.rev, first_boot=self._watch.first_boot, rev_boot=now_boot)
         return self._watch
 
     # Restoring
 
     async def _restore(self, run: Run, watch: _Watch, snap: Snapshot) -> None:
-        if experiment := _undoable(run, snap):
+        if experiment := _undoable_experiment(run, snap):
             await _undo(experiment, run, watch, snap)
-            found = _undone(experiment, run, watch, snap)
+            found = _undo_result(experiment, run, watch, snap)
         elif restores.has_no_guardian(run):
             found = Restored.FAILED, _NO_MATCH.format(snap.settings.me)
         else:
-            found = _observed(run, watch, snap)
+            found = _guardian_result(run, watch, snap)
         if found and found[0] is not run.restored:
             command = proposals.set_restored(run.id, *found, snap)
             how = "restored" if command.is_restored else "NOT restored"
@@ -144,11 +145,11 @@ class ExperimentSupervisor:
 
         _, name = min(due)
         _, before = self._refused.get(name, (0.0, ""))
-        self._refused[name] = (now.boot + RETRY_S, before)  # also if the next line raises
+        self._refused[name] = (now.boot + RETRY_S, before)  # The next line may raise.
         refusal = await run_scheduled(settings.chaos[name], self._snapshot, self._submit)
         self._refused[name] = (now.boot + RETRY_S, refusal)
         if refusal and refusal != before:
-            log.info("experiment %s is due and waits: %s", name, refusal)
+            log.info("experiment %s is due but cannot start yet: %s", name, refusal)
 
     async def _follow(self, run: Run, snap: Snapshot) -> None:
         """Record a built-in run that has no runner. The peer that began it may be the one that is frozen."""
@@ -176,25 +177,25 @@ def _is_abandoned(run: Run, watch: _Watch, snap: Snapshot) -> bool:
 
 
 def _is_overrun(run: Run, watch: _Watch, snap: Snapshot) -> bool:
-    """True past the deadline, unless the runner has reported its restore."""
+    """Whether the deadline has passed without the runner reporting a restore."""
     return _elapsed_s(run, watch, snap) >= run.deadline_s and all(
         one.kind != "restored" for one in run.events
     )
 
 
 def _elapsed_s(run: Run, watch: _Watch, snap: Snapshot) -> float:
-    """Since the start of the run. The boot clock bounds the wait if a wall clock was wrong."""
+    """The time since the run started. The boot clock bounds the wait if a wall clock was wrong."""
     return max(snap.now.wall - run.started_wall, snap.now.boot - watch.first_boot)
 
 
-def _undoable(run: Run, snap: Snapshot) -> Experiment | None:
+def _undoable_experiment(run: Run, snap: Snapshot) -> Experiment | None:
     """The run's experiment, if a peer can undo it and has the same steps as the runner."""
     experiment = restores.matching_experiment(run, snap.settings)
     return experiment if experiment and run.experiment not in BUILT_IN and experiment.peers_can_run else None
 
 
 async def _undo(experiment: Experiment, run: Run, watch: _Watch, snap: Snapshot) -> None:
-    """Make an attempt if one is due."""
+    """Attempt a restore if one is due."""
     from watchtower.chaos.faults import undo  # noqa: PLC0415 - most peers never need this memory
 
     if snap.now.boot < watch.retry_boot:
@@ -217,8 +218,11 @@ async def _undo(experiment: Experiment, run: Run, watch: _Watch, snap: Snapshot)
             watch.problem = f"the restore failed {watch.failures} times: {problem}"
 
 
-def _undone(experiment: Experiment, run: Run, watch: _Watch, snap: Snapshot) -> _Found | None:
-    """The result of this peer's attempts; None while that is open. A restore can succeed without effect."""
+def _undo_result(experiment: Experiment, run: Run, watch: _Watch, snap: Snapshot) -> _RestoreResult | None:
+    """The result of this peer's restore attempts, or None if undecided.
+
+    A restore can succeed without effect.
+    """
     if watch.undone_boot is None:
         return (Restored.FAILED, watch.problem) if watch.problem else None
     if unwell := restores.not_up(run, snap):
@@ -227,11 +231,11 @@ def _undone(experiment: Experiment, run: Run, watch: _Watch, snap: Snapshot) -> 
         if broken := [name for name in unwell if name in run.broken]:
             return Restored.FAILED, f"not up after the restore: {listed(broken, 5)}"
     is_checked = experiment.has_check or restores.was_seen_to_end(run, snap)
-    return _gone(f"undone by peer {snap.settings.me}", is_checked=is_checked)
+    return _restored_result(f"undone by peer {snap.settings.me}", is_checked=is_checked)
 
 
-def _observed(run: Run, watch: _Watch, snap: Snapshot) -> _Found | None:
-    """What the verdicts say of a fault that only its guardian can end; None while that is open."""
+def _guardian_result(run: Run, watch: _Watch, snap: Snapshot) -> _RestoreResult | None:
+    """Infer from service statuses whether the guardian has restored its fault. None means undecided."""
     if run.experiment in BUILT_IN and builtin.progress(run, snap).is_gone:
         return Restored.YES, "the peers have ended it"
     late_s = _elapsed_s(run, watch, snap) - run.deadline_s - GUARDIAN_S
@@ -243,9 +247,11 @@ def _observed(run: Run, watch: _Watch, snap: Snapshot) -> _Found | None:
     unwell = restores.not_up(run, snap)
     if not unwell:
         is_checked = run.restored is Restored.FAILED or restores.was_seen_to_end(run, snap)
-        return _gone(f"up after the guardian's deadline: {listed(run.services, 5)}", is_checked=is_checked)
+        return _restored_result(
+            f"up after the guardian's deadline: {listed(run.services, 5)}", is_checked=is_checked
+        )
     experiment = snap.settings.chaos.get(run.experiment)
-    # A peer that has just started has no verdicts yet.
+    # A peer that has just started has no statuses yet.
     if min(late_s, snap.now.boot - snap.view.started_boot) < (
         experiment.recover_s if experiment else RECOVER_S
     ):
@@ -253,7 +259,7 @@ def _observed(run: Run, watch: _Watch, snap: Snapshot) -> _Found | None:
     return Restored.FAILED, _NOT_UP + listed(unwell, 5)
 
 
-def _gone(detail: str, *, is_checked: bool) -> _Found:
+def _restored_result(detail: str, *, is_checked: bool) -> _RestoreResult:
     if is_checked:
         return Restored.YES, detail
     return Restored.UNCHECKED, f"{detail} (not checked: no probe saw the fault come and go)"

@@ -1,4 +1,4 @@
-"""What the runner needs of a fault, whatever it breaks and wherever it runs."""
+"""The interface between the runner and a fault of any kind."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ class Fault(Protocol):
     """The fault of one run. Without `arm`, it stands for a fault that another process has injected."""
 
     async def arm(self, deadline_s: float) -> None:
-        """Check that it can be injected, and start its guardian. Breaks nothing. Raises FaultError."""
+        """Check the preconditions and start the guardian, without breaking anything. Raises FaultError."""
 
     async def inject(self) -> None:
-        """Break it. Raises FaultError, after which it may be partly broken and must be restored."""
+        """Inject the fault. After a FaultError it may be partly in place, and must be restored."""
 
     async def restore(self) -> None:
-        """Try once to undo it. Does nothing if it was armed but not injected. Raises FaultError."""
+        """Try once to undo the fault, unless it was armed but never injected. Raises FaultError."""
 
     async def is_gone(self) -> bool:
-        """Whether the fault is seen to be gone. Raises FaultError."""
+        """Whether the fault is confirmed to be gone. Raises FaultError."""
 
     def lost(self) -> str:
-        """Why the fault may have ended before `restore`, or nothing."""
+        """The reason why the fault may have ended before `restore`, or ""."""
 
     async def close(self) -> None:
-        """Let go of it. The guardian undoes what is not restored yet."""
+        """Release the fault. The guardian undoes anything that has not been restored."""

@@ -1,4 +1,4 @@
-"""The fault of an experiment, by its action and the place where it runs."""
+"""Creates the fault for an experiment, based on its action and on where it runs."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ __all__ = ["Fault", "FaultError", "direct_fault", "fault_of", "undo"]
 
 
 def fault_of(experiment: Experiment, settings: Settings, run_id: str) -> Fault:
-    """The fault of one run. Touches nothing. Raises FaultError."""
+    """Create the fault for one run, without side effects. Raises FaultError."""
     if experiment.on.kind == "agent":
         return AgentFault(experiment, settings.cluster, run_id)
     return direct_fault(experiment, run_id)
 
 
 async def undo(experiment: Experiment, settings: Settings, run_id: str) -> str:
-    """Try once to undo what another process has injected. Returns why the fault is not gone, or nothing."""
+    """Try once to undo a fault that another process injected. Return the reason if it remains, or ""."""
     try:
         async with contextlib.AsyncExitStack() as stack:
             fault = fault_of(experiment, settings, run_id)
@@ -73,7 +73,7 @@ def _scripts(experiment: Experiment) -> guardian.Scripts:
         if isinstance(step, HttpCall):
             raise mixed
         if step:
-            # A mistyped restore must show before anything is broken.
+            # A mistyped restore must be detected before anything is broken.
             prepare = _require(step) + scripts.prepare
             script = f"( {getattr(scripts, name)} ) && {_script(step.argv)}"
             scripts = replace(scripts, prepare=prepare, **{name: script})
@@ -91,6 +91,6 @@ def _script(argv: tuple[str, ...]) -> str:
 def _hide(experiment: Experiment, text: str) -> str:
     steps = (experiment.action, experiment.restore, experiment.check)
     arguments = [word for step in steps if isinstance(step, Command) for word in step.argv[1:]]
-    # A whole command may have been written as the one word of a list.
+    # A whole command may have been written as the only item of a list.
     arguments += [step.argv[0].partition(" ")[2] for step in steps if isinstance(step, Command)]
     return masked_output(text, [*arguments, *(secret.reveal() for secret in experiment.secrets)])

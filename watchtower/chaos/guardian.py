@@ -1,7 +1,7 @@
 """Faults on a host: commands, blocked ports and stopped processes, here or through ssh.
 
 One shell on that host, guardian.sh, runs every step. So no fault exists without the process that undoes it,
-and the restore never overtakes the action. The scripts travel on its input: arguments show in `ps`.
+and the restore never overtakes the action. Scripts are sent on stdin, because arguments are visible in `ps`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from watchtower.chaos.fault import FaultError
 from watchtower.core.formatting import clean
 
 STEP_S: Final = 120
-"""For one command. systemd gives a unit 90 s to stop."""
+"""The time limit for one command. systemd gives a unit 90 s to stop."""
 LOCAL: Final = ("sh", "-c", 'IFS= read -r guardian && eval "$(printf %b "$guardian")"')
 
 _ANSWER: Final = re.compile(rb"watchtower: (\d{1,3}) ((?:[0-9a-f]{2})*)\n")
@@ -41,7 +41,7 @@ _AS_ROOT: Final = 'as_root() { if [ "$(id -u)" = 0 ]; then "$@"; else sudo -n "$
 
 
 class Scripts(Struct, frozen=True, kw_only=True):
-    """The steps of a fault in sh. What `prepare` prints is $WATCHTOWER_TARGET in the others."""
+    """The steps of a fault as sh scripts. The output of `prepare` is $WATCHTOWER_TARGET in the others."""
 
     prepare: str = ":"
     inject: str
@@ -50,7 +50,7 @@ class Scripts(Struct, frozen=True, kw_only=True):
 
 
 def through_ssh(host: str, user: str, port: int) -> tuple[str, ...]:
-    """The command that starts a guardian on `host`. Keys and known hosts are ssh's own business."""
+    """The command that starts a guardian on `host`. Keys and known hosts are left to ssh."""
     words = ["ssh", "-T", *(f"-o{option}" for option in _SSH_OPTIONS)]
     words += ["-l", user] if user else []
     words += ["-p", str(port)] if port else []
@@ -82,7 +82,7 @@ def block_port(port: int) -> Scripts:
 
 
 def stop_process(process: str) -> Scripts:
-    """SIGSTOP and SIGCONT for a process id, a pid file, or every process of a name."""
+    """Scripts that send SIGSTOP and SIGCONT to processes given by id, pid file or name."""
     quoted = shlex.quote(process)
     if process.isdecimal():
         find = f"echo {quoted}"
@@ -103,7 +103,7 @@ def stop_process(process: str) -> Scripts:
         for pid in $pids; do
           case $pid in 1 | $$ | $PPID) refuse "process $pid is needed to restore" ;; esac
           ps -p $pid >/dev/null || refuse no process $pid
-          is_stopped $pid && refuse "process $pid is stopped already"
+          is_stopped $pid && refuse "process $pid is already stopped"
           send 0 $pid || exit
         done
         echo $pids
@@ -118,7 +118,7 @@ def stop_process(process: str) -> Scripts:
 
 
 class GuardedFault:
-    """A fault whose guardian is started by `command`. `hide` takes the secrets out of what a step prints."""
+    """A fault whose guardian is started by `command`. `hide` masks secrets in the output of a step."""
 
     def __init__(
         self, command: Sequence[str], scripts: Scripts, run_id: str, hide: Callable[[str], str]
@@ -136,12 +136,12 @@ class GuardedFault:
         self._is_untouched = True
         self._variables["deadline_s"] = math.ceil(deadline_s)
         await self._connect()
-        status, output = await self._ask("arm")
-        if status:  # none of the user's commands has run, so these words can be recorded
+        status, output = await self._request("arm")
+        if status:  # none of the user's commands has run, so this output can be recorded
             raise FaultError(clean(output.decode(errors="replace")) or f"exit code {status}")
 
     async def inject(self) -> None:
-        """Run the action, but only by the guardian that was armed."""
+        """Run the action, but only through the guardian that was armed."""
         if why := self.lost():
             raise FaultError(why)
         self._is_untouched = False
@@ -155,20 +155,20 @@ class GuardedFault:
             self._is_restored = True
 
     async def is_gone(self) -> bool:
-        """Whether the restore has succeeded and the check does."""
+        """Whether the restore has succeeded and the check passes."""
         if not self._is_restored:
             return self._is_untouched
         await self._connect()
-        return (await self._ask("check"))[0] == 0
+        return (await self._request("check"))[0] == 0
 
     def lost(self) -> str:
-        """Say so if the guardian or ssh has ended."""
+        """The reason if the guardian or ssh has exited, or else ""."""
         if self._stream and self._process and self._process.returncode is None:
             return ""
-        return "the guardian has ended" if self._command == LOCAL else "the ssh connection has ended"
+        return "the guardian has exited" if self._command == LOCAL else "the ssh connection was closed"
 
     async def close(self) -> None:
-        """End the guardian's input."""
+        """Close the guardian's input."""
         if self._stream:
             (_, writer), self._stream = self._stream, None
             writer.write(b"close\n")
@@ -188,7 +188,8 @@ class GuardedFault:
             ours.close()
             raise
         finally:
-            # Only after the first request: if ssh has ended already, a failed write would discard its error.
+            # Close after the first request: if ssh has already exited, a failed write would discard its
+            # error.
             asyncio.get_running_loop().call_soon(theirs.close)
         script = "".join(
             f"unset {name}; {name}={shlex.quote(str(value))}\n" for name, value in self._variables.items()
@@ -197,7 +198,10 @@ class GuardedFault:
         writer.write(script.replace("\\", "\\\\").replace("\n", "\\n").encode() + b"\n")
 
     def _start(self, end: int) -> None:
-        """Not by asyncio, which kills its children in the end. In a new session, out of reach of Ctrl-C."""
+        """Start the guardian in a new session, out of reach of Ctrl-C.
+
+        asyncio is not used, because it kills its child processes on exit.
+        """
         try:
             self._process = subprocess.Popen(  # noqa: S603 - sh or ssh
                 self._command, stdin=end, stdout=end, stderr=end, start_new_session=True
@@ -207,11 +211,11 @@ class GuardedFault:
         threading.Thread(target=self._process.wait, name="guardian", daemon=True).start()
 
     async def _run(self, request: str) -> None:
-        status, output = await self._ask(request)
+        status, output = await self._request(request)
         if status:
             raise FaultError(self._explain(f"exit code {status}", output))
 
-    async def _ask(self, request: str) -> tuple[int, bytes]:
+    async def _request(self, request: str) -> tuple[int, bytes]:
         assert self._stream is not None  # noqa: S101 - every caller has connected
         reader, writer = self._stream
         answer, other = None, b""
@@ -224,7 +228,7 @@ class GuardedFault:
         except (OSError, ValueError):
             answer = None
         finally:
-            # Also when cancelled: a late answer would be taken for that of the next request.
+            # This includes cancellation: a late response would be mistaken for that of the next request.
             if answer is None:
                 await self.close()
         if answer is None:

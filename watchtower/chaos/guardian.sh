@@ -1,5 +1,5 @@
-# The guardian: runs the steps of one fault, and restores when its input ends, at the deadline, or on a signal.
-# POSIX sh, because the host needs no watchtower. guardian.py sets run, deadline_s, step_s and the scripts
+# The guardian runs the steps of one fault, and restores when its input ends, at the deadline, or on a signal.
+# It is POSIX sh, so the host needs no watchtower. guardian.py sets run, deadline_s, step_s and the scripts
 # prepare, inject, restore and check. It reads one request a line and answers "watchtower: STATUS OUTPUT".
 #
 # The folder tells a later guardian of the same run what this one has done. The fault may be a full disk, so

@@ -1,4 +1,4 @@
-"""Applies the faults of built-in experiments to this peer. Each ends by a timer of this very process.
+"""Applies the faults of built-in experiments to this peer. A timer in this process ends each fault.
 
 A guardian in a second process could be killed while the peer stays frozen, and PID 1 of a container ignores
 SIGSTOP. A fault inside the peer needs no privilege and cannot outlive its timer.
@@ -22,11 +22,11 @@ log = logging.getLogger(__name__)
 
 WATCH_EVERY_S: Final = 0.5
 ELECTION_S: Final = 5.0
-"""A channel stays broken through a shorter loss of the quorum, or an election would fail the run."""
+"""A channel stays broken if the majority is lost for less than this, or an election would fail the run."""
 
 
 class OwnFaults:
-    """Follows the applied states, on the app loop. `cut` cuts the links to other peers for some seconds.
+    """Follows the applied states on the app loop. `cut` disconnects the other peers for some seconds.
 
     `on_repair` is called with a channel that is no longer broken.
     """
@@ -51,7 +51,7 @@ class OwnFaults:
         self._broken_until_boot = 0.0
 
     def on_state(self, state: State) -> None:
-        """Schedule the fault of a new run, or drop that of one that has ended."""
+        """Schedule the fault of a new run, or cancel the fault of a run that has ended."""
         if state.runs is self._runs:
             return
         self._runs, fault = state.runs, wanted_fault(state, self._settings())
@@ -65,7 +65,7 @@ class OwnFaults:
             )
 
     def is_broken(self, channel: str) -> bool:
-        """True while nothing may be sent to `channel`."""
+        """Whether sending to `channel` must currently fail."""
         fault = self._fault
         return (
             fault is not None and fault.target == channel and self._clock.now().boot < self._broken_until_boot
@@ -77,7 +77,7 @@ class OwnFaults:
         is_mine = fault.name == BREAK_CHANNEL or fault.target == self._settings().me
         if fault is not self._fault or left_s <= 0 or not is_mine:
             return
-        log.warning("experiment %s: %s fails on purpose for %.0f s", fault.name, fault.subject, left_s)
+        log.warning("experiment %s: simulating a failure of %s for %.0f s", fault.name, fault.subject, left_s)
         if fault.name == BREAK_CHANNEL:
             self._broken_until_boot = now.boot + left_s
             self._watch_channel(fault.target)
@@ -89,7 +89,7 @@ class OwnFaults:
     def _watch_channel(self, channel: str, quorum_boot: float = -math.inf) -> None:
         now_boot = self._clock.now().boot
         quorum_boot = now_boot if self._has_quorum() else quorum_boot
-        # Without a quorum no abort can be recorded, and that loss is itself a real alert.
+        # Without a majority no abort can be recorded, and that loss is itself a real alert.
         if self.is_broken(channel) and now_boot - quorum_boot < ELECTION_S:
             asyncio.get_running_loop().call_later(WATCH_EVERY_S, self._watch_channel, channel, quorum_boot)
             return

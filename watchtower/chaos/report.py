@@ -1,4 +1,4 @@
-"""A run as text for the terminal and as a report in Markdown. Both are made from its record alone."""
+"""Renders a run as terminal text or as a Markdown report, using only its record."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ EXIT_NOT_RESTORED: Final = 4
 
 
 def exit_code(run: Run) -> int:
-    """0 held or inconclusive, 1 failed, 3 aborted. A fault that may remain outranks them all."""
+    """Return 0 if held or inconclusive, 1 if failed, 3 if aborted, but always 4 if the fault may remain."""
     if not run.restored.is_done:
         return EXIT_NOT_RESTORED
     return {RunOutcome.HELD: 0, RunOutcome.INCONCLUSIVE: 0, RunOutcome.FAILED: 1}.get(
@@ -24,7 +24,7 @@ def exit_code(run: Run) -> int:
 
 
 def event_line(event: RunEvent) -> str:
-    """` 3.9 s  "DOWN peer b" delivered by a         once`."""
+    """Format an event, as in ` 3.9 s  "DOWN peer b" delivered by a         once`."""
     return f"{event.at_s:4.1f} s  {clean(event.text, TEXT_MAX):<35}  {clean(event.note)}".rstrip()
 
 
@@ -48,7 +48,7 @@ def conclusion(run: Run) -> str:
 
 
 def facts(run: Run) -> list[tuple[str, str]]:
-    """What was done, where, when and by whom."""
+    """The labelled details of a run: what was done, where, when and by whom."""
     rows = {
         "Run": run.id,
         "Environment": run.environment,
@@ -67,7 +67,7 @@ def facts(run: Run) -> list[tuple[str, str]]:
 
 
 def markdown(run: Run, cluster: str) -> str:
-    """The report."""
+    """Render the report as Markdown."""
     checks = [(one.expected, "met" if one.held else "NOT MET", one.observed) for one in run.checks]
     events = [(f"{one.at_s:.1f} s", one.text, one.note) for one in run.events]
     lines = [
@@ -80,7 +80,7 @@ def markdown(run: Run, cluster: str) -> str:
         *_table("Timeline", ("after the fault", "event", "note"), events),
         "",
         "A notification counts as delivered when the channel's provider has accepted it.",
-        "That a person reads it is tested by `watchtower drill`.",
+        "Use `watchtower drill` to test that a person reads it.",
     ]
     return "\n".join(lines) + "\n"
 
@@ -91,5 +91,5 @@ def _table(title: str, columns: Sequence[str], rows: Sequence[Iterable[str]]) ->
 
 
 def _text(text: str) -> str:
-    # It never begins a line, so `3.9 s` need not be escaped as the start of a list.
+    # The text never begins a line, so `3.9 s` need not be escaped as the start of a list.
     return escaped(f": {clean(text, TEXT_MAX)}")[2:]

@@ -1,7 +1,7 @@
 """Runs one experiment, for `watchtower chaos run` and for the alerter's schedule.
 
 The order makes it safe: record the run, start the guardian, inject, observe, restore, check. The runner may
-die after any step. The guardian then ends the fault, and the alerter ends the record.
+die after any step. The guardian then ends the fault, and the alerter closes the record.
 """
 
 from __future__ import annotations
@@ -44,10 +44,10 @@ from watchtower.supervision import TaskSupervisor
 
 POLL_S: Final = 0.5
 GONE_WITHIN_S: Final = 10.0
-"""How long the check may fail after a restore before the next attempt."""
+"""The time for which the check may fail after a restore before the next attempt."""
 AWS_POLL_S: Final = 5.0
 RECORD_WITHIN_S: Final = 20.0
-"""Long enough for an election."""
+"""This is long enough for an election."""
 
 
 class LedgerError(WatchtowerError):
@@ -55,14 +55,14 @@ class LedgerError(WatchtowerError):
 
 
 class RunRefusedError(LedgerError):
-    """The cluster or a rule refuses; asking again does not help."""
+    """The cluster or a safety rule refuses the run. Retrying does not help."""
 
 
 class Ledger(Protocol):
     """The cluster, over HTTP or from inside a peer. Each call may be repeated, and raises LedgerError."""
 
     async def observe(self) -> ClusterSnapshot:
-        """Verdicts, incidents and notifications now."""
+        """The current statuses, incidents and notifications."""
 
     async def start(self, run: Run) -> Run:
         """Commit a new run."""
@@ -71,11 +71,11 @@ class Ledger(Protocol):
         """Commit the runner's progress."""
 
     async def progress(self, run_id: str) -> Progress:
-        """How far a built-in experiment has come."""
+        """The progress of a built-in experiment."""
 
 
 def new_run(experiment: Experiment, settings: Settings, by: str, forced: str = "") -> Run:
-    """The record of an experiment of the file, before it starts."""
+    """The initial record for a run of a configured experiment."""
     run_id = secrets.token_hex(4)
     return Run(
         id=run_id,
@@ -96,14 +96,14 @@ def new_run(experiment: Experiment, settings: Settings, by: str, forced: str = "
 def check_refusals(
     experiment: Experiment, settings: Settings | None, snapshot: ClusterSnapshot, forced: str
 ) -> None:
-    """Raises RunRefusedError with all the rules that refuse."""
+    """Raise RunRefusedError if any safety rules refuse the run, and list them all."""
     found = [one for one in safety.refusals(experiment, settings, snapshot) if not (forced and one.can_force)]
     if found:
         raise RunRefusedError("; ".join(one.text for one in found))
 
 
 async def restore_again(ledger: Ledger, experiment: Experiment, settings: Settings, run: Run) -> str:
-    """Undo what `run` has left, and wait for what it broke. Returns why the fault may remain, or ""."""
+    """Undo the fault of `run` and wait for recovery. Return the reason why the fault may remain, or ""."""
     if trouble := await undo(experiment, settings, run.id):
         return trouble
     trouble = "no peer answers"
@@ -118,7 +118,10 @@ async def restore_again(ledger: Ledger, experiment: Experiment, settings: Settin
 
 
 async def _check_resource(fault: Fault) -> None:
-    """Before the run is recorded: if its runner died then, a peer would undo somebody else's inversion."""
+    """Check the AWS resource before the run is recorded.
+
+    If the runner died between recording and checking, a peer would undo somebody else's inversion.
+    """
     try:
         await fault.arm(0)
     except FaultError as error:
@@ -128,7 +131,7 @@ async def _check_resource(fault: Fault) -> None:
 
 
 class Runner:
-    """One run. `is_recorded` is true once the ledger has its result."""
+    """Executes one run. `is_recorded` is true once the ledger has its result."""
 
     def __init__(
         self, ledger: Ledger, clock: Clock, on_event: Callable[[RunEvent], None] = lambda _: None
@@ -152,7 +155,7 @@ class Runner:
         self._wake.set()
 
     async def run(self, experiment: Experiment, settings: Settings, *, by: str, forced: str = "") -> Run:
-        """Run an experiment of the file. Raises LedgerError only while nothing has been touched."""
+        """Run a configured experiment. Raises LedgerError only while nothing has been touched."""
         before = await self._ledger.observe()
         check_refusals(experiment, settings, before, forced)
         self._gate = before.gate
@@ -199,10 +202,12 @@ class Runner:
                 )
                 if progress.is_gone:
                     return replace(result, restored=Restored.YES)
-                return replace(result, restored=Restored.FAILED, restore_detail=f"{run.target} is not back")
+                return replace(
+                    result, restored=Restored.FAILED, restore_detail=f"{run.target} has not recovered"
+                )
         return RunUpdate(rev=0, outcome=RunOutcome.INTERRUPTED, summary="no peer answers")
 
-    # Experiments of the file
+    # Configured experiments
 
     async def _experiment(
         self, experiment: Experiment, settings: Settings, before: ClusterSnapshot, fault: Fault
@@ -211,7 +216,7 @@ class Runner:
         try:
             await fault.arm(experiment.deadline_s)
         except FaultError as error:
-            self._fail(f"it could not be prepared: {error}")
+            self._fail(f"the fault could not be prepared: {error}")
         # A login by ssh can take long, so the times of the peer and of this host are paired only now.
         latest = None if self._stopped else await self._observe()
         if self._stopped or latest is None:
@@ -249,12 +254,12 @@ class Runner:
         self._event("fault", f"fault: {experiment.action.text}")
         try:
             await fault.inject()
-        except FaultError as error:  # it may have done half of its work, so it is restored all the same
+        except FaultError as error:  # The action may have partly succeeded, so it is still restored.
             self._fail(f"the action failed: {error}")
         self._seen_boot = self._now()
 
     def _fail(self, reason: str) -> None:
-        """As an event too, which is how the terminal gets the output that the record leaves out."""
+        """Abort and emit an event, through which the terminal gets the output that the record omits."""
         self._event("action_failed", reason)
         self.abort(reason)
 
@@ -299,7 +304,7 @@ class Runner:
             watching.cancel()
 
     async def _restore(self, experiment: Experiment, fault: Fault) -> str:
-        """Why the fault may remain, or "". No abort stops this."""
+        """Restore the fault, even after an abort. Return the reason why it may remain, or ""."""
         is_aws, trouble = isinstance(experiment.action, AwsAction), ""
         # AWS takes minutes to finish a failover.
         patient_boot = self._now() + (experiment.recover_s if is_aws else 0.0)
@@ -334,13 +339,13 @@ class Runner:
             if snapshot := await self._observe(timeline):
                 judge.see_restored(self._now() - self._fault_boot, snapshot)
                 down = [name for name in broken if snapshot.level(name) is Level.DOWN]
-                # After an early abort, "up" may be a verdict from before the fault.
+                # After an early abort, "up" may be a status from before the fault.
                 is_early = self._now() - self._fault_boot < experiment.duration_s
                 if judge.has_recovered and (_is_checked(experiment, judge) or not is_early):
                     return ""
             self._abort_if_cut_off()
             if await wait_event(self._wake, POLL_S):
-                return ""  # too early to say: the verdicts lag behind the restore
+                return ""  # It is too early to know, because statuses lag behind the restore.
         return _still_down(down)
 
     async def _observe(self, timeline: Timeline | None = None) -> ClusterSnapshot | None:
@@ -381,7 +386,7 @@ class Runner:
 
     def _abort_if_cut_off(self) -> None:
         if self._now() - min(self._written_boot, self._seen_boot) > SILENT_MAX_S:
-            self.abort(f"no peer with a quorum has answered for {duration(SILENT_MAX_S)}")
+            self.abort(f"no peer with a majority has answered for {duration(SILENT_MAX_S)}")
 
     async def _write(self, run: Run, update: RunUpdate) -> Run:
         self._rev += 1
@@ -426,18 +431,20 @@ def _still_down(down: list[str]) -> str:
 
 
 def _is_checked(experiment: Experiment, judge: Judge) -> bool:
-    """Whether anything but the restore's own success would tell that the fault has remained."""
+    """Whether anything but the restore's own success would show that the fault has remained."""
     return judge.was_noticed or experiment.has_check
 
 
 def _restored_text(experiment: Experiment, judge: Judge) -> str:
     if not judge.has_recovered:
-        return "the restore succeeded, but the recovery was not seen to its end"
+        return "the restore succeeded, but a full recovery was not observed"
     if not _is_checked(experiment, judge):
         return "the restore succeeded (not checked: no probe noticed the fault, and there is no `check`)"
     if not experiment.breaks:
         return "the fault is gone (checked)"
-    return f"{listed(experiment.breaks, 3)} {'run' if experiment.breaks[1:] else 'runs'} again (checked)"
+    return (
+        f"{listed(experiment.breaks, 3)} {'are' if experiment.breaks[1:] else 'is'} running again (checked)"
+    )
 
 
 async def _pause(seconds: float) -> None:

@@ -27,7 +27,8 @@ log = logging.getLogger(__name__)
 async def run_scheduled(experiment: Experiment, snapshot: Callable[[], Snapshot], submit: Submit) -> str:
     """Run the experiment, and return why it could not start, or "".
 
-    A built-in one is only begun: it may freeze this peer, so whichever is the alerter records its result.
+    A built-in experiment is only started here. It may freeze this peer, so the current alerter records its
+    result.
     """
     ledger, snap = _OwnLedger(snapshot, submit), snapshot()
     try:
@@ -81,5 +82,5 @@ class _OwnLedger:
     def _kept(self, run_id: str) -> Run:
         run = chaos.find(self._snapshot().state, run_id)
         if run is None:
-            raise RunRefusedError("the run is no longer kept")
+            raise RunRefusedError("the run is no longer in the ledger")
         return run

@@ -20,12 +20,12 @@ def with_options(url: str, /, **options: object) -> str:
 
 
 def placeholder(kind: str) -> str:
-    """The URL that keeps the place of a channel that was not converted."""
+    """The placeholder URL for a channel that was not converted."""
     return f"{PLACEHOLDER_SCHEMA}://{slug(kind) or 'channel'}"
 
 
 def slack_compatible(url: str, channel: str = "") -> str:
-    """The URL for a webhook of Discord, Mattermost or Rocket.Chat that took Slack's messages, or ""."""
+    """The channel URL for a Slack-compatible webhook of Discord, Mattermost or Rocket.Chat, or ""."""
     if found := re.fullmatch(
         r"https://(?:\w+\.)?discord(?:app)?\.com/api/webhooks/(\w+/[\w-]+)/slack/?", url
     ):

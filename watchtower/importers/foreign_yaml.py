@@ -29,7 +29,7 @@ from watchtower.importers.result import CannotImport
 SUFFIXES: Final = (".yaml", ".yml")
 BYTES_MAX: Final = 16 * 1024 * 1024
 VALUES_MAX: Final = 1_000_000
-"""Counted with aliases resolved: a few lines of them can stand for billions of values."""
+"""Values are counted with aliases resolved, because a few lines of aliases can expand to billions."""
 ENTRIES_MAX: Final = 100_000
 _TOO_LONG: Final = f"a list or mapping has more than {ENTRIES_MAX:,} entries"
 
@@ -105,7 +105,7 @@ def _read(path: Path) -> str:
 
 
 def parse(text: str, where: str, shape: Callable[[object], Any] = lambda one: one) -> list[Any]:
-    """The documents of a text, which errors call `where`."""
+    """Parse the documents in a text. `where` names the text in error messages."""
     try:
         return [shape(one) for one in syntax.read(text, lambda events: _Builder(events).documents()) if one]
     except (CannotImport, BeyondLimit, _InvalidKey) as error:
@@ -120,7 +120,7 @@ def parse(text: str, where: str, shape: Callable[[object], Any] = lambda one: on
 
 
 class _InvalidKey(InvalidYaml):
-    """Valid YAML that makes no dict."""
+    """The YAML is valid, but a key cannot be used in a dict."""
 
 
 class _Builder:
@@ -162,7 +162,7 @@ class _Builder:
         return value
 
     def _copy(self, value: Any) -> Any:
-        """Importers change what they are given, so aliases share nothing."""
+        """Copy an aliased value, because importers modify their input."""
         if isinstance(value, dict):
             value = {key: self._copy(one) for key, one in value.items()}
         elif isinstance(value, list):

@@ -1,4 +1,4 @@
-"""How an imported HTTP probe differs from that of the other monitors, whichever it was."""
+"""Reports how imported HTTP probes behave differently than in the monitor that they came from."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from watchtower.core.formatting import listed
 from watchtower.importers.result import Result
 
 REDIRECTS: Final = 10
-"""As many as the other monitors follow by default."""
+"""The number of redirects that the other monitors follow by default."""
 
 
 def note_http_differences(result: Result) -> None:
@@ -24,11 +24,11 @@ def note_http_differences(result: Result) -> None:
     ]
     if private:
         result.note(
-            f"{listed(private, 10)}: headers, login and body are not sent on after a redirect to another "
+            f"{listed(private, 10)}: headers, login and body are not forwarded after a redirect to another "
             "host, port or scheme. If there is such a redirect, write its target as the URL."
         )
     if parsed := [name for name, one in web.items() if "json" in str(one.get("expect"))]:
-        result.note(f"{listed(parsed, 10)}: JSON of more than 1 MiB cannot be judged.")
+        result.note(f"{listed(parsed, 10)}: JSON larger than 1 MiB cannot be evaluated.")
     if web:
         result.note(
             "Requests have watchtower's User-Agent and use HTTP/1.1, unless a service says otherwise."

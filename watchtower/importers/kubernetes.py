@@ -1,6 +1,6 @@
-"""Finds a configuration in what Kubernetes users keep.
+"""Finds a configuration inside Kubernetes manifests and Helm values.
 
-That is the values of a Helm chart, a HelmRelease, an Argo CD Application, a ConfigMap, a Secret, or a List of
+It may be in Helm values, a HelmRelease, an Argo CD Application, a ConfigMap, a Secret, or a List of
 these. They differ only in the keys that lead to it, and in whether it is a mapping, text or base64.
 """
 
@@ -20,7 +20,7 @@ from watchtower.importers.result import CannotImport, Result
 FILES_MAX: Final = 10_000
 _DEPTH_MAX: Final = 16
 _TEXTS: Final = (*SUFFIXES, ".yaml.gz", "values", "valuesContent", "stringConfig", "config", "configRawYaml")
-"""The ends of the keys whose text is YAML."""
+"""The suffixes of the keys whose text is YAML."""
 
 
 @dataclass(frozen=True)
@@ -34,7 +34,7 @@ class Found:
 
     @property
     def place(self) -> str:
-        """For the report: "`spec.values.config` in release.yaml"."""
+        """The location for the report, such as "`spec.values.config` in release.yaml"."""
         return f"`{'.'.join(self.keys)}` in {self.path}" if self.keys else str(self.path)
 
 
@@ -50,7 +50,7 @@ class Search:
         self._values = 0
 
     def run(self, paths: Sequence[Path]) -> Iterator[Found]:
-        """Search these files and folders. The report names what has nothing."""
+        """Search these files and folders. The report lists the files with nothing to import."""
         # A mounted ConfigMap has each file twice, once as a link.
         files = {file.resolve(): file for path in paths for file in _files(path)}
         if len(files) > FILES_MAX:
@@ -70,7 +70,7 @@ class Search:
     def _within(self, here: Found) -> Iterator[Found]:
         if at(here.content, "spec", "valuesFrom") or at(here.content, "helm", "valueFiles"):
             self._result.note(
-                f"{here.path} refers to further values, which count only if you name their files."
+                f"{here.path} refers to further values, which are imported only if you also pass their files."
             )
         if self._is_wanted(here):
             yield here
@@ -104,7 +104,7 @@ class Search:
             opened, self._values = [], self._values + VALUES_MAX // 20
         self._values += _size(opened) + len(text) // 20
         if self._values > 2 * VALUES_MAX:
-            raise CannotImport(f"the files within {here.path} are too large; take out the one to import")
+            raise CannotImport(f"the files within {here.path} are too large; extract the one to import")
         return opened
 
 
@@ -115,12 +115,12 @@ def at(value: Any, *keys: str) -> Any:
     return value
 
 
-def over(defaults: dict[str, Any], values: dict[str, Any]) -> dict[str, Any]:
+def merge_values(defaults: dict[str, Any], values: dict[str, Any]) -> dict[str, Any]:
     """Merge as Helm does: mappings key by key, a list replaces a list, and null removes the default."""
     merged = dict(defaults)
     for key, value in values.items():
         is_both = isinstance(value, dict) and isinstance(merged.get(key), dict)
-        merged[key] = over(merged[key], value) if is_both else value
+        merged[key] = merge_values(merged[key], value) if is_both else value
     return merged
 
 
@@ -142,7 +142,7 @@ def _decoded(text: str, where: str) -> str:
             unpacker = zlib.decompressobj(wbits=31)
             data = unpacker.decompress(data, BYTES_MAX)
             if not unpacker.eof:
-                raise CannotImport(f"{where} is cut off, or larger than {BYTES_MAX >> 20} MiB")
+                raise CannotImport(f"{where} is truncated, or larger than {BYTES_MAX >> 20} MiB")
         return data.decode()
     except (ValueError, zlib.error):
-        raise CannotImport(f"{where} is not text in base64") from None
+        raise CannotImport(f"{where} is not base64-encoded text") from None

@@ -1,4 +1,4 @@
-"""What an importer produces: the sections of a configuration, and remarks on what is missing from it."""
+"""The output of an importer: the sections of a configuration, and remarks on what is missing from it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from watchtower.importers.variables import Variables, shown
 TITLE_MAX: Final = 120
 REMARK_MAX: Final = 2000
 MONITORS_MAX: Final = 50_000
-"""More than one cluster takes, since the result can be split among several."""
+"""This exceeds the capacity of one cluster, because the result can be split among several."""
 
 
 class CannotImport(WatchtowerError):  # noqa: N818 - like InvalidValue
@@ -24,13 +24,13 @@ class CannotImport(WatchtowerError):  # noqa: N818 - like InvalidValue
 
 
 def check_monitor_count(number: int) -> None:
-    """Raises CannotImport for too many. Call it before they are converted, which takes long."""
+    """Raise CannotImport if there are too many monitors. Call this before the slow conversion."""
     if number > MONITORS_MAX:
         raise CannotImport(f"more than {MONITORS_MAX:,} monitors; import them in parts")
 
 
 class Remark(NamedTuple):
-    """Why an entry of the source is missing, or what of it is. `kind` is a noun like `monitor`."""
+    """A note on an entry that was skipped or only partly converted. `kind` is a noun like `monitor`."""
 
     kind: str
     name: str
@@ -82,7 +82,7 @@ class Result:
         return dict(given) if isinstance(given, Mapping) else {"url": given}
 
     def is_placeholder(self, key: str) -> bool:
-        """True for a channel that was not converted."""
+        """Whether the channel could not be converted."""
         return str(self.channel(key)["url"]).startswith(f"{PLACEHOLDER_SCHEMA}:")
 
     def note_variables(self) -> None:
@@ -127,7 +127,7 @@ def unique_key(
 ) -> str:
     """A valid name that is not `taken`: `name` itself if possible.
 
-    With the same `counters`, each of many equal names continues after the number of the one before.
+    If `counters` is reused, the numbering of duplicate names resumes where the previous call stopped.
     """
     stem = slug(name) or fallback
     key = name if NAME.fullmatch(name) else stem

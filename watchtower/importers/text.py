@@ -1,4 +1,4 @@
-"""Names, values and URLs as the configuration spells them. Imported text must stay text."""
+"""Formats names, values and URLs for the configuration. Imported text must never become syntax."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from urllib.parse import quote
 from watchtower.core.formatting import duration_text, is_line
 
 SLUG_MAX: Final = 56
-"""Leaves room for a number, which makes the name unique."""
+"""This leaves room for a numeric suffix that makes the name unique."""
 _SPELLED: Final = str.maketrans({"ä": "ae", "ö": "oe", "ü": "ue", "ø": "o", "æ": "ae", "ł": "l", "'": ""})
 _DURATION_PART: Final = r"(\d{1,15}(?:\.\d{1,9})?)(ns|us|ms|[smhdwy])"
 GO_UNITS_S: Final = {"ns": 1e-9, "us": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}
@@ -24,12 +24,12 @@ class Expanded(str):
 
 
 def escape(text: str) -> str:
-    """`text` as it is written so that nothing in it is taken for a variable."""
+    """Escape `text` so that nothing in it is expanded as a variable."""
     return text if isinstance(text, Expanded) else text.replace("${", "$${")
 
 
 def duration(seconds: float) -> str:
-    """`90s`, `5m`, `0s`."""
+    """Format a duration, such as `90s`, `5m` or `0s`."""
     return duration_text(seconds) if seconds else "0s"
 
 
@@ -63,7 +63,7 @@ def host_port(host: str, port: int | str | None = None) -> str:
 
 
 def user_info(user: str, password: str) -> str:
-    """`user:password@` for a URL, or "" without both."""
+    """`user:password@` for a URL, or "" if both are empty."""
     info = quote(user, safe="") + (f":{quote(password, safe='')}" if password else "")
     return f"{info}@" if info else ""
 

@@ -1,7 +1,7 @@
-"""Takes out of a Result what `watchtower check` would refuse, and lists it with the reason.
+"""Removes the entries of a Result that `watchtower check` would reject, and lists each with the reason.
 
-The real loader decides, so no importer repeats the limits of the configuration, and one odd monitor does not
-spoil the file for all others.
+The real loader decides, so no importer repeats the limits of the configuration, and one invalid monitor does
+not spoil the file for all others.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def remove_invalid(result: Result) -> None:
         if reason := channel_error(name, channel):
             _remove(result, ("notify", name), reason)
     while refused := _refused(result):
-        # From the end, so that the indexes of the others stay valid.
+        # Remove from the end, so that the indexes of the others stay valid.
         for place, reason in reversed(refused.items()):
             _remove(result, place, reason)
     _cover_placeholders(result)
@@ -55,7 +55,10 @@ def _load(result: Result) -> Settings:
 
 
 def channel_error(name: str, channel: Any) -> str:
-    """Why `watchtower check` would refuse this channel, or "". One with variables is not checked."""
+    """The reason why `watchtower check` would reject this channel, or "".
+
+    Channels with variables are not checked.
+    """
     alone = Result("")
     alone.channels[name] = channel["url"] if isinstance(channel, Mapping) else channel
     try:
@@ -92,7 +95,7 @@ def _refused(result: Result) -> dict[Place, str]:
             refused.setdefault((section, key), reason)
     for reason in () if refused else kept:
         result.note(f"To do before `watchtower check` passes: {reason}")
-    # Errors in the other sections may only follow from these.
+    # Errors in the other sections may be mere consequences of these.
     return {place: why for place, why in refused.items() if place[0] in ("services", "notify")} or refused
 
 

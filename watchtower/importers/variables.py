@@ -1,8 +1,8 @@
-"""Variables stay variables.
+"""Preserves references to variables through an import.
 
-They are replaced before the YAML is parsed, by Gatus itself or by envsubst or Flux. Here each becomes a
-marker of letters and digits, which survives YAML, URL escaping and regular expressions, and becomes `${VAR}`
-in the result. A reference to a file travels the same way.
+Variables are normally replaced before the YAML is parsed, by Gatus itself or by envsubst or Flux. Here each
+becomes a marker of letters and digits, which survives YAML, URL escaping and regular expressions, and becomes
+`${VAR}` in the result. A reference to a file travels the same way.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any, Final
 from watchtower.importers.text import Expanded, escape
 
 _START: Final = f"var{secrets.token_hex(4)}"
-"""Random, so that no imported text can pass for a marker."""
+"""The prefix is random, so that no imported text can be mistaken for a marker."""
 MARKER: Final = re.compile(_START + "((?:[0-9a-f]{2})*)x", re.IGNORECASE)
 _VARIABLE: Final = re.compile(r"file:[^${}]+|([A-Za-z_]\w*)(:-[^{}]*)?", re.ASCII)
 TEMPLATED: Final = r"\{\{-? *\.([A-Z][A-Z0-9_]+|[a-z]\w*)(?: *\| *(?:trim|toString|s?quote)){0,3} *-?\}\}"
@@ -40,7 +40,7 @@ class Variables:
         self._sources: dict[str, object] = {}
 
     def name_for(self, source: object, wanted: str) -> str:
-        """A name for the variable that stands for `source`, and for nothing else."""
+        """A unique name for the variable that represents `source`."""
         names = chain([wanted], (f"{wanted}_{number}" for number in count(2)))
         return next(name for name in names if self._sources.setdefault(name, source) == source)
 
@@ -68,7 +68,7 @@ class Variables:
 
 
 def marker(reference: str) -> str:
-    """What stands for `${reference}` until the result is written."""
+    """The marker that represents `${reference}` until the result is written."""
     return f"{_START}{reference.encode().hex()}x"
 
 

@@ -47,8 +47,8 @@ chaos:
         yield SimpleNamespace(settings=settings, own=settings.chaos["own"], broken=broken, process=process)
 
 
-def test_the_fault_ends_whoever_leaves(host) -> None:
-    """By the runner, by another peer, when the runner is gone, at the deadline, and after kill -9."""
+def test_the_fault_ends_whichever_process_exits(host) -> None:
+    """It is ended by the runner, by another peer, by the runner's exit, by the deadline, or after kill -9."""
 
     async def injected(run_id: str, deadline_s: float = 100):
         fault = fault_of(host.own, host.settings, run_id)
@@ -98,7 +98,7 @@ def test_it_runs_only_its_own_file_for_its_own_cluster(host) -> None:
             await Agent({}, direct_fault).listen(settings.cluster, "127.0.0.1", 0)
         assert agent_keys(settings.cluster, "a", 1) != agent_keys(settings.cluster, "b", 1)
         for experiment, known, why in (
-            (own, stranger, "another key"),
+            (own, stranger, "different key"),
             (replace(own, name="elsewhere"), settings, "no experiment elsewhere"),
             (edited, settings, "differs in the agent's file"),
         ):
@@ -108,7 +108,7 @@ def test_it_runs_only_its_own_file_for_its_own_cluster(host) -> None:
             await fault.close()
             assert why in await undo(experiment, known, "1")
         fault = fault_of(own, settings, "1")
-        with pytest.raises(FaultError, match="guardian is not started"):
+        with pytest.raises(FaultError, match="guardian has not been started"):
             await fault.inject()
         await fault.close()
 

@@ -71,7 +71,7 @@ def test_http_calls_succeed_only_with_2xx() -> None:
 
 
 def test_the_runner_records_no_inversion_that_was_there_before(account: Account, tmp_path) -> None:
-    """So no peer can clear it. One of its own is undone."""
+    """Otherwise a peer could clear it. The runner's own inversion is undone."""
     check = account.check(FullyQualifiedDomainName="blog.example", Port=80)
     keys = {"action": f"route53 invert {check}", "restore": None, "expect": "no alerts", "for": "1s"}
     settings, ledger = shop_settings(tmp_path, **keys), ScriptedLedger()
@@ -81,13 +81,13 @@ def test_the_runner_records_no_inversion_that_was_there_before(account: Account,
 
     assert [(one.outcome, one.restored) for one in (run(), run())] == [("held", "yes")] * 2
     account.client().update_health_check(HealthCheckId=check, Inverted=True)
-    with pytest.raises(RunRefusedError, match="inverted already"):
+    with pytest.raises(RunRefusedError, match="already inverted"):
         run()
     assert len(ledger.runs) == 2
 
 
 def test_another_peer_undoes_an_inversion(account: Account) -> None:
-    """A check that was inverted before is left alone, and a missing right leaves nothing to restore."""
+    """A check that was already inverted is left alone, and a missing permission leaves nothing to restore."""
     action = AwsAction(kind="route53", id=account.check(FullyQualifiedDomainName="shop.example", Port=80))
 
     def is_inverted() -> bool:
@@ -99,7 +99,7 @@ def test_another_peer_undoes_an_inversion(account: Account) -> None:
         async with fault_for(action) as first, fault_for(action) as second, fault_for(action) as peer:
             await first.arm(60)
             await first.inject()
-            with pytest.raises(FaultError, match="inverted already"):
+            with pytest.raises(FaultError, match="already inverted"):
                 await second.arm(60)
             await second.restore()
             assert is_inverted()
@@ -118,7 +118,6 @@ def test_another_peer_undoes_an_inversion(account: Account) -> None:
 
 
 def test_only_an_instance_with_a_standby_is_rebooted(account: Account) -> None:
-    """Once."""
     for name in ("single", "multi"):
         account.client("rds").create_db_instance(
             DBInstanceIdentifier=name,
@@ -141,7 +140,7 @@ def test_only_an_instance_with_a_standby_is_rebooted(account: Account) -> None:
 
 
 def test_an_elasticache_failover_ends_with_its_event(account: Account, monkeypatch) -> None:
-    """An older event does not count. moto lacks TestFailover, so the answers follow the API reference."""
+    """An older event does not count. moto has no TestFailover, so the responses follow the API reference."""
     minutes, status, asked = [1], ["available"], []
     message = "Failover from primary node c-001 to replica node c-002 completed"
 

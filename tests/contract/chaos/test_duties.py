@@ -1,4 +1,4 @@
-"""The alerter's duties on the real ledger, with a clock that the test moves and a real HTTP server."""
+"""The experiment supervisor on the real ledger, with a simulated clock and a real HTTP server."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class _Alerter(RunBook):
 
 @pytest.fixture
 def alerter() -> Iterator[_Alerter]:
-    """With nothing running."""
+    """An alerter with no active run."""
     with HttpSink() as sink:
         yield _Alerter(sink)
 
@@ -92,7 +92,7 @@ def test_a_call_is_undone_at_its_deadline_before_the_runner_is_given_up(alerter:
     assert [one.path for one in alerter.sink.received] == ["/off"]
 
 
-def test_only_the_peers_own_file_says_what_is_done(alerter: _Alerter) -> None:
+def test_a_peer_runs_only_steps_from_its_own_configuration(alerter: _Alerter) -> None:
     """The runner's file has another action under that name, and no probe could show its end."""
     alerter.must("b", starting("1", "flag", action="other", restore=f"POST {alerter.sink.url}/other"))
     assert alerter.until(70) == "interrupted failed"
@@ -100,7 +100,7 @@ def test_only_the_peers_own_file_says_what_is_done(alerter: _Alerter) -> None:
 
 
 def test_neither_updates_nor_time_without_an_alerter_interrupt(alerter: _Alerter) -> None:
-    """Then a command counts as restored only after the guardian's deadline."""
+    """A command counts as restored only after the guardian's deadline."""
     alerter.must("b", starting("1", services=("web",)))
     alerter.until(10)
     alerter.update()
@@ -132,7 +132,7 @@ def test_probes_do_not_overrule_a_runner_that_saw_the_restore_fail(alerter: _Ale
 
 @pytest.mark.parametrize("is_removed", [False, True])
 def test_a_changed_restore_pages_until_it_is_put_back(alerter: _Alerter, *, is_removed: bool) -> None:
-    """As after a reload. That the services are up says nothing, because a call has no guardian."""
+    """A reload can cause this. Services being up proves nothing, because a call has no guardian."""
     alerter.start_flag(services=("web",))
     before, other = alerter.settings, HttpCall(method="POST", url=Secret(f"{alerter.sink.url}/other"))
     changed = {} if is_removed else {"flag": replace(before.chaos["flag"], restore=other)}
@@ -144,7 +144,6 @@ def test_a_changed_restore_pages_until_it_is_put_back(alerter: _Alerter, *, is_r
 
 
 def test_a_call_that_succeeds_without_effect_pages(alerter: _Alerter) -> None:
-    """Until the probes see the fault go."""
     alerter.start_flag(services=("web",), broken=("web",))
     alerter.fails()
     for command in alerter.decided(alerter.settings, 100)[0]:

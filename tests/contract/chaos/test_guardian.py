@@ -64,7 +64,7 @@ def login(tmp_path_factory) -> Iterator[tuple[int, str]]:
 
 @pytest.fixture(params=["sh", "bash", "ssh"])
 def bench(request, tmp_path: Path, monkeypatch) -> Iterator[_Bench]:
-    """On this host with Debian's sh and with Red Hat's, and through ssh."""
+    """A bench with Debian's sh, with Red Hat's sh, or through ssh."""
     on = Place()
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     if request.param == "bash":
@@ -81,7 +81,6 @@ def bench(request, tmp_path: Path, monkeypatch) -> Iterator[_Bench]:
 
 
 def test_each_step_runs_once(bench: _Bench) -> None:
-    """Also when the restore is asked for twice."""
     bench.inject()
     assert not bench.fault.lost()
     assert not bench.run(bench.fault.is_gone())
@@ -98,7 +97,6 @@ def test_arguments_arrive_as_written(bench: _Bench, tmp_path: Path) -> None:
 
 
 def test_a_mistyped_restore_breaks_nothing(bench: _Bench) -> None:
-    """It shows before the action."""
     with pytest.raises(FaultError, match="sytemctl: command not found"):
         bench.arm(restore=Command(argv=("sytemctl", "start"), outline="sytemctl start"))
     assert bench.restore()
@@ -106,7 +104,7 @@ def test_a_mistyped_restore_breaks_nothing(bench: _Bench) -> None:
 
 
 def test_a_failed_action_is_restored_and_shows_no_secret(bench: _Bench) -> None:
-    """Not in its output, and not in the arguments of the guardian or of ssh."""
+    """The secret is neither in the output nor in the arguments of the guardian or of ssh."""
     with pytest.raises(FaultError, match=r"^exit code 3: WRONG \*\*\*$"):
         bench.inject(action=sh("echo $(echo wrong | tr a-z A-Z) hunter2 >&2; exit 3"))
     assert "hunter2" not in Path(f"/proc/{bench.fault._process.pid}/cmdline").read_text()
@@ -122,14 +120,12 @@ def test_the_deadline_restores_while_the_runner_hangs(bench: _Bench) -> None:
 
 
 def test_the_deadline_ends_an_action_that_hangs(bench: _Bench) -> None:
-    """The restore follows."""
     with pytest.raises(FaultError):
         bench.inject(deadline_s=2, action=sh("sleep 100"))
     bench.wait_for_restore()
 
 
 def test_the_end_of_ssh_or_a_signal_restores_at_once(bench: _Bench) -> None:
-    """Long before the deadline, and once."""
     bench.inject()
     os.kill(bench.fault._process.pid, signal.SIGKILL if bench.on.kind == "ssh" else signal.SIGTERM)
     bench.wait_for_restore()
@@ -139,7 +135,7 @@ def test_the_end_of_ssh_or_a_signal_restores_at_once(bench: _Bench) -> None:
 
 @pytest.mark.parametrize("bench", ["sh"], indirect=True)
 def test_a_restore_is_repeated_until_the_check_passes(bench: _Bench) -> None:
-    """By the runner, and then by the guardian alone."""
+    """The runner retries first, and then the guardian retries alone."""
     bench.inject(check=sh(f"[ $(grep -c restore {bench.log}) = 3 ]"))
     assert not bench.restore()
     assert bench.close() == ["action", "restore", "restore", "restore"]
@@ -147,7 +143,6 @@ def test_a_restore_is_repeated_until_the_check_passes(bench: _Bench) -> None:
 
 @pytest.mark.parametrize("bench", ["sh"], indirect=True)
 def test_a_step_has_a_time_limit(bench: _Bench, monkeypatch) -> None:
-    """The error names it."""
     monkeypatch.setattr(guardian, "STEP_S", 1)
     with pytest.raises(FaultError, match="killed after 1 s"):
         bench.inject(action=sh("sleep 100"))
@@ -232,7 +227,7 @@ asyncio.run(main())
 
 
 def test_a_port_is_blocked_and_no_rule_is_left(tmp_path: Path) -> None:
-    """With real nftables, in a network namespace of its own."""
+    """The test uses real nftables in a separate network namespace."""
     table = "table inet trial { chain out { type filter hook output priority 0; tcp dport 1 drop; }; }"
     if subprocess.run(["unshare", "-rn", "/usr/sbin/nft", table], check=False).returncode:
         pytest.skip("the kernel allows no nftables in a network namespace")

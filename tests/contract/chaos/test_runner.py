@@ -1,4 +1,4 @@
-"""What the runner says of a restore, with a real guardian."""
+"""The runner's account of a restore, with a real guardian."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from watchtower.clock import SystemClock
     ("script", "recover", "restored", "detail"),
     [
         (["", "redis=down"], "4s", "failed", "still down"),
-        (["", "redis=down", ""], "1m", "yes", "runs again (checked)"),
+        (["", "redis=down", ""], "1m", "yes", "is running again (checked)"),
         ([""], "1s", "unchecked", "not checked"),
     ],
 )
-def test_a_verdict_from_before_the_fault_checks_nothing(
+def test_a_status_from_before_the_fault_does_not_confirm_the_restore(
     *, tmp_path, monkeypatch, script: list[str], recover: str, restored: str, detail: str
 ) -> None:
     """The action fails at once, so the probes see its effect only after the restore."""

@@ -72,8 +72,8 @@ def test_the_file_is_enough(tmp_path: Path) -> None:
     assert (done.returncode, done.stderr.count("\n")) == (1, 1)
     assert done.stderr.startswith("Note: this reads only the file watchtower.yaml")
     assert done.stdout.splitlines()[:2] == [
-        "redis       single point of failure: takes 3 of 4 services along (shop, login, api). No mitigation.",
-        "watchtower  all three peers stand in eu-west-1a; every alert goes through one Slack",
+        "redis       single point of failure: affects 3 of 4 services (shop, login, api). No mitigation.",
+        "watchtower  all three peers are in eu-west-1a; every alert goes through one Slack",
     ]
 
 
@@ -86,7 +86,6 @@ def test_a_malformed_token_does_not_change_the_exit_code(monkeypatch: pytest.Mon
 
 
 def test_what_if() -> None:
-    """Parts and zones can be taken away."""
     done = audit("--without", "redis")
     assert (done.exit_code, done.stdout) == (
         0,
@@ -106,21 +105,21 @@ def test_a_map_is_judged_by_its_own_edges() -> None:
         done = audit("--map", "map.json")
         return done.exit_code, done.stdout.splitlines()[0]
 
-    assert first_line(isSPOF=False)[1].endswith("The map claims that it is none.")
+    assert first_line(isSPOF=False)[1].endswith("The map wrongly sets isSPOF to false.")
     code, line = first_line(isSPOF=True)
     assert code == 1
     assert line.endswith("(a, b). Mitigation: m. Never proven: run an experiment.")
     assert first_line(isSPOF=True, degradedBehavior={"a": "slow", "b": "slow"}) == (
         1,
         (
-            "redis: claimed isSPOF, yet by this map all 2 dependents only degrade. "
+            "redis: marked isSPOF, but according to the map all 2 dependents only degrade. "
             "Never proven: run an experiment."
         ),
     )
 
 
 def test_exit_codes() -> None:
-    """Accepted risks are clean, the checklist has its own result, and no needs are not judged."""
+    """Accepted risks are clean, the checklist has its own result, and a map without needs is incomplete."""
     accepted = "audit: {accepted: [{part: watchtower, owner: ann, until: 2999-01-01, reason: budget}]}"
     FILE.write_text(MITIGATED + accepted)
     assert (audit().exit_code, audit("--checklist").exit_code) == (0, 1)
@@ -141,7 +140,7 @@ def test_exit_codes() -> None:
         ("--since watchtower.yaml", "not the output of"),
     ],
 )
-def test_a_wrong_call_is_no_finding(options: str, why: str) -> None:
+def test_a_usage_error_is_not_a_finding(options: str, why: str) -> None:
     """It exits with 2 and says why."""
     done = audit(*options.split())
     assert (done.exit_code, done.stdout) == (2, "")
@@ -153,13 +152,12 @@ def test_changes_since_the_last_run_or_a_saved_one() -> None:
     Path("old.json").write_text(audit("--json").stdout, encoding="utf-16")
     assert "No changes since" in audit().stdout
     FILE.write_text(MITIGATED)
-    assert "redis: was open, is a note" in audit().stdout
+    assert "redis: was open, now a note" in audit().stdout
     assert "No changes since" in audit().stdout
-    assert "redis: was open, is a note" in audit("--since", "old.json").stdout
+    assert "redis: was open, now a note" in audit("--since", "old.json").stdout
 
 
 def test_the_audit_works_without_a_place_for_state(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It only says so."""
     monkeypatch.setenv("XDG_STATE_HOME", str(FILE.resolve()))
     done = audit("--json")
     assert json.loads(done.stdout)["result"] == "findings"
@@ -218,7 +216,7 @@ def test_breakers_are_read(state: str, expected: tuple) -> None:
     ],
 )
 def test_runs_count_without_a_peer(tmp_path: Path, runs: list[Run], text: str) -> None:
-    """Only the experiment that failed can take its failure back."""
+    """Only a new run of the failed experiment can clear its failure."""
     settings = shop_settings(tmp_path, f"  kill-peer: {{}}\nhttp: {{listen: '127.0.0.1:{free_port()}'}}")
     for run in runs:
         remember_run(settings, replace(run, started_wall=time.time()))

@@ -117,18 +117,19 @@ def test_a_shop_loses_its_redundancy(aws: Account) -> None:
     assert "CRITICAL - its state is stopped" in said("rds:orders")
 
 
-def test_our_own_trouble_is_unknown(aws: Account) -> None:
-    """Never down, and never clean."""
+def test_a_failure_to_read_aws_is_unknown(aws: Account) -> None:
     assert "UNKNOWN - no order in the default region; did you mean" in said("rds:order")
     assert "not as an ARN or a host name" in said("rds:orders.shop.test")
     assert run("audit", "--aws", "--region=eu-west-1a").exit_code == 2
     aws.control("deny", actions=["elasticache:*"])
-    assert "UNKNOWN - the right elasticache:DescribeReplicationGroups is missing" in said("elasticache:any")
+    assert "UNKNOWN - the IAM permission elasticache:DescribeReplicationGroups is missing" in said(
+        "elasticache:any"
+    )
     assert audited() == (3, set())
 
 
-def test_other_stores_with_and_without_the_rights(aws: Account) -> None:
-    """A policy without them stays clean, but nothing passes or is resolved for that."""
+def test_other_stores_with_and_without_permissions(aws: Account) -> None:
+    """Without the permissions the audit stays clean, but these stores neither pass nor count as resolved."""
     aws.client("mq", REGION).create_broker(
         BrokerName="jobs",
         DeploymentMode="SINGLE_INSTANCE",
@@ -174,7 +175,7 @@ def test_other_stores_with_and_without_the_rights(aws: Account) -> None:
 
 
 def test_probes_share_readings(aws: Account, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A slow reading outlives its probe and serves the next ones. What then disappears is down."""
+    """A slow reading outlives its probe and serves the next ones. A resource that then disappears is down."""
     clock = SystemClock()
     prober = Prober(clock, "a", lambda _: False)
     service = build_service("rds:orders", expect=(), warn=(), timeout_s=60, verify=True)

@@ -105,7 +105,7 @@ def alias(name: str, zone: str = "Z32O12XQLNTSW2", *, evaluate: bool = True) -> 
 
 
 def audit(aws: Account, *options: str, root: str = "", run=in_process, **environ: str) -> Done:
-    """Audit the stand-in, asking only nameservers of the test."""
+    """Audit the stand-in, querying only the nameservers of the test."""
     done = run(
         "route53",
         "audit",
@@ -118,7 +118,7 @@ def audit(aws: Account, *options: str, root: str = "", run=in_process, **environ
 
 
 def found(done: Done, *ignored: str) -> dict[str, str]:
-    """By the first label of each name, its findings, like `R02 critical, R17 critical`."""
+    """The findings, like `R02 critical, R17 critical`, by the first label of each name."""
     document = json.loads(done.stdout)
     rules = {one["name"]: [] for one in document["failovers"]}
     for one in document["findings"]:
@@ -130,7 +130,7 @@ def found(done: Done, *ignored: str) -> dict[str, str]:
 
 
 def test_it_says_which_failovers_would_not_work(aws: Account, ports) -> None:
-    """A line for each failover, then evidence and fix. The policy allows every call that was made."""
+    """Each failover gets a line, evidence and a fix. The policy allows every call that was made."""
     shop = Shop(aws, ports[0])
     aws.control("host", name="api-1.eu-west-1.elb.amazonaws.com", addresses=[ONE])
     shop.pair("api", "", to=(alias("api-1.eu-west-1.elb.amazonaws.com", evaluate=False), TWO))
@@ -144,8 +144,8 @@ def test_it_says_which_failovers_would_not_work(aws: Account, ports) -> None:
             "api.shop.test  CRITICAL  never fails over: PRIMARY has no health check, "
             "evaluate_target_health is false"
         ),
-        "pay.shop.test  CRITICAL  the health check asks /healthz (200), users get 503 on /",
-        "www.shop.test  ok        clients have moved after 150 s (3 x 30 s + TTL 60 s)",
+        "pay.shop.test  CRITICAL  the health check probes /healthz (200), users get 503 on /",
+        "www.shop.test  ok        clients fail over within 150 s (3 x 30 s + TTL 60 s)",
     ]
     assert done.returncode == 1
     assert "R19 for shop.test" in done.stdout
@@ -266,7 +266,6 @@ def test_rules_that_need_only_the_api(aws: Account) -> None:
 
 
 def test_rules_that_need_probes(aws: Account, ports) -> None:
-    """Certificates, errors for users, a dead standby, blocked checkers, and names resolved by DNS."""
     shop = Shop(aws, ports[0])
     secure = [shop.check(host, Type="HTTPS", Port=ports[1]) for host in (ONE, TWO)]
     noticed, blocked, dead = shop.check(DEAD), shop.check(), shop.check(DEAD)
@@ -359,7 +358,7 @@ def test_delegation_at_a_real_parent(aws: Account, tmp_path) -> None:
 
 
 def test_pages_and_throttling(aws: Account) -> None:
-    """A pair behind 300 other records and among 120 health checks is found, though AWS throttles."""
+    """A pair behind 300 other records and among 120 health checks is found, though AWS is throttling."""
     shop = Shop(aws, 80)
     record = {"Type": "A", "TTL": 60, "ResourceRecords": [{"Value": ONE}]}
     changes = [
@@ -376,13 +375,13 @@ def test_pages_and_throttling(aws: Account) -> None:
 @pytest.mark.parametrize(
     "right", ["route53:ListHealthChecks", "route53:ListResourceRecordSets", "cloudwatch:GetMetricData"]
 )
-def test_a_missing_right_is_never_clean(aws: Account, right: str) -> None:
-    """The exit code is 3, and the right is named."""
+def test_a_missing_permission_is_never_clean(aws: Account, right: str) -> None:
+    """The exit code is 3, and the permission is named."""
     Shop(aws, 80).pair("www")
     aws.control("deny", actions=[right])
     done = audit(aws, "--no-probes")
     assert done.returncode == 3
-    assert f"the right {right} is missing" in done.stdout
+    assert f"the IAM permission {right} is missing" in done.stdout
     assert "would work" not in done.stdout
 
 
@@ -402,7 +401,7 @@ def test_unusable_credentials(aws: Account, environ: dict[str, str], text: str) 
     assert "hunter2" not in done.stdout + done.stderr
 
 
-@pytest.mark.parametrize("text", ["HTTP 503", "did not answer", "throttles", "unreachable"])
+@pytest.mark.parametrize("text", ["HTTP 503", "did not answer", "throttling", "unreachable"])
 def test_an_outage_of_aws_is_not_judged(aws: Account, text: str) -> None:
     """After a few attempts the audit ends with 3 and the reason."""
     aws.control("api", state={"HTTP 503": "fails", "did not answer": "hangs"}.get(text, "ok"))
@@ -414,7 +413,7 @@ def test_an_outage_of_aws_is_not_judged(aws: Account, text: str) -> None:
     assert text in done.stdout
 
 
-def test_an_unknown_zone_is_a_wrong_call(aws: Account) -> None:
+def test_an_unknown_zone_is_a_usage_error(aws: Account) -> None:
     """A typing error must not look like a clean zone."""
     aws.zone("shop.test")
     done = audit(aws, "--zone=shpo.test")

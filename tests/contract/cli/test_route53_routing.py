@@ -37,7 +37,7 @@ GERMANY, DEFAULT = {"CountryCode": "DE"}, {"CountryCode": "*"}
 
 @pytest.fixture(scope="module")
 def port() -> Iterator[int]:
-    """That of all three sides."""
+    """The port of all three sides."""
     with closing(Target(DEAD)) as dead, closing(Target(ONE, dead.port)), closing(Target(TWO, dead.port)):
         dead.status = 503
         yield dead.port
@@ -174,8 +174,8 @@ def affinity(*places: str) -> list[dict]:
         ([*pair(TWO), plain(NAME, "NS", "other.test")], "1 critical R19"),
     ],
 )
-def test_each_is_judged_by_its_own_rules(aws: Canned, records: list, expected: str) -> None:
-    """What is not known is neither said to work nor a reason to fail."""
+def test_each_policy_and_target_has_its_own_rules(aws: Canned, records: list, expected: str) -> None:
+    """An unknown policy or target is not reported as working, and does not fail the audit."""
     aws.zones["Z1"] = "shop.test", records
     assert audited(aws) == expected
 
@@ -207,7 +207,7 @@ def test_the_probe_knows_who_takes_over(aws: Canned, root: str, records: list, e
 def test_fallbacks_wait_for_the_gate(
     aws: Canned, gate: int, expected, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An older peer would drop them, and come to another state."""
+    """An older peer would drop them, and its state would diverge."""
     aws.zones["Z1"] = "shop.test", routed("GeoLocation", EUROPE, DEFAULT)
     for name, value in aws.environ.items():
         monkeypatch.setenv(name, value)
@@ -276,7 +276,9 @@ def test_a_traffic_policy_is_judged_by_its_document(aws: Canned, root: str) -> N
         ("a.elb.{}.amazonaws.com.cn", "{}.elsewhere.test", "0 unknown R17"),
     ],
 )
-def test_a_pass_needs_to_know_what_is_asked(aws: Canned, target: str, asked: str, expected: str) -> None:
+def test_a_pass_requires_known_health_check_targets(
+    aws: Canned, target: str, asked: str, expected: str
+) -> None:
     """Health checks of names that nobody resolved may be swapped."""
     aws.zones["Z1"] = "shop.test", (records := aliases(target, evaluate=False))
     for one in records:
@@ -301,17 +303,17 @@ def with_standby(aws: Canned, host: str) -> None:
     ],
 )
 def test_a_side_that_nobody_can_resolve(aws: Canned, root: str, host: str, probe: str, audit: str) -> None:
-    """It is down, unless only this host may be unable to."""
+    """The side is down, unless the failure may be limited to this host."""
     with_standby(aws, host)
     assert probe in probed(aws, root, name="out.shop.test")
     assert audited(aws, root) == audit
 
 
 @pytest.mark.parametrize(("host", "expected"), [("a.refusing.test", "WARNING"), ("gone.test", "UNKNOWN")])
-def test_a_failing_resolver_is_told_from_a_dead_zone(
+def test_a_failing_resolver_is_distinguished_from_a_dead_zone(
     aws: Canned, root: str, host: str, expected: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Without `dns.roots` the system is asked, and it may know names that the public does not."""
+    """Without `dns.roots` the system resolver is queried, which may know names that are not public."""
     real = socket.getaddrinfo
 
     def resolver(name: str, *rest, **more):
@@ -330,7 +332,7 @@ def test_a_failing_resolver_is_told_from_a_dead_zone(
     [("Z0", "shop.test"), ("Z0", NAME), ("Z0", "hop.test"), ("P0", NAME), ("P0", "shop.test")],
 )
 def test_the_probe_reads_the_zone_in_use(aws: Canned, root: str, key: str, name: str) -> None:
-    """The other is listed first, has a standby that works, and a copy of the NS records."""
+    """The unused zone is listed first, and has a working standby and a copy of the NS records."""
     aws.zones = {key: (name, [*pair(TWO), plain(name, "NS", "z1.test")]), "Z1": ("shop.test", pair(DEAD))}
     for options in ((), (f"--set=servers=127.0.0.5:{root.rpartition(':')[2]}",)):
         assert f"the standby {DEAD} does not" in probed(aws, root, *options)
@@ -378,7 +380,6 @@ def test_the_audit_judges_the_zone_in_use(aws: Canned, root: str) -> None:
 def test_calls_stay_in_the_partition(
     aws: Canned, region: str, home: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Those of the audit to Route 53 and CloudWatch, and those of an experiment."""
     aws.zones["Z1"] = "shop.test", pair(TWO)
     assert audited(aws, AWS_REGION=region) == "0 ok"
     for name, value in aws.environ.items():

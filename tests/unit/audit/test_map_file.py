@@ -14,7 +14,7 @@ from watchtower.errors import ConfigError
 
 
 def saved(folder: Path, content: object, encoding: str = "utf-8") -> Path:
-    """As an editor on Windows writes it."""
+    """Save a file as an editor on Windows does."""
     path = folder / "map.json"
     path.write_text(json.dumps(content, indent=1, ensure_ascii=False), encoding, newline="\r\n")
     return path
@@ -52,7 +52,6 @@ def test_a_text_that_names_no_fallback_means_down(tmp_path: Path, text: str | No
 
 
 def test_all_services_as_dependents(tmp_path: Path) -> None:
-    """Also in a map that names no service."""
     auth = {"auth": {"dependents": ["ALL SERVICES"]}}
     assert read_map(saved(tmp_path, auth)).without(["auth"]).down == ("all services",)
     assert read_map(saved(tmp_path, auth | {"db": {"dependents": ["shop"]}})).without(["auth"]).down == (
@@ -74,13 +73,13 @@ def test_the_map_replaces_single_needs_of_the_configuration_and_keeps_groups(tmp
 @pytest.mark.parametrize(
     ("raw", "error"),
     [
-        (b"const map = {}", "not JSON at line 1, column 1"),
-        (b"{}", "not an object with an entry"),
+        (b"const map = {}", "invalid JSON at line 1, column 1"),
+        (b"{}", "expected an object with an entry"),
         (b'{"a": {"dependants": []}}', "missing required field `dependents`"),
         (b'{"a": {"dependents": [1]}}', r"dependents\[0\]"),
-        (b'{"a": {}, "a": {}}', "`a` is there twice"),
-        (b'{"a": {"dependents": ["\\u001b"]}}', "not a name"),
-        (b'{"a": {"dependents": ["\\ud800"]}}', "not a name"),
+        (b'{"a": {}, "a": {}}', "`a` is defined twice"),
+        (b'{"a": {"dependents": ["\\u001b"]}}', "not a valid name"),
+        (b'{"a": {"dependents": ["\\ud800"]}}', "not a valid name"),
         (b'{"zone:a": {"dependents": []}}', "reserved"),
         (b'{"\xfc": 1}', "not UTF-8"),
         pytest.param(b"[" * 1_000_000, "nested too deeply", id="deep"),

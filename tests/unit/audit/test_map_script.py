@@ -41,7 +41,6 @@ SAME = {
 )
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_script_gives_the_same_map_as_json(tmp_path: Path, script: str, encoding: str) -> None:
-    """Whatever stands around the literal."""
     (tmp_path / "map.ts").write_text(script.replace("MAP", LITERAL), encoding, newline="\r\n")
     (tmp_path / "map.json").write_text(json.dumps(SAME))
     assert read_map(tmp_path / "map.ts").parts == read_map(tmp_path / "map.json").parts
@@ -55,7 +54,7 @@ def test_a_script_gives_the_same_map_as_json(tmp_path: Path, script: str, encodi
         ("const m = {a: {dependents: ['b']\n", "line 1 is not a plain literal"),
         ("const m = {a: {dependents: ['b']},\u200b}", "ZERO WIDTH SPACE"),
         ("const m = {a: {dependents: ['b']}}\nm.c = {dependents: ['d']}", "lines 1 and 2"),
-        ("const m = {a: {dependents: ['b']}, a: {dependents: []}}", "`a` is there twice"),
+        ("const m = {a: {dependents: ['b']}, a: {dependents: []}}", "`a` is defined twice"),
         *(
             ("const m: Parts = {a: {dependents: ['b']}}\n" + more, "line 2 adds to the map")
             for more in (
@@ -74,7 +73,7 @@ def test_a_script_gives_the_same_map_as_json(tmp_path: Path, script: str, encodi
     ids=range(15),
 )
 def test_a_map_is_never_read_in_part(tmp_path: Path, script: str, reason: str) -> None:
-    """What only running the file would show is refused, with its line."""
+    """Values that only running the file would reveal are rejected, with their line number."""
     (tmp_path / "map.js").write_text(script, "utf-8")
     with pytest.raises(ConfigError, match=reason):
         read_map(tmp_path / "map.js")

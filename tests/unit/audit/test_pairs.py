@@ -16,7 +16,6 @@ GRAPH = DependencyMap([*MEMBERS, Part(name="shop", needs=(Need(names=("a", "b", 
 
 
 def test_the_child_finds_the_pairs_up_to_the_limit() -> None:
-    """Parts and pairs survive the way between the processes."""
     found = tuple(Pair(first, second, ("shop",)) for first, second in ("ab", "ac", "bc"))
     assert find_pairs(GRAPH) == Pairs(found)
     assert find_pairs(GRAPH, limit=2) == Pairs(found[:2], is_complete=False, limit=2)
@@ -31,7 +30,9 @@ def test_the_report_says_why_the_child_failed() -> None:
     """Here, it cannot find a member of the group."""
     broken = DependencyMap([Part(name="shop", needs=(Need(names=("a", "b")),))])
     outcomes = double_failures(Evidence(map=broken, today=date(2026, 10, 1)), find_pairs(broken))
-    assert list(outcomes) == [Gap("pairs", "the search failed: KeyError: 'a'; single failures are complete")]
+    assert list(outcomes) == [
+        Gap("pairs", "the search failed: KeyError: 'a'; all single failures were checked")
+    ]
 
 
 def test_a_map_without_groups_needs_no_child() -> None:

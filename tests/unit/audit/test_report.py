@@ -8,6 +8,7 @@ from datetime import UTC, date, datetime
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from support.cli.config_files import load_text
 
 from watchtower.audit.evidence import Evidence
@@ -133,7 +134,7 @@ def test_each_flaw_has_its_finding_and_its_line(
 
 
 def test_a_file_without_needs_is_not_clean(audited: Audit) -> None:
-    """It is not judged, and removing the needs resolves nothing."""
+    """The audit is incomplete, and removing the needs resolves nothing."""
     report = audited({"    needs:": "#", "proven: 2026-11-01": "", ", proven: 2026-11-02": ""})
     assert report.result == "not_judged"
     assert [one.topic for one in report.checklist if one.status == "unknown"] == ["map", "experiments"]
@@ -141,7 +142,7 @@ def test_a_file_without_needs_is_not_clean(audited: Audit) -> None:
     assert [one.change for one in changes if one.subject == "db"] == ["not checked"]
 
 
-def test_what_was_seen_outweighs_the_file(audited: Audit) -> None:
+def test_observations_override_the_configuration(audited: Audit) -> None:
     """Lost redundancy opens findings, and a failed experiment comes before them."""
     proofs = {"pay-api": Proof(on="2026-11-02", by="pay-down", held=False, fell=("shop",))}
     assert opened(audited({}, lost={"db": "0 replicas"}, proofs=proofs)) == (
@@ -168,8 +169,8 @@ def test_a_risk_is_accepted_through_its_last_day(
     assert ("unused-acceptance" in [one.rule for one in report.findings]) == is_unused
 
 
-def test_changes_are_those_of_the_effect(audited: Audit) -> None:
-    """One more service changes a finding only if it is taken along."""
+def test_a_finding_changes_only_with_its_impact(audited: Audit) -> None:
+    """An added service changes a finding only if the failure affects it."""
 
     def changes(needs: str) -> list[str]:
         more = {"services:": f"services:\n  blog: {{url: 'http://blog.invalid', needs: [{needs}]}}"}
@@ -179,20 +180,32 @@ def test_changes_are_those_of_the_effect(audited: Audit) -> None:
     assert changes("db") == ["now takes down blog"]
 
 
-def test_the_limits_of_pairs_are_said() -> None:
-    """Both that of the search and that of the list."""
+def test_the_wording_of_an_earlier_release_is_not_a_change(audited: Audit) -> None:
+    report = audited({"zone: pb": "zone: pa"})
+    (finding,) = (finding for finding in report.findings if finding.rule == "peers-share-zone")
+    report = replace(report, findings=(finding,))
+
+    def changes(earlier_summary: str) -> list[str]:
+        earlier = replace(report, findings=(replace(finding, summary=earlier_summary),))
+        return [change.summary for change in compared(report, earlier).changes]
+
+    assert changes("2 of 3 peers stand in pa") == []
+    assert changes("all three peers stand in pa") == ["2 of 3 peers are in pa"]
+
+
+def test_the_limits_of_pairs_are_reported() -> None:
     names = tuple(f"p{index}" for index in range(20))
     top = Part(name="top", is_service=True, needs=(Need(names=names, at_least=19),))
     graph = DependencyMap([top, *(Part(name=name) for name in names)])
     outcomes = list(double_failures(Evidence(map=graph, today=TODAY), graph.pairs(150)))
     assert outcomes[100:] == [
         Gap("pairs", "only the worst 100 of 150 are listed"),
-        Gap("pairs", "the search reached its limit of 150 pairs; single failures are complete"),
+        Gap("pairs", "the search reached its limit of 150 pairs; all single failures were checked"),
     ]
 
 
 def test_a_chain_of_1000_is_ranked(measured: Callable[[str], None]) -> None:
-    """The part that takes most along comes first, wherever it is in the file."""
+    """The part that affects the most services comes first, wherever it is in the file."""
     graph = DependencyMap(
         Part(name=str(at), is_service=True, needs=(Need(names=(str(at + 1),)),) * (at < 999))
         for at in range(1000)
@@ -225,7 +238,7 @@ def test_measured_zones_replace_declared_ones() -> None:
 def test_only_a_real_mitigation_closes_a_finding(
     mitigation: str, claims_spof: bool | None, result: str
 ) -> None:
-    """Neither a placeholder does, nor a text beside the claim that the part is a single point of failure."""
+    """A placeholder does not count, and neither does a mitigation on a part that is marked isSPOF."""
     shop = Part(name="shop", is_service=True, needs=(Need(names=("db",)),))
     graph = DependencyMap([Part(name="db", mitigation=mitigation, claims_spof=claims_spof), shop])
     assert report_of(judge(Evidence(map=graph, today=TODAY), NOW), (), NOW).result == result

@@ -1,4 +1,4 @@
-"""When the audit is due, that the ledger takes it once, and what its message says."""
+"""The schedule of the audit, its deduplication in the ledger, and its message."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ def _cluster(folder: Path) -> tuple[Book, Settings]:
         ("2025-01-01T00:00", True),
     ],
 )
-def test_the_next_one_is_due(tmp_path: Path, now: str, *, due: bool) -> None:
-    """At the next quarter. A time from a clock that was far ahead does not hold it back."""
+def test_the_next_audit_is_due(tmp_path: Path, now: str, *, due: bool) -> None:
+    """It is due next quarter. A timestamp from a clock that was far ahead does not delay it."""
     book, settings = _cluster(tmp_path)
     assert is_due(book.state, settings, SENT)
     book.must("a", audit_command(book.state, settings, SENT))
@@ -63,7 +63,7 @@ def test_nothing_is_sent_unasked_or_during_an_upgrade(tmp_path: Path) -> None:
 
 
 def test_of_two_proposals_one_is_queued(tmp_path: Path) -> None:
-    """As when the answer to the first is late."""
+    """This happens when the response to the first proposal is late."""
     book, settings = _cluster(tmp_path)
     first, second = (audit_command(book.state, settings, SENT + later_s) for later_s in (0, 10))
     assert [book.do(by, one).ok for by, one in (("b", first), ("a", first), ("a", second))] == [
@@ -74,7 +74,7 @@ def test_of_two_proposals_one_is_queued(tmp_path: Path) -> None:
     assert len(book.state.notifications) == 1
 
 
-def test_the_next_one_says_what_changed_and_replaces_one_that_waits(tmp_path: Path) -> None:
+def test_the_next_audit_lists_changes_and_replaces_a_queued_one(tmp_path: Path) -> None:
     """It pages nobody."""
     book, settings = _cluster(tmp_path)
     book.must("a", audit_command(book.state, settings, SENT))
@@ -94,7 +94,6 @@ def test_the_next_one_says_what_changed_and_replaces_one_that_waits(tmp_path: Pa
 
 
 def test_the_message_lists_what_was_not_checked(tmp_path: Path) -> None:
-    """Beside the findings, not among them."""
     book, settings = _cluster(tmp_path)
     settings = replace(settings, parts={**settings.parts, "key": Part(name="key", kind="credential")})
     book.must("a", audit_command(book.state, settings, SENT))

@@ -21,14 +21,14 @@ ONE, TWO, THREE, PROXY = "192.0.2.1", "192.0.2.2", "192.0.2.3", "proxy.example:3
 @pytest.mark.parametrize(
     ("nameservers", "proxies", "expected"),
     [
-        ([ONE] * 3, "", [f"info: all three peers ask the nameserver {ONE}"]),
-        ([ONE, ONE, TWO], "", [f"info: 2 of 3 peers ask the nameserver {ONE}"]),
-        ([f"{ONE} {TWO}"] * 3, "", [f"info: all three peers ask the nameservers {ONE}, {TWO}"]),
+        ([ONE] * 3, "", [f"info: all three peers use the nameserver {ONE}"]),
+        ([ONE, ONE, TWO], "", [f"info: 2 of 3 peers use the nameserver {ONE}"]),
+        ([f"{ONE} {TWO}"] * 3, "", [f"info: all three peers use the nameservers {ONE}, {TWO}"]),
         ([ONE, TWO, THREE], "", []),
         (
             ["127.0.0.53", "127.0.0.53", "fe80::1%eth0"],
             "",
-            ["peers that ask a resolver on their own host: a, b, c"],
+            ["peers that use a resolver on their own host: a, b, c"],
         ),
         ([ONE, TWO], "", ["peers that have not reported their nameservers and proxies: c"]),
         ([], "", []),
@@ -38,8 +38,8 @@ ONE, TWO, THREE, PROXY = "192.0.2.1", "192.0.2.2", "192.0.2.3", "proxy.example:3
         ([ONE, TWO, THREE], "[::1] " * 3, []),
     ],
 )
-def test_what_is_shared(nameservers: list[str], proxies: str, expected: list[str]) -> None:
-    """It is a note, which changes no exit code, and an address of the own host is never shared."""
+def test_shared_nameservers_and_proxies(nameservers: list[str], proxies: str, expected: list[str]) -> None:
+    """Sharing is a note, which does not change the exit code. A local address is never shared."""
     reported = {
         "abc"[at]: Uplinks(nameservers=tuple(own.split()), proxies=tuple(proxies.split()[at : at + 1]))
         for at, own in enumerate(nameservers)

@@ -53,5 +53,5 @@ def test_each_member_is_handled(place: str, what: str) -> None:
 
 
 def test_each_list_is_compared() -> None:
-    """Or it could fall behind."""
+    """A list that is not compared could fall behind botocore."""
     assert set(LISTS.values()) == KNOWN.keys()

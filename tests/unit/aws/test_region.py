@@ -43,8 +43,8 @@ def test_an_available_replica_that_does_not_replicate() -> None:
         ("failed", 1, ("copy is failed",)),
     ],
 )
-def test_adding_or_removing_a_replica_is_no_failure(state: str, members: int, troubles: tuple) -> None:
-    """Or auto scaling would alert every day."""
+def test_adding_or_removing_a_replica_is_not_a_failure(state: str, members: int, troubles: tuple) -> None:
+    """Otherwise auto scaling would alert every day."""
     source = instance("db", "a", ReadReplicaDBInstanceIdentifiers=["copy"])
     (found,) = databases(
         [source, instance("copy", "b", state, ReadReplicaSourceDBInstanceIdentifier="db")], []
@@ -53,7 +53,6 @@ def test_adding_or_removing_a_replica_is_no_failure(state: str, members: int, tr
 
 
 def test_a_cluster_is_where_its_working_instances_are() -> None:
-    """Not where it says that it is."""
     rows = [("w", "a"), ("far", "b", "failed"), ("near", "a")]
     members = [{"DBInstanceIdentifier": row[0], "IsClusterWriter": row[0] == "w"} for row in rows]
     cluster = {
@@ -68,7 +67,7 @@ def test_a_cluster_is_where_its_working_instances_are() -> None:
 
 
 def test_a_cache_is_as_redundant_as_its_weakest_shard() -> None:
-    """Although the group is available and has automatic failover. Snapshots of a node are the group's."""
+    """The group is available and has automatic failover. Snapshots of a node count for the group."""
     shards = [
         {
             "NodeGroupId": shard,
@@ -106,7 +105,7 @@ def test_a_regional_gateway_in_the_main_table() -> None:
 
 
 def verdicts(*found: Deployment) -> list[str]:
-    """What the audit says of deployments that were read together."""
+    """The audit outcomes for deployments that were read together."""
     sources = {name for one in found for name in (one.name, *one.source_ids)}
     outcomes = (each for one in found for each in judge_deployment(one, one.name, sources))
     return [f"{one.subject} {getattr(one, 'rule', type(one).__name__)}" for one in outcomes]
@@ -133,7 +132,6 @@ def test_instances_are_judged_by_their_cluster(engine: str) -> None:
 
 @pytest.mark.parametrize("zones", ["", "b"])
 def test_a_global_secondary_belongs_to_the_writer(zones: str) -> None:
-    """With or without instances. The writer itself is not excused."""
     (primary,) = databases(*cluster("db", "ab", GlobalClusterIdentifier="g"))
     (named,) = databases(*cluster("dr", zones, ReplicationSourceIdentifier=f"{ARN}:cluster:db"))
     assert (verdicts(primary, named), verdicts(named)) == (["db Passed"], ["dr Gap"])
@@ -144,7 +142,7 @@ def test_a_global_secondary_belongs_to_the_writer(zones: str) -> None:
 
 
 def test_read_replicas_belong_to_their_source() -> None:
-    """Be that a cluster, or in another region. One that fails is still a finding."""
+    """The source may be a cluster or in another region. A failing replica is still a finding."""
     instances, clusters = cluster("db", "abc")
     copy = instance("copy", "a", ReadReplicaSourceDBClusterIdentifier="db", BackupRetentionPeriod=0)
     assert verdicts(*databases([*instances, copy], clusters)) == ["db Passed"]
@@ -171,7 +169,7 @@ def test_a_global_datastore_is_judged_at_its_primary(role: str, verdict: str) ->
 
 @pytest.mark.parametrize(("status", "verdict"), [("succeeded", "v Passed"), ("failed", "v shared-nat")])
 def test_a_regional_gateway_in_manual_mode(status: str, verdict: str) -> None:
-    """It is only where it has an address."""
+    """It serves only the zones where it has an address."""
     subnets = [{"SubnetId": zone, "AvailabilityZone": zone, "VpcId": "v"} for zone in "ab"]
     routes = [{"DestinationCidrBlock": "0.0.0.0/0", "NatGatewayId": "n"}]
     tables = [{"VpcId": "v", "Associations": [{"Main": True}], "Routes": routes}]
@@ -182,7 +180,7 @@ def test_a_regional_gateway_in_manual_mode(status: str, verdict: str) -> None:
 
 
 def test_states_and_modes_of_other_stores() -> None:
-    """What has no rule is a gap."""
+    """A state or mode without a rule is a gap."""
     jobs = {"BrokerName": "jobs", "DeploymentMode": "CLUSTER_MULTI_AZ", "BrokerState": "RUNNING"}
     assert verdicts(listed_broker(jobs)) == ["jobs Passed", "jobs Gap"]
     jobs["DeploymentMode"] = "ACTIVE_STANDBY_MULTI_AZ"

@@ -51,7 +51,7 @@ def test_alias_targets() -> None:
 
 @pytest.mark.parametrize("kind", [*shape("HealthCheckType").enum, "HTTP3"])
 def test_types_of_health_checks(kind: str) -> None:
-    """Only the invented one is not checked for being unknown."""
+    """Only the invented type is reported as unknown."""
     evidence = Evidence(inventory=Inventory(checks={"c": HealthCheck(id="c", type=kind)}))
     said = repr(list(judge_check(evidence, Zone(id="", name=""), "c", PRIMARY)))
     assert ("does not know" in said) == (kind == "HTTP3")

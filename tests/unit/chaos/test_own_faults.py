@@ -67,7 +67,7 @@ def test_a_channel_is_repaired_by_time_alone_or_by_an_abort() -> None:
     assert not Host().apply(BREAK).apply(replace(BREAK, abort="jane")).faults.is_broken("chat")
 
 
-def test_a_channel_is_repaired_without_a_quorum() -> None:
+def test_a_channel_is_repaired_without_a_majority() -> None:
     """No abort could be recorded then."""
     host = Host(has_quorum=False).apply(BREAK)
     assert (host.faults.is_broken("chat"), host.repaired) == (False, ["chat"])

@@ -26,7 +26,7 @@ MAIL = {"to": "a@a.test", "from": "b@a.test", "smarthost": "a.test:587"}
 
 
 def config(route: dict[str, Any] | None = None, **integrations: object) -> dict[str, Any]:
-    """With the receivers `null`, `team`, and `other`, which has the integrations."""
+    """A configuration with the receivers `null`, `team`, and `other`, which has the integrations."""
     hook = {"webhook_configs": [{"url": "http://a.test/"}]}
     other = {f"{kind}_configs": [keys] for kind, keys in integrations.items()} or hook
     receivers = [{"name": "null"}, {"name": "other", **other}, {"name": "team", **hook}]
@@ -74,7 +74,7 @@ def test_each_node_has_its_own_groups(tmp_path: Path) -> None:
 
 
 def test_channels_keep_their_defaults(tmp_path: Path) -> None:
-    """Mail gets no ends, and a webhook Alertmanager's JSON."""
+    """Mail gets no recovery notifications, and a webhook gets Alertmanager's JSON."""
     settings, report = imported(
         tmp_path, config(email=MAIL | {"html": "{{ . }}"}) | {"global": {"resolve_timeout": "2h"}}
     )
@@ -105,7 +105,7 @@ def test_receivers_share_equal_channels(tmp_path: Path) -> None:
         {"webhook": {"url": "ENC[AES256_GCM,a]"}},
     ],
 )
-def test_a_lost_channel_keeps_its_place(tmp_path: Path, lost: dict[str, object]) -> None:
+def test_an_unconverted_channel_becomes_a_placeholder(tmp_path: Path, lost: dict[str, object]) -> None:
     """`check` names it, and meanwhile it has a fallback."""
     settings, _ = imported(tmp_path, config({"routes": [{"match": {"a": "1"}, "receiver": "other"}]}, **lost))
     assert (notified(settings, a="1"), settings.channels["other"].fallback) == (("other",), "team")
@@ -115,7 +115,6 @@ def test_a_lost_channel_keeps_its_place(tmp_path: Path, lost: dict[str, object])
 
 @pytest.mark.parametrize("written", ["${VALUE}", "$VALUE", "${VALUE:=x}", "$(VALUE)", "{{ .VALUE }}"])
 def test_variables_stay_variables(tmp_path: Path, written: str) -> None:
-    """As a password, and as the whole URL of a webhook."""
     mail = MAIL | {"auth_username": "u$ER", "auth_password": written}
     value = "https://a.test/in?to=b"
     settings, report = imported(tmp_path, config(email=mail, webhook={"url": written}), VALUE=value)
@@ -202,7 +201,7 @@ def test_an_object_of_the_operator(tmp_path: Path, spec: object, inside: object,
     ("document", "reason"),
     [
         ({"kind": "SealedSecret", "spec": {"encryptedData": {"a.yaml": "AgB"}}}, "decrypt it first"),
-        ({"kind": "Secret", "data": {"a.yaml": "?"}}, "not text in base64"),
+        ({"kind": "Secret", "data": {"a.yaml": "?"}}, "not base64-encoded text"),
         ({"data": {"a.yaml": TEXT, "b.yaml": TEXT}}, "two configurations"),
         (config({"routes": [{"match_re": {"a": "("}}]}), "no regular expression"),
     ],
@@ -245,7 +244,7 @@ def test_a_login_beside_a_url_in_a_variable(tmp_path: Path, url: dict[str, objec
 
 
 @pytest.mark.parametrize("written", ["{{ .Values.smtp }}", "{{ vault_smtp }}", "<path:kv/smtp#password>"])
-def test_a_template_is_no_password(tmp_path: Path, written: str) -> None:
+def test_a_template_is_not_used_as_a_password(tmp_path: Path, written: str) -> None:
     """The login would fail at the first alert."""
     settings, report = imported(
         tmp_path, config(email=MAIL | {"auth_username": "a", "auth_password": written})

@@ -293,7 +293,7 @@ def test_the_expiry_of_a_domain_becomes_one_service(tmp_path: Path) -> None:
 
 
 def test_the_dashboard_becomes_a_status_page(tmp_path: Path) -> None:
-    """Also within the values of a chart, but not if it had a login."""
+    """This includes a dashboard in Helm values, but not one that required a login."""
     endpoints = f"endpoints: [{{name: Shop, {WEB}}}, {{name: old, enabled: false, {WEB}}}]"
     config = f"ui: {{header: Ours, link: 'https://a.test/', logo: a.png}}, {endpoints}"
     result = imported(tmp_path, f"gatus: {{config: {{{config}}}}}")
@@ -313,7 +313,7 @@ def test_variables_of_the_deployment(tmp_path: Path, written: str) -> None:
 
 
 @pytest.mark.parametrize("is_wanted", [True, False])
-def test_ends_are_sent_if_an_alert_asks_for_them(tmp_path: Path, is_wanted: bool) -> None:
+def test_recoveries_are_sent_if_an_alert_requests_them(tmp_path: Path, is_wanted: bool) -> None:
     """By default Gatus sends none."""
     result = imported(
         tmp_path,

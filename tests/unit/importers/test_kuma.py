@@ -264,7 +264,7 @@ def test_another_file_is_refused(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "backup").write_bytes(content)
     result = CliRunner().invoke(main, ["import", "kuma", str(tmp_path / "backup")])
     assert (result.exit_code, result.stdout) == (1, "")
-    assert "give kuma.db" in result.stderr
+    assert "pass kuma.db" in result.stderr
 
 
 def test_ntfy_keeps_the_priority_of_failures(tmp_path: Path) -> None:
@@ -313,7 +313,7 @@ def test_each_public_domain_gets_one_service(tmp_path: Path) -> None:
     ],
 )
 def test_options_and_hosts_of_databases(tmp_path: Path, written: str, url: str, remark: str) -> None:
-    """They are kept, with the verification that Kuma made. An unknown option costs only itself."""
+    """They are kept, with Kuma's TLS verification. An unknown option is dropped without the others."""
     monitor = {"type": written.partition(":")[0], "database_connection_string": written}
     config, report = imported(tmp_path, [monitor])
     assert config["services"]["shop"]["url"] == (url or written)

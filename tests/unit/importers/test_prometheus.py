@@ -1,4 +1,4 @@
-"""`import prometheus` and `import alertmanager`, with the real loader as the judge of what they write."""
+"""`import prometheus` and `import alertmanager`, with their output validated by the real loader."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def test_a_module_becomes_keys(tmp_path: Path, module: str, keys: dict[str, obje
 
 
 def test_an_at_sign_in_a_query(tmp_path: Path) -> None:
-    """What follows it is no host, and names neither the service nor a remark."""
+    """The text after it is not a host, and appears in neither the service name nor a remark."""
     result = probes(tmp_path, "http: {novel: 1}", "http://a.test/?e=a@b&token=hunter2", "http://u:hunter2?@b")
     assert list(result.services) == ["a-test"]
     assert "hunter2" not in "".join(result.report())
@@ -213,7 +213,6 @@ def receivers_of(routes: list[dict[str, Any]], parent: str, labels: dict[str, st
 
 @pytest.mark.parametrize("seed", range(60))
 def test_the_list_notifies_whom_the_tree_did(tmp_path: Path, seed: int) -> None:
-    """Random trees, with every combination of labels."""
     random = Random(seed)  # noqa: S311 - test data
     routes = [random_route(random, 2) for _ in range(3)]
     settings = loaded(tmp_path, alerts(tmp_path, {"routes": routes}))

@@ -1,4 +1,4 @@
-"""Audits an account by its API: Route 53, and the deployments of some regions."""
+"""Audits an AWS account through the API: Route 53, and the deployments in the given regions."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from contextlib import closing
 from typing import Final, get_args
 
 from watchtower.audit.findings import Gap, Outcome
-from watchtower.audit.infrastructure.rules import TOPIC, caveat, judge_deployment, of_route53
+from watchtower.audit.infrastructure.rules import TOPIC, caveat, judge_deployment, route53_outcomes
 from watchtower.audit.route53.account import read_account
 from watchtower.audit.route53.report import judge
 from watchtower.aws.client import AwsError, Trouble
@@ -16,7 +16,7 @@ from watchtower.aws.region import Region
 from watchtower.core.status import Clock
 
 _OPTIONAL: Final = {"mq": "Amazon MQ", "msk": "MSK", "memorydb": "MemoryDB", "opensearch": "OpenSearch"}
-"""An IAM policy need not allow these, and not every region has them, so the audit can be clean without."""
+"""The audit can be clean without these: their permissions are optional, and not all regions offer them."""
 _UNREAD: Final = (
     "--aws does not read Classic Load Balancers, serverless caches and collections, elastic clusters, "
     "or other stores such as Redshift, DAX, DynamoDB, EFS and FSx"
@@ -24,19 +24,26 @@ _UNREAD: Final = (
 
 
 async def judge_account(clock: Clock, regions: Sequence[str]) -> list[Outcome]:
-    """Without `regions` the default one is read. What cannot be read is a gap; the rest is judged."""
+    """Audit `regions`, or the default region. Anything that cannot be read is reported as a gap."""
     outcomes: list[Outcome] = []
     try:
-        outcomes += of_route53(judge(await read_account(clock, (), regions[0] if regions else "")))
+        outcomes += route53_outcomes(judge(await read_account(clock, (), regions[0] if regions else "")))
     except AwsError as error:
         if error.trouble in (Trouble.MISSING_EXTRA, Trouble.CREDENTIALS):
             return [_gap("AWS", str(error))]
         outcomes.append(_gap("route53", str(error)))
     read = {name: await _read_region(clock, name) for name in dict.fromkeys(regions or [""])}
-    sources = {name for found, _ in read.values() for one in found for name in (one.name, *one.source_ids)}
+    sources = {
+        name
+        for found, _ in read.values()
+        for deployment in found
+        for name in (deployment.name, *deployment.source_ids)
+    }
     for name, (found, gaps) in read.items():
-        for one in found:
-            outcomes += judge_deployment(one, _subject(one.kind, name, one.name), sources)
+        for deployment in found:
+            outcomes += judge_deployment(
+                deployment, _subject(deployment.kind, name, deployment.name), sources
+            )
         outcomes += gaps
     return [*outcomes, caveat("AWS", _UNREAD)]
 
@@ -53,14 +60,14 @@ async def _read_region(clock: Clock, name: str) -> tuple[list[Deployment], list[
                 if kind in _OPTIONAL:
                     subject, reason = _subject(kind, name, "*"), f"{_OPTIONAL[kind]} was not read: {error}"
                     is_denied = error.trouble is Trouble.DENIED
-                    fix = "add the right to the IAM policy" if is_denied else "run the audit again"
+                    fix = "add the permission to the IAM policy" if is_denied else "run the audit again"
                     gaps.append(Gap(subject, reason, fix, TOPIC, is_tolerated=is_denied))
                     continue
                 gaps.append(_gap(where, str(error)))
                 if error.trouble in (Trouble.UNREACHABLE, Trouble.CREDENTIALS):
                     break
     if not found and not any(gap.is_essential for gap in gaps):
-        gaps.append(_gap(where, "it has nothing that the audit judges; check --region and the account"))
+        gaps.append(_gap(where, "no supported resources were found; check --region and the account"))
     return found, gaps
 
 

@@ -12,11 +12,11 @@ from watchtower.audit.infrastructure.network import Links
 from watchtower.aws.deployments import Deployment, Zones
 from watchtower.aws.terraform import Resource
 
-SPREAD: Final = "members without a zone are taken to be spread over zones by AWS"
+SPREAD: Final = "members without a zone are assumed to be spread over zones by AWS"
 
 
 class Arguments:
-    """`unknown` and `assumed` are about the deployment that is being read."""
+    """An argument reader. `unknown` and `assumed` collect notes on the deployment that is being read."""
 
     def __init__(self, links: Links) -> None:
         self.plan, self.links = links.plan, links
@@ -26,13 +26,16 @@ class Arguments:
         self.choices = cache(links.choices)
 
     def read(self, reader: Reader, resource: Resource) -> Deployment | None:
-        """What `reader` makes of a resource, with the notes that it has left."""
+        """Run `reader` on a resource, and attach the notes that were collected meanwhile."""
         self.unknown, self.assumed = [], []
         found = reader(self, resource)
         return found and replace(found, unknown=tuple(self.unknown), assumed=(*found.assumed, *self.assumed))
 
     def is_set(self, resource: Resource, path: str) -> bool:
-        """A plan also shows an argument that was left out, or is null, as known after apply."""
+        """Whether the argument is configured.
+
+        A plan also shows omitted and null arguments as known after apply.
+        """
         if not resource.is_unknown(path):
             return resource.get(path) not in (None, "", [])
         if self.plan.expression(resource, path) is None:
@@ -41,12 +44,12 @@ class Arguments:
         return bool(trace.sources) or not trace.is_complete or not self.plan.expression(resource, path)
 
     def seems_set(self, resource: Resource, path: str) -> bool:
-        """As `is_set`, for an argument that modules set to null by a local value, which no plan shows."""
+        """Like `is_set`, for an argument that modules may set to null through a hidden local value."""
         if not self.is_set(resource, path):
             return False
         is_traced = resource.is_unknown(path) and resource.module and self.plan.references(resource, path)
         if is_traced and not self.plan.trace(resource, path).sources:
-            self.assumed.append(f"{path} depends on a local value, and is taken to be unset")
+            self.assumed.append(f"{path} depends on a local value, and is assumed to be unset")
             return False
         return True
 
@@ -57,7 +60,7 @@ class Arguments:
         return self.given(resource, path, default)
 
     def given(self, resource: Resource, path: str, default: Any) -> Any:
-        """As `value`, for an argument that the provider never computes. It may be in a dynamic block."""
+        """Like `value`, for an argument that the provider never computes. It may be in a dynamic block."""
         if resource.is_unknown(path):
             self.unknown.append(f"{path} is known only after apply")
             return None
@@ -67,7 +70,7 @@ class Arguments:
         return default if found is None else found
 
     def current(self, resource: Resource, *paths: str) -> list[str]:
-        """Of arguments that say the same, those that hold after the apply.
+        """The equivalent arguments among `paths` whose values are valid after the apply.
 
         An update changes the one that is configured. The others keep their old values in the plan.
         """
@@ -79,7 +82,7 @@ class Arguments:
         return changed or list(paths)
 
     def members(self, owner: Resource, member_type: str, path: str, *types: str) -> list[Resource]:
-        """The resources that name `owner` in `path`, where one of its type or of `types` can be named."""
+        """The resources whose `path` refers to `owner`. `types` are the types that `path` can refer to."""
         owners = self.owners(member_type, path, *(types or (owner.type,)))
         self.unknown += (
             f"the plan does not show what {one.address} belongs to" for one in owners.get(None, ())
@@ -97,13 +100,16 @@ class Arguments:
         return name if name and not resource.is_sensitive(path) else f"what {path} names"
 
     def in_subnet_group(self, resource: Resource, path: str, zones: Zones, *types: str) -> Zones:
-        """`zones`, unless the subnets allow only one."""
+        """Return `zones`, unless the subnet group is confined to a single zone."""
         group = self.links.one(resource, path, *types)
         allowed = self.links.zones(group, "subnet_ids", may_assume=False) if group else Zones()
         return allowed if allowed.count == 1 else zones
 
     def _find_owners(self, member_type: str, path: str, *types: str) -> dict[Resource | None, list[Resource]]:
-        """Members by the resource that they name; under None those that may belong to any."""
+        """Group members by the resource that they refer to.
+
+        Those with an unknown owner are listed under None.
+        """
         owners: dict[Resource | None, list[Resource]] = {}
         for one in self.links.managed(member_type):
             if self.is_set(one, path) and (

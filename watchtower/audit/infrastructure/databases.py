@@ -1,4 +1,4 @@
-"""RDS, Aurora, DocumentDB and Neptune in a plan. Pure."""
+"""Reads RDS, Aurora, DocumentDB and Neptune from a plan. Pure."""
 
 from __future__ import annotations
 
@@ -38,11 +38,15 @@ def _cluster(read: Arguments, own: Resource) -> Deployment:
     if source := _source(read, own):
         return part_of("rds", own.address, source)
     members: int | None
-    if read.is_set(own, "db_cluster_instance_class"):  # a Multi-AZ DB cluster brings its instances
+    if read.is_set(own, "db_cluster_instance_class"):  # A Multi-AZ DB cluster creates its own instances.
         members, zones = 3, Zones(3)
     else:
         instances = read.members(own, f"{own.type}_instance", "cluster_identifier")
-        members = None if read.unknown else len(instances) and max(len(instances), 1 + _scaled(read, own))
+        members = (
+            None
+            if read.unknown
+            else len(instances) and max(len(instances), 1 + _min_scaled_replicas(read, own))
+        )
         pinned = [_pinned_zone(read, one) for one in instances] + [""] * ((members or 0) - len(instances))
         zones = Zones.of(pinned) if members else Zones()
         if members and zones.count is None and "" in pinned:
@@ -68,8 +72,8 @@ def _cluster_instance(read: Arguments, own: Resource) -> Deployment | None:
     return part_of("rds", own.address, source) if source else None
 
 
-def _scaled(read: Arguments, own: Resource) -> int:
-    """The fewest replicas that auto scaling keeps."""
+def _min_scaled_replicas(read: Arguments, own: Resource) -> int:
+    """The minimum number of replicas that auto scaling maintains."""
     counts = (
         one.get("min_capacity") or 0
         for one in read.links.managed("aws_appautoscaling_target")
@@ -80,7 +84,11 @@ def _scaled(read: Arguments, own: Resource) -> int:
 
 
 def _pinned_zone(read: Arguments, own: Resource) -> Any:
-    """A field of `each.value` is traced to all that the map refers to, though ids and names are no zones."""
+    """The zone that an instance is pinned to, or "" if it is not pinned.
+
+    A field of `each.value` is traced to everything that the map refers to. If those are only ids and names,
+    the field cannot hold a zone.
+    """
     path = "availability_zone"
     if (
         own.is_unknown(path)
@@ -97,7 +105,7 @@ def _pinned_zone(read: Arguments, own: Resource) -> Any:
 def _retention_days(read: Arguments, own: Resource, default: int) -> Any:
     path = "backup_retention_period"
     if not read.is_set(own, path) and _is_restored(read, own):
-        read.unknown.append(f"{path} is that of the restored database")
+        read.unknown.append(f"{path} is inherited from the restored database")
         return None
     return read.value(own, path, default)
 
@@ -107,14 +115,14 @@ def _is_restored(read: Arguments, own: Resource) -> bool:
 
 
 def _source(read: Arguments, own: Resource) -> str:
-    """What a cluster copies, or "". Only a global cluster that exists names its writer."""
+    """The replication source of a cluster, or "". A global cluster names its writer only once it exists."""
     whole_type = own.type.replace("_cluster", "_global_cluster")
     name = read.source(own, _GLOBAL, whole_type)
     whole = read.links.one(own, _GLOBAL, whole_type) if name else None
     listed = (whole and whole.get("global_cluster_members")) or ()
     if writer := next((str(one["db_cluster_arn"]) for one in listed if one.get("is_writer")), ""):
         found = read.links.named(own, writer, own.type)
-        if found or own.get("arn") or not _seems_primary(read, own):  # or else it replaces the writer
+        if found or own.get("arn") or not _seems_primary(read, own):  # Otherwise it replaces the writer.
             return "" if found is own else found.address if found else writer
     source = read.source(own, "replication_source_identifier", *_SOURCES)
     if source or not name:
@@ -128,7 +136,7 @@ def _source(read: Arguments, own: Resource) -> str:
         is_here = _seems_primary(read, first) or (is_managed and _instances(read, first))
         source = first.address if is_here else f"the global database {name}"
         if source != own.address:
-            read.assumed.append(f"it is taken to be a secondary of {source}")
+            read.assumed.append(f"it is assumed to be a secondary of {source}")
     return "" if source == own.address else source
 
 
@@ -137,7 +145,10 @@ def _instances(read: Arguments, own: Resource) -> list[Resource]:
 
 
 def _seems_primary(read: Arguments, own: Resource) -> bool:
-    """A secondary has no writer, and AWS refuses to create one with a user or from a backup."""
+    """Whether the cluster appears to be the primary of a global database.
+
+    A secondary has no writer, and AWS refuses to create one with a master user or from a backup.
+    """
     roles = [one.get("writer") for one in _instances(read, own)]
     if any(role is not None for role in roles) or (own.get("arn") and not roles):
         return any(roles)

@@ -17,13 +17,13 @@ _SUBNETS: Final = ("aws_subnet", "aws_default_subnet")
 _OWN_TABLE: Final = tuple(
     f"var.create_{name}_subnet_route_table" for name in ("database", "elasticache", "redshift")
 )
-"""terraform-aws-modules/vpc: these subnets use tables of their own if there are any, or else the common."""
+"""In terraform-aws-modules/vpc, these subnets use their own route tables, if any exist."""
 _SAME_INDEX: Final = (
     "count.index",
     "each.key",
     "each.value.id",
     "each.value.availability_zone",
-    # terraform-aws-modules/vpc: if one of these fixes the index, there is one table, and no choice.
+    # If one of these fixes the index in terraform-aws-modules/vpc, there is only one table to choose.
     "var.single_nat_gateway",
     "var.create_database_internet_gateway_route",
     *_OWN_TABLE,
@@ -36,7 +36,7 @@ class Links:
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
         self.assumed: set[str] = set()
-        """Resources with an index or a list that a function may change: a plan shows no functions."""
+        """The resources whose index or list may be altered by a function call, which plans do not show."""
         self._named: dict[str, list[Resource]] = {}
         for one in sorted(plan.resources, key=lambda one: one.is_data):
             paths = _IDENTIFIERS + (_GLOBAL_IDENTIFIERS if "_global_" in one.type else ())
@@ -48,12 +48,12 @@ class Links:
         return [one for name in types for one in self.plan.of_type(name) if not one.is_data]
 
     def named(self, user: Resource, name: str, *types: str) -> Resource | None:
-        """The resource with this id, ARN or name. Of namesakes, the one in the region of `user`."""
+        """The resource with this id, ARN or name. If several match, the region of `user` decides."""
         found = [one for one in self._named.get(name, ()) if one.type in types]
         return min(found, key=lambda one: self.plan.region(one) != self.plan.region(user), default=None)
 
     def one(self, resource: Resource, path: str, *types: str) -> Resource | None:
-        """The resource that an attribute names; None if it is outside the plan or could be another."""
+        """The resource that an attribute names; None if it is outside the plan or ambiguous."""
         name = resource.get(path)
         if name and isinstance(name, str):
             return self.named(resource, name, *types)
@@ -66,7 +66,7 @@ class Links:
             found = {one for one in found if one.name not in ("private", "public")} or found
         if len(found) > 1 and "count.index" in references and isinstance(resource.key, int):
             every = self.plan.instances(next(iter(found)))
-            if found == set(every):  # the index is past the end, where element() and % begin again
+            if found == set(every):  # The index is past the end, where element() and % wrap around.
                 found = {one for one in every if one.key == resource.key % len(every)}
         if len(found) != 1:
             return None
@@ -84,7 +84,7 @@ class Links:
         return only
 
     def choices(self, resource: Resource, path: str, *types: str) -> list[Resource]:
-        """Of `TYPE.NAME[each.value.FIELD]`, all that it may name. Empty for any other expression."""
+        """The resources that `TYPE.NAME[each.value.FIELD]` may select. Other expressions yield none."""
         references = self.plan.references(resource, path)
         if len(references) != 2 or not references[1].startswith("each.value."):
             return []
@@ -101,7 +101,10 @@ class Links:
         return next((one for one in choices if isinstance(key, str) and one.key == key), None)
 
     def zones(self, resource: Resource, path: str, *, may_assume: bool = True) -> Zones:
-        """The zones of a list of subnets. Unless `may_assume`, unknown where a slice() could matter."""
+        """The zones of a list of subnets.
+
+        Without `may_assume` they are unknown if a slice() could change them.
+        """
         if not resource.is_unknown(path):
             ids = resource.get(path)
             return Zones.of(zone_of(self.named(resource, one, *_SUBNETS)) for one in ids) if ids else Zones()
@@ -119,7 +122,7 @@ class Links:
         return zones
 
     def zone_of_address(self, text: str | None, user: Resource) -> str:
-        """The zone of this IPv4 address, or "". Where ranges overlap, the VPC of `user` counts."""
+        """The zone of this IPv4 address, or "". Where ranges overlap, the VPC of `user` decides."""
         subnets = (one for name in _SUBNETS for one in self.plan.of_type(name) if one.get("cidr_block"))
         try:
             address = ip_address(text or "")
@@ -159,10 +162,10 @@ class Nat:
     def __init__(self, links: Links) -> None:
         self._links, self._plan = links, links.plan
         self._unknown: list[tuple[str, str]] = []
-        """With the VPC, or "" if it may concern any."""
+        """Pairs of a VPC and a fact that the plan hides. The VPC is "" if any may be affected."""
 
     def deployments(self) -> Iterator[Deployment]:
-        """One for each VPC with a NAT gateway."""
+        """Yield a deployment for each VPC that has a NAT gateway."""
         exits = self._exits()
         used = {gateway: table for table, gateway in exits.items()}
         vpcs: dict[str, dict[Resource, Gateway]] = {}
@@ -187,7 +190,7 @@ class Nat:
             yield Deployment(kind="nat", name="NAT", members=None, zones=Zones(), unknown=texts)
 
     def _gateway(self, own: Resource, subnet: Resource | None) -> Gateway:
-        """A regional one that is given addresses stays in their zones."""
+        """Read a NAT gateway. A regional gateway with explicit addresses serves only their zones."""
         mode, path = own.get("availability_mode"), "availability_zone_address"
         if mode != "regional":
             unjudged = without_rule(availability_mode=mode)

@@ -10,7 +10,13 @@ from watchtower.audit.findings import Gap, Outcome
 from watchtower.audit.infrastructure import databases, servers, stores, targets
 from watchtower.audit.infrastructure.arguments import Arguments
 from watchtower.audit.infrastructure.network import Links, Nat
-from watchtower.audit.infrastructure.rules import TOPIC, assumption, caveat, judge_deployment, of_route53
+from watchtower.audit.infrastructure.rules import (
+    TOPIC,
+    assumption,
+    caveat,
+    judge_deployment,
+    route53_outcomes,
+)
 from watchtower.audit.route53.plan import plan_evidence
 from watchtower.audit.route53.report import TEXT_MAX, judge
 from watchtower.aws.terraform import Plan, checked_structure
@@ -24,7 +30,7 @@ _STORE: Final = re.compile(
     r"|(sql|mariadb)(_flexible)?_server$|search(service)?_domain$|serverless_(collection|workgroup)$"
     r"|_(cosmosdb_account|servicebus_namespace|storagegateway_gateway|cloudformation_stack)$"
 )
-"""Types that are, or may hold, a data store. It goes by their endings, so as to find new ones too."""
+"""The types that are or may contain a data store. They are matched by suffix, so new types are found too."""
 _NO_STORE: Final = re.compile(
     r"_(global|multi_region|ecs|eks|kubernetes|container|glue|athena)_|^(aws_route53|postgresql_|mysql_)"
 )
@@ -38,7 +44,7 @@ _REGIONAL: Final = (
 
 
 def judge_plan(raw: bytes) -> list[Outcome]:
-    """Raises TerraformError if `raw` is no plan or state."""
+    """Audit a plan or state. Raises TerraformError if `raw` is neither."""
     with checked_structure():
         plan = Plan(raw)
         links = Links(plan)
@@ -55,7 +61,7 @@ def judge_plan(raw: bytes) -> list[Outcome]:
         if any(one.type.startswith("aws_route53_") for one in plan.resources):
             report = judge(plan_evidence(plan))
             names.update(one.name for one in report.subjects if one.kind == "failover")
-            outcomes += of_route53(report)
+            outcomes += route53_outcomes(report)
         unread = list(_unread(links, names))
     if plan.is_partial:
         reason = "it failed or covers only some resources"
@@ -63,11 +69,14 @@ def judge_plan(raw: bytes) -> list[Outcome]:
     if not names and all(isinstance(one, Gap) and not one.is_essential for one in outcomes):
         reason = (
             "it has no database, cache, broker, NAT gateway, load balancer, auto scaling group "
-            "or DNS failover that the audit judges"
+            "or DNS failover that the audit supports"
         )
         outcomes.append(Gap("plan", reason, "", TOPIC, is_essential=True))
     elif links.assumed:
-        reason = f"it would not show a slice() or a computed index in {listed(sorted(links.assumed), 2)}"
+        reason = (
+            f"assumed no slice() or computed index, which plans do not show, "
+            f"in {listed(sorted(links.assumed), 2)}"
+        )
         outcomes.append(assumption("plan", reason, _AFTER_APPLY))
     return [*outcomes, *unread]
 
@@ -80,7 +89,7 @@ def _unread(links: Links, judged: set[str]) -> Iterator[Gap]:
                 yield Gap(clean(one.address, TEXT_MAX), reason, fix, TOPIC, is_tolerated=True)
     for name in _REGIONAL:
         if addresses := [one.address for one in links.managed(name)]:
-            yield caveat(listed(addresses, 2), "AWS is taken to keep this type in several zones")
+            yield caveat(listed(addresses, 2), "AWS is assumed to keep this type in several zones")
     for one in links.managed(*targets.TARGET_GROUPS):
         if one.address not in judged and one.get("target_type") not in targets.WITHOUT_SERVERS:
             yield caveat(one.address, "the file does not list its targets", "audit the account with --aws")

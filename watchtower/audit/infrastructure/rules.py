@@ -1,4 +1,4 @@
-"""The rules for deployments, and the results of the Route 53 audit in the same form. Pure."""
+"""The rules for deployments, and the share of the Route 53 audit in the overall report. Pure."""
 
 from __future__ import annotations
 
@@ -31,29 +31,35 @@ _FIXES: Final[dict[Kind, str]] = {
     "opensearch": "set zone_awareness_enabled, with data nodes in three zones, or in two zones "
     "with three dedicated master nodes",
 }
-_Broken = tuple[str, Severity, str, str]
-"""Rule, severity, summary and fix."""
+_Violation = tuple[str, Severity, str, str]
+"""The rule, severity, summary and fix of a violation."""
 
 
 def caveat(subject: str, reason: str, fix: str = "") -> Gap:
-    """A limit of the audit on which no verdict rests. It is listed as not checked, and changes no result."""
+    """A limitation of the audit that affects no result. It is listed as not checked."""
     return Gap(clean(subject, TEXT_MAX), clean(reason, TEXT_MAX), fix)
 
 
 def assumption(subject: str, reason: str, fix: str) -> Gap:
-    """A guess on which a verdict rests. It rules out a pass, and changes no exit code."""
+    """A guess that a result depends on. It prevents a pass, but does not change the exit code."""
     return Gap(clean(subject, TEXT_MAX), clean(reason, TEXT_MAX), fix, TOPIC, is_tolerated=True)
 
 
 def judge_deployment(
-    one: Deployment, subject: str, sources: Container[str], unknown_fix: str = ""
+    deployment: Deployment, subject: str, sources: Container[str], unknown_fix: str = ""
 ) -> Iterator[Outcome]:
-    """It passes only if nothing is wrong, unknown or assumed. `sources` names all that was read."""
+    """Evaluate a deployment, which passes only if nothing is wrong, unknown or assumed.
+
+    `sources` names all deployments that were read.
+    """
     subject = clean(subject, TEXT_MAX)
-    evidence = clean(listed(one.crossings, 3) or one.summary(), TEXT_MAX)
-    # One fix serves them all, so only the worst is reported.
-    worst = [*_health(one), *(() if one.source or one.unjudged else _redundancy(one))][:1]
-    for broken in (*worst, *_backups(one)):
+    evidence = clean(listed(deployment.crossings, 3) or deployment.summary(), TEXT_MAX)
+    # These violations all have the same fix, so only the worst is reported.
+    worst = [
+        *_health(deployment),
+        *(() if deployment.source or deployment.unjudged else _redundancy(deployment)),
+    ][:1]
+    for broken in (*worst, *_backups(deployment)):
         rule, severity, summary, fix = broken
         yield Finding(
             rule=rule,
@@ -65,86 +71,98 @@ def judge_deployment(
             topic=TOPIC if broken in worst and severity is not Severity.INFO else "",
         )
     is_sound = all(severity is Severity.INFO for _, severity, _, _ in worst)
-    is_unplaced = is_sound and one.zones.count is None and not one.source
-    unknown = one.unknown or (("its zones are unknown",) if is_unplaced else ())
-    if one.unjudged:
-        yield Gap(subject, clean(one.unjudged, TEXT_MAX), _BY_HAND, TOPIC, is_essential=True)
+    is_unplaced = is_sound and deployment.zones.count is None and not deployment.source
+    unknown = deployment.unknown or (("its zones are unknown",) if is_unplaced else ())
+    if deployment.unjudged:
+        yield Gap(subject, clean(deployment.unjudged, TEXT_MAX), _BY_HAND, TOPIC, is_essential=True)
     elif unknown:
         reason = clean(listed(list(dict.fromkeys(unknown)), 3), TEXT_MAX)
         yield Gap(subject, reason, unknown_fix, TOPIC, is_essential=True)
-    elif one.source and one.source not in sources:
-        reason = clean(f"it belongs to {one.source}, which was not read", TEXT_MAX)
+    elif deployment.source and deployment.source not in sources:
+        reason = clean(f"it belongs to {deployment.source}, which was not read", TEXT_MAX)
         yield Gap(subject, reason, "audit the region or the plan of its source too", TOPIC, is_tolerated=True)
-    elif is_sound and not one.source and not one.assumed:
+    elif is_sound and not deployment.source and not deployment.assumed:
         yield Passed(subject, evidence, TOPIC)
-    for reason in dict.fromkeys(one.assumed):
+    for reason in dict.fromkeys(deployment.assumed):
         yield assumption(subject, reason, unknown_fix or _BY_HAND)
-    yield from (caveat(subject, reason) for reason in one.unread)
+    yield from (caveat(subject, reason) for reason in deployment.unread)
 
 
-def _health(one: Deployment) -> Iterator[_Broken]:
+def _health(deployment: Deployment) -> Iterator[_Violation]:
     repair = "look up its events in the AWS console"
-    if one.outage:
-        yield "unavailable", Severity.CRITICAL, f"does not work now: {one.outage}", repair
-    if one.troubles:
-        yield "unavailable", Severity.WARNING, f"redundancy is reduced: {listed(one.troubles, 3)}", repair
+    if deployment.outage:
+        yield "unavailable", Severity.CRITICAL, f"currently unavailable: {deployment.outage}", repair
+    if deployment.troubles:
+        yield (
+            "unavailable",
+            Severity.WARNING,
+            f"redundancy is reduced: {listed(deployment.troubles, 3)}",
+            repair,
+        )
 
 
-def _redundancy(one: Deployment) -> Iterator[_Broken]:
-    fix, noun = _FIXES[one.kind], MEMBER_NOUNS[one.kind]
-    if one.remote_replicas and one.members == 1:
+def _redundancy(deployment: Deployment) -> Iterator[_Violation]:
+    fix, noun = _FIXES[deployment.kind], MEMBER_NOUNS[deployment.kind]
+    if deployment.remote_replicas and deployment.members == 1:
         text = "no automatic failover: a person must promote its replica in another region"
         yield "manual-failover", Severity.WARNING, text, fix
-    if one.crossings:
-        subnets = plural(len(one.crossings), "subnet uses", "subnets use")
+    if deployment.crossings:
+        subnets = plural(len(deployment.crossings), "subnet uses", "subnets use")
         text = f"{subnets} the NAT gateway of another zone: when that zone fails, both are cut off"
         yield "shared-nat", Severity.CRITICAL, text, fix
-    if one.members is not None and one.members < 2:
-        count = plural(one.members, noun) + (f" in shard {one.shard}" if one.shard else "")
-        if one.kind == "auto_scaling":
+    if deployment.members is not None and deployment.members < 2:
+        count = plural(deployment.members, noun) + (
+            f" in shard {deployment.shard}" if deployment.shard else ""
+        )
+        if deployment.kind == "auto_scaling":
             yield "no-replica", Severity.WARNING, f"may run with {count}, and none to take over", fix
         else:
-            why = " (Multi-AZ is off)" if one.kind == "rds" and one.is_multi_az is False else ""
+            why = " (Multi-AZ is off)" if deployment.kind == "rds" and deployment.is_multi_az is False else ""
             text = f"single point of failure: {count}, and none to take over{why}"
             yield "no-replica", Severity.CRITICAL, text, fix
-    if one.zones.count == 1:
-        yield "single-zone", Severity.CRITICAL, f"fails with its zone: all {noun}s are in {one.zones}", fix
-    if one.no_quorum:
-        yield "no-quorum", Severity.WARNING, f"one failure can leave no majority: {one.no_quorum}", fix
-    if one.is_automatic is False and one.kind != "nat":
+    if deployment.zones.count == 1:
+        yield (
+            "single-zone",
+            Severity.CRITICAL,
+            f"fails with its zone: all {noun}s are in {deployment.zones}",
+            fix,
+        )
+    if deployment.no_quorum:
+        yield "no-quorum", Severity.WARNING, f"one failure can leave no majority: {deployment.no_quorum}", fix
+    if deployment.is_automatic is False and deployment.kind != "nat":
         yield (
             "manual-failover",
             Severity.WARNING,
-            "no automatic failover" + (": a person must promote a replica" if one.members else ""),
+            "no automatic failover" + (": a person must promote a replica" if deployment.members else ""),
             fix,
         )
-    if one.is_multi_az is False:
-        severity = Severity.INFO if one.zones.count else Severity.WARNING
+    if deployment.is_multi_az is False:
+        severity = Severity.INFO if deployment.zones.count else Severity.WARNING
         yield (
             "multi-az-off",
             severity,
-            f"Multi-AZ is off: AWS need not keep the {noun}s in different zones",
+            f"Multi-AZ is off: AWS is not required to keep the {noun}s in different zones",
             fix,
         )
 
 
-def _backups(one: Deployment) -> Iterator[_Broken]:
-    if one.kind != "rds" or one.retention_days is None or one.source:
+def _backups(deployment: Deployment) -> Iterator[_Violation]:
+    if deployment.kind != "rds" or deployment.retention_days is None or deployment.source:
         return
     fix = f"set backup_retention_period to {RETENTION_DAYS} or more"
-    if not one.retention_days:
+    if not deployment.retention_days:
         yield "no-backup", Severity.CRITICAL, "no automated backups: deleted data cannot be restored", fix
-    elif one.retention_days < RETENTION_DAYS:
+    elif deployment.retention_days < RETENTION_DAYS:
         yield (
             "short-backup",
             Severity.WARNING,
-            f"backups are kept for only {plural(one.retention_days, 'day')}",
+            f"backups are kept for only {plural(deployment.retention_days, 'day')}",
             fix,
         )
 
 
-def of_route53(report: Report) -> Iterator[Outcome]:
-    """Hints are left to `watchtower route53 audit`."""
+def route53_outcomes(report: Report) -> Iterator[Outcome]:
+    """The outcomes of a Route 53 audit, without the hints that only `watchtower route53 audit` shows."""
     fix = "run `watchtower route53 audit` on the account"
     for gap in report.gaps:
         yield Gap("route53", gap.reason, fix, TOPIC if gap.is_essential else "", gap.is_essential)

@@ -1,4 +1,4 @@
-"""Load balancers and auto scaling groups in a plan. Pure."""
+"""Reads load balancers and auto scaling groups from a plan. Pure."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from watchtower.aws.terraform import Resource
 
 
 def _balancer(read: Arguments, own: Resource) -> Deployment:
-    """AWS allows one subnet for each zone, and requires two of an Application Load Balancer."""
+    """Read a load balancer. AWS allows one subnet per zone, and an Application Load Balancer requires two."""
     paths = read.current(own, "subnets", "subnet_mapping", "availability_zones")
     kind, zones = own.get("load_balancer_type"), Zones()
     if "subnets" in paths:

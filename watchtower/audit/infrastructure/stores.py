@@ -1,4 +1,4 @@
-"""ElastiCache, MemoryDB, Amazon MQ, MSK and OpenSearch in a plan. Pure."""
+"""Reads ElastiCache, MemoryDB, Amazon MQ, MSK and OpenSearch from a plan. Pure."""
 
 from __future__ import annotations
 
@@ -39,7 +39,10 @@ def _cache_group(read: Arguments, own: Resource) -> Deployment:
 
 
 def _primary(read: Arguments, own: Resource) -> str:
-    """Of a secondary in a global datastore; otherwise "". Once it exists, the primary names the store too."""
+    """The primary, if `own` is a secondary in a global datastore; otherwise "".
+
+    Once the datastore exists, its primary refers to it too, so the reference alone proves nothing.
+    """
     path, primary = "global_replication_group_id", "primary_replication_group_id"
     if own in read.owners(_GLOBAL, primary, _GROUP) or not read.is_set(own, path):
         return ""
@@ -70,7 +73,7 @@ def _placed_shards(read: Arguments, own: Resource) -> tuple[int, Zones] | None:
 
 
 def _separate_nodes(read: Arguments, own: Resource) -> tuple[list[Resource], int]:
-    """Of nodes that are resources of their own: those that the plan adds, and how many it removes."""
+    """The nodes that the plan adds as separate resources, and the number that it removes."""
     counted = own.get("member_clusters") or (own.before or {}).get("member_clusters") or ()
     nodes = read.members(own, _NODE, "replication_group_id")
     gone = {one.get("cluster_id") for one in read.plan.destroyed if one.type == _NODE}.intersection(counted)
@@ -83,7 +86,7 @@ def _counted_nodes(read: Arguments, own: Resource) -> tuple[int | None, Zones]:
     pinned = read.value(own, _PINNED, []) or own.get("availability_zones") or []
     added, removed = _separate_nodes(read, own)
     if any(map(own.is_changed, (*_REPLICAS, *_TOTALS))):
-        removed = 0  # the new count is without them
+        removed = 0  # The new count already excludes them.
     if members is not None:
         pinned = [*pinned[: members - removed], *map(zone_of, added)]
         members += len(added) - removed
@@ -122,7 +125,7 @@ def _cache_cluster(read: Arguments, own: Resource) -> Deployment:
 
 
 def _memorydb(read: Arguments, own: Resource) -> Deployment:
-    """`shards` has the nodes from before the apply."""
+    """Read a MemoryDB cluster. Its `shards` attribute lists the nodes as they were before the apply."""
     replicas = read.given(own, "num_replicas_per_shard", 1)
     shards = {
         str(index): [node.get("availability_zone") for node in one.get("nodes") or ()]
@@ -149,12 +152,12 @@ def _broker(read: Arguments, own: Resource) -> Deployment:
     if (mode or "").lower() == "cluster_multi_az" and not own.get("publicly_accessible"):
         subnets = len(own.get("subnet_ids") or ()) or read.links.zones(own, "subnet_ids").count
         if subnets == 1:
-            read.assumed.append("it has one subnet, and clients are taken to reach it when that zone fails")
+            read.assumed.append("it has one subnet, and clients are assumed to reach it when that zone fails")
     return broker(own.address, own.get("engine_type"), mode)
 
 
 def _kafka(read: Arguments, own: Resource) -> Deployment:
-    """AWS requires two or three subnets, each in another zone."""
+    """AWS requires two or three subnets, each in a different zone."""
     path = "broker_node_group_info.client_subnets"
     zones = read.links.zones(own, path, may_assume=False)
     if zones.count is None:

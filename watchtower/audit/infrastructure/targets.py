@@ -1,7 +1,8 @@
-"""Target groups in a plan. Pure.
+"""Reads target groups from a plan. Pure.
 
-Modules take their targets as a map. Of a map with references, a plan shows only the keys and all that it
-refers to. If that fits a sound group, this is an assumption. No finding rests on a guessed group.
+Modules take their targets as a map. If the map contains references, a plan shows only its keys and the
+resources that it refers to. If these are consistent with a redundant group, an assumption is reported. A
+finding is never based on a guessed group.
 """
 
 from __future__ import annotations
@@ -23,18 +24,18 @@ _TARGET: Final = "target_id"
 
 
 def _target_group(read: Arguments, own: Resource) -> Deployment | None:
-    """Only fixed targets are in a plan. An auto scaling group is judged by itself."""
+    """Read a target group. A plan lists only fixed targets; auto scaling groups are evaluated separately."""
     if own.get("target_type") in WITHOUT_SERVERS:
         return None
     attached = _attached(read, own)
     choices = {one: read.choices(one, _GROUP, *TARGET_GROUPS) for one in _attached(read, None)}
     possible = {one: groups for one, groups in choices.items() if own in groups or not groups}
-    likely = {one: some for one, groups in possible.items() if own in (some := _likely(one, groups))}
+    likely = {one: some for one, groups in possible.items() if own in (some := _likely_groups(one, groups))}
     is_traced = all(possible.values())
     if is_traced and not (attached or likely):
         return None
-    members, zones = _spread(read, own, [*attached, *likely])
-    # Each group that has one target needs one of the others.
+    members, zones = _targets_and_zones(read, own, [*attached, *likely])
+    # Each group with only one known target needs one of the unassigned targets.
     rivals = {group for groups in likely.values() for group in groups}
     is_enough = sum(len(_attached(read, one)) == 1 for one in rivals) <= len(likely) or len(attached) > 1
     if possible and not (is_traced and is_enough and (zones.count or 0) > 1):
@@ -43,13 +44,13 @@ def _target_group(read: Arguments, own: Resource) -> Deployment | None:
         return Deployment(kind="target_group", name=own.address, members=None, zones=Zones())
     if likely:
         names = listed([str(one.key) for one in likely], 3)
-        read.assumed[:] = [f"it is taken to get targets in two zones; the plan hides the group of {names}"]
+        read.assumed[:] = [f"it is assumed to get targets in two zones; the plan hides the group of {names}"]
     unjudged = without_rule(target_type=own.get("target_type"))
     return Deployment(kind="target_group", name=own.address, members=members, zones=zones, unjudged=unjudged)
 
 
 def _attached(read: Arguments, group: Resource | None) -> list[Resource]:
-    """The attachments of a group. For None, those whose group the plan does not show."""
+    """The attachments of a group, or for None the attachments whose group the plan does not show."""
     return [
         one
         for name in TARGET_GROUPS
@@ -57,8 +58,8 @@ def _attached(read: Arguments, group: Resource | None) -> list[Resource]:
     ]
 
 
-def _likely(attachment: Resource, groups: list[Resource]) -> list[Resource]:
-    """The group that its key names, as `web-2` names `web`; or else all that take servers."""
+def _likely_groups(attachment: Resource, groups: list[Resource]) -> list[Resource]:
+    """The group named in the attachment's key (`web` in `web-2`), or else all groups that accept servers."""
     key = str(attachment.key)
     named = [
         one
@@ -70,7 +71,7 @@ def _likely(attachment: Resource, groups: list[Resource]) -> list[Resource]:
     return [one for one in groups if one.get("target_type") not in WITHOUT_SERVERS]
 
 
-def _spread(read: Arguments, own: Resource, attached: list[Resource]) -> tuple[int, Zones]:
+def _targets_and_zones(read: Arguments, own: Resource, attached: list[Resource]) -> tuple[int, Zones]:
     """The number of targets and their zones. Several ports of one host are one target."""
     places: dict[object, set[str]] = {}
     for one in attached:
@@ -80,7 +81,7 @@ def _spread(read: Arguments, own: Resource, attached: list[Resource]) -> tuple[i
         places[target] = found or {read.links.zone_of_address(one.get(_TARGET), own)}
     zones = Zones.of(min(some) if len(some) == 1 else "" for some in places.values())
     if zones.count is None and all(map(all, places.values())):
-        read.assumed.append("its targets are taken to be spread over the zones that they refer to")
+        read.assumed.append("its targets are assumed to be spread over the zones that they refer to")
         zones = SEVERAL
     return len(places), zones
 
@@ -92,7 +93,7 @@ def _possible_zones(links: Links, host: Resource) -> set[str]:
 
 
 def _referred(links: Links, own: Resource, path: str, *types: str) -> list[Resource]:
-    """The resource that `path` names, or else all among which it chooses."""
+    """The resource that `path` names, or else all resources that it may select."""
     if found := links.one(own, path, *types):
         return [found]
     sources = links.plan.trace(own, path).sources if own.is_unknown(path) else ()

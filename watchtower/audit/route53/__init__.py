@@ -1,1 +1,1 @@
-"""Audits: would the failovers work? Evidence is collected first, then pure rules judge it."""
+"""Audits whether Route 53 failovers would work. Evidence is collected first, then pure rules evaluate it."""

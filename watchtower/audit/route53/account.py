@@ -36,7 +36,7 @@ from watchtower.probes.tools import Tools
 
 RATE_PER_S: Final = 2.0
 BURST: Final = 10
-"""A fifth of what Route 53 allows an account. Somebody waits for an audit, and it ends."""
+"""This is a fifth of Route 53's limit per account, which is acceptable for a short, interactive run."""
 ATTEMPTS: Final = 4
 CONCURRENCY: Final = 32
 _HOST: Final = re.compile(r"(?=.{1,253}$)[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")
@@ -118,7 +118,7 @@ async def _read_checks(client: AwsClient, evidence: Evidence, now_wall: float) -
 
 async def _read_locations(client: AwsClient, evidence: Evidence) -> None:
     for region in sorted({region_of(name) for name in _outside_names(evidence) if ".elb." in name} - {""}):
-        # The region is in the name already, so without this only a detail and a hint are lost.
+        # The name already contains the region, so a failure here costs only a detail and a hint.
         with _needed_for(evidence, "R06", is_essential=False):
             for name, zones in (await route53.load_balancers(client, region)).items():
                 evidence.locations[name] = Location(account="this", region=region, zones=zones)
@@ -139,7 +139,7 @@ def _outside_names(evidence: Evidence, *, is_public: bool = False) -> set[str]:
 
 
 class Survey:
-    """Adds to the evidence what DNS and the sides themselves answer to this host."""
+    """Queries DNS and probes each side from this host, and adds the responses to the evidence."""
 
     def __init__(self, evidence: Evidence, clock: Clock, dns: DnsSettings, timeout_s: float) -> None:
         self._evidence, self._dns, self._timeout_s = evidence, dns, timeout_s
@@ -148,7 +148,7 @@ class Survey:
         self._has_roots = bool(dns.roots) or not has_local_endpoint()
 
     async def run(self) -> None:
-        """Ask everything once."""
+        """Run every query and probe once."""
         zones = [
             zone for zone in self._evidence.inventory.zones if zone.nameservers and _HOST.fullmatch(zone.name)
         ]
@@ -163,7 +163,7 @@ class Survey:
     async def _sides(self) -> None:
         evidence = self._evidence
         await _for_each(self._resolve, _outside_names(evidence))
-        if self._has_roots:  # only the names without an address are still outside
+        if self._has_roots:  # Only unresolved names are still outside the inventory.
             await _for_each(self._why_unresolved, _outside_names(evidence, is_public=True))
         requests: set[Request | None] = set()
         for group in evidence.groups():
@@ -187,7 +187,7 @@ class Survey:
         except DiscoveryError:
             return
         else:
-            # The root also denies names that only another network knows, such as those in `internal`.
+            # The root also returns NXDOMAIN for names of private networks, such as those in `internal`.
             is_below_root = any(len(one.name) > 1 for one in answer.authority)
             if answer.rcode == "NXDOMAIN" and answer.is_authoritative and is_below_root:
                 self._evidence.unresolvable[name] = f"{answer.alias or name} does not exist (NXDOMAIN)"
@@ -215,14 +215,14 @@ class Survey:
             delegations[zone.name] = Gap(("R19",), found.note or f"no nameserver of {found.name} answers")
 
     async def _probe(self, request: Request) -> None:
-        # Whoever edits a zone chooses these, and must not steer us to the instance metadata.
+        # Anyone who can edit a zone controls these addresses, and must not reach the instance metadata.
         if is_internal(request.address):
             response = Response(status=0, text="link-local and metadata addresses are not probed")
         elif not _HOST.fullmatch(request.name) and not address_of(request.name):
             response = Response(status=0, text="the name is not a host name")
         else:
             response = await self._get(request)
-            if response.status >= 500:  # one error may be chance
+            if response.status >= 500:  # A single error may be transient.
                 response = await self._get(request)
         self._evidence.responses[request] = response
 

@@ -38,7 +38,7 @@ _PRIVATE: Final = tuple(
 
 
 def judge_check(evidence: Evidence, zone: Zone, check_id: str, side: str) -> Findings:
-    """Judge a health check and its children. `side` names the record that uses it, if any."""
+    """Evaluate a health check and its children. `side` names the record that uses it, if any."""
     checks = evidence.inventory.checks
     what = f"the health check of {side}" if side else "the health check"
     top = checks.get(check_id)
@@ -65,7 +65,7 @@ def judge_check(evidence: Evidence, zone: Zone, check_id: str, side: str) -> Fin
             yield from _checkers(evidence, zone, check, label)
             yield from _private(evidence, zone, check, label)
         elif check.type == "RECOVERY_CONTROL":
-            reason = f"{label} follows a routing control, and what switches that is not read"
+            reason = f"{label} follows a routing control, and the audit cannot see what switches it"
             yield Gap(("R07",), reason, is_assumption=check is top)
         elif "type" not in check.unknown:
             yield Gap(
@@ -75,13 +75,11 @@ def judge_check(evidence: Evidence, zone: Zone, check_id: str, side: str) -> Fin
 
 def _missing(evidence: Evidence, check_id: str, what: str) -> Finding | Gap:
     if not evidence.is_terraform:
-        proof = f"the account has no health check {check_id}; AWS calls the result unpredictable"
+        proof = f"the account has no health check {check_id}; AWS documents the behaviour as unpredictable"
     elif check_id in evidence.deleted_checks:
         proof = f"the plan destroys health check {check_id}"
     elif is_placeholder(check_id):
-        return Gap(
-            (), f"the plan does not show which is {what}; audit the state after apply", is_essential=True
-        )
+        return Gap((), f"the plan does not identify {what}; audit the state after apply", is_essential=True)
     elif _ID.fullmatch(check_id):
         return Gap(("R03",), f"{what} ({check_id}) is not in this file and may not exist", is_essential=True)
     else:
@@ -95,7 +93,8 @@ def _disabled(evidence: Evidence, check: HealthCheck, top: HealthCheck, what: st
     if not check.is_disabled:
         return
     stuck = sum(
-        one.is_disabled and one.is_inverted == check.is_inverted for one in evidence.inventory.family(top.id)
+        member.is_disabled and member.is_inverted == check.is_inverted
+        for member in evidence.inventory.family(top.id)
     )
     if check.is_inverted:
         summary = f"{what} is disabled and inverted, so always unhealthy"
@@ -138,9 +137,9 @@ def _shallow(check: HealthCheck, what: str) -> Findings:
         yield violation(
             "R11",
             Severity.INFO,
-            f"{what} asks {path_text(check)}, which may answer while the application is broken",
+            f"{what} probes {path_text(check)}, which may answer while the application is broken",
             f"{check_text(check)} has no search string",
-            "ask a path that uses the application's dependencies, or set a search string",
+            "probe a path that uses the application's dependencies, or set a search string",
         )
 
 
@@ -150,7 +149,7 @@ def _port(evidence: Evidence, check: HealthCheck, what: str) -> Findings:
         yield violation(
             "R07",
             Severity.WARNING,
-            f"{what} asks port {check.port}, on which the load balancer does not listen",
+            f"{what} probes port {check.port}, on which the load balancer does not listen",
             f"{check_text(check)}; the plan has listeners on {', '.join(map(str, sorted(ports)))}",
             "use the port of a listener",
         )
@@ -216,7 +215,7 @@ def _alarm(evidence: Evidence, check: HealthCheck, what: str) -> Findings:
         return
     if state is None and evidence.is_terraform and ("", name) not in evidence.alarms:
         yield Gap(("R16",), f"the alarm {name} is not in this file and may not exist", is_essential=True)
-    yield Gap(("R07",), f"what the alarm {name} measures is not read")
+    yield Gap(("R07",), f"the metric of the alarm {name} is not checked")
     if check.insufficient_data == "Healthy":
         yield violation(
             "R16",
@@ -228,7 +227,7 @@ def _alarm(evidence: Evidence, check: HealthCheck, what: str) -> Findings:
 
 
 def _private(evidence: Evidence, zone: Zone, check: HealthCheck, what: str) -> Findings:
-    # Without what our resolver said: it may give private addresses where the public gets others.
+    # Ignore the local resolver, which may return private addresses where the public gets different ones.
     ends = Evidence(inventory=evidence.inventory).ends(
         _public_view(evidence, zone, check), check.address or check.fqdn
     )
@@ -238,7 +237,7 @@ def _private(evidence: Evidence, zone: Zone, check: HealthCheck, what: str) -> F
         yield violation(
             "R20",
             Severity.CRITICAL,
-            f"{what} asks a private address, which Route 53's public checkers cannot reach",
+            f"{what} probes a private address, which Route 53's public checkers cannot reach",
             f"{check_text(check)} leads to {', '.join(ends)}",
             "use a health check with EndpointType PRIVATE, or one that follows a CloudWatch alarm",
         )

@@ -1,4 +1,4 @@
-"""What the rules of the audit judge, and what they return. Pure."""
+"""The input and the results of the Route 53 audit rules. Pure."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _METADATA_V6: Final = ipaddress.ip_network("fd00:ec2::/32")
 class Gap(Struct, frozen=True):
     """Rules that could not be checked. With an essential gap the audit is never clean.
 
-    A failover that rests on an assumption is not said to work, but the audit can be clean.
+    A failover that depends on an assumption is not reported as working, but the audit can be clean.
     """
 
     rules: tuple[str, ...]
@@ -71,7 +71,10 @@ class Request(Struct, frozen=True):
 
 
 class Response(Struct, frozen=True, kw_only=True):
-    """`status` is 0 if there was no answer. `certificate` is what is wrong with it, if anything."""
+    """The response to a request.
+
+    `status` is 0 if none came. `certificate` is the certificate error, if any.
+    """
 
     status: int
     text: str
@@ -98,7 +101,7 @@ class Group(Struct, frozen=True):
 
     @property
     def is_failover(self) -> bool:
-        """Whether it is meant to move traffic away from a failure, active-passive or active-active."""
+        """Whether the group is meant to move traffic away from a failure, active-passive or active-active."""
         return self.policy in ("failover", *UNREAD_POLICIES) or (
             len(self.records) > 1
             and any(self.zone.is_monitored(one) or _evaluates_in_vain(one) for one in self.records)
@@ -118,7 +121,7 @@ class Group(Struct, frozen=True):
 
 
 class Evidence(Struct, kw_only=True):
-    """The inventory, and what else could be learned. What is missing from a mapping is not known."""
+    """The inventory and the other collected facts. A key that is missing from a mapping is unknown."""
 
     inventory: Inventory
     is_terraform: bool = False
@@ -128,22 +131,22 @@ class Evidence(Struct, kw_only=True):
     has_all_zones: bool = True
     deleted_checks: set[str] = set()
     private_checks: set[str] = set()
-    """Those whose endpoint is not known yet, but will be private."""
+    """The health checks whose endpoint is not known yet, but will be private."""
     assumed: dict[str, str] = {}
-    """By the address of a record in Terraform, how its health check was guessed."""
+    """A description of each guessed health check, by the Terraform address of its record."""
     healthy: dict[str, bool] = {}
     percentages: dict[str, tuple[float, ...]] = {}
     alarms: dict[tuple[str, str], str] = {}
-    """By region and name: the state, MISSING or PLANNED."""
+    """The state of each alarm, or MISSING or PLANNED, by region and name."""
     locations: dict[str, Location] = {}
     listeners: dict[str, set[int]] = {}
-    """By load balancer, all ports on which it listens."""
+    """The ports on which each load balancer listens."""
     resolved: dict[str, tuple[str, ...]] = {}
     """The addresses of names outside the inventory."""
     unresolvable: dict[str, str] = {}
-    """The names outside the inventory that public DNS resolves for nobody, and why."""
+    """The names outside the inventory that public DNS cannot resolve, each with the reason."""
     delegations: dict[str, tuple[str, ...] | Gap] = {}
-    """By zone name, the NS records at its parent."""
+    """The NS records in the parent zone, by zone name."""
     responses: dict[Request, Response] = {}
     sensitive: set[str] = set()
     gaps: list[Gap] = []
@@ -159,11 +162,11 @@ class Evidence(Struct, kw_only=True):
                 yield Group(zone, name, record_type, tuple(records))
 
     def checks(self, group: Group, record: Record) -> list[HealthCheck]:
-        """Every health check that has a say in the health of `record`."""
+        """Every health check that affects the health of `record`."""
         return [check for one in group.deciding(record) for check in self.inventory.family(one.check_id)]
 
     def trail(self, zone: Zone, *targets: str) -> dict[str, bool]:
-        """The names and addresses that `targets` lead to, themselves included, and whether each is an end."""
+        """`targets` and the names and addresses that they lead to, each with whether it ends the chain."""
         found: dict[str, bool] = {}
         waiting = list(targets)
         for target in map(canonical, waiting):
@@ -185,13 +188,13 @@ class Evidence(Struct, kw_only=True):
         return [value for one in records for value in one.targets] or list(self.resolved.get(target, ()))
 
     def _home(self, zone: Zone, name: str) -> Zone | None:
-        """The zone that answers for `name` to those who use `zone`."""
+        """The zone that answers for `name` to clients of `zone`."""
         public = None if zone.is_private else self.inventory.zone_of(name, is_public=True)
         homes = (zone if name in zone.by_name else None, public, self.inventory.zone_of(name))
         return next((one for one in homes if one and one.matching(name) and not one.cut(name)), None)
 
     def fails_over_behind(self, zone: Zone, record: Record) -> bool:
-        """Whether it leads to another failover, which is judged by itself."""
+        """Whether the record leads to another failover, which is evaluated separately."""
         return any(
             Group(home, target, found[0].type, found).is_failover
             for target in record.targets
@@ -199,12 +202,15 @@ class Evidence(Struct, kw_only=True):
         )
 
     def names(self, group: Group) -> list[str]:
-        """The name of the records, and then all that lead to it."""
+        """The name of the records, followed by all names that lead to it."""
         entry = group.zone.entry(group.name)
         return [entry, *self.inventory.names_above(group.zone, entry)]
 
     def sent_names(self, group: Group) -> list[str]:
-        """The names that lead to the records and that a health check sends: users do ask for these."""
+        """The names that lead to the records and are sent by a health check.
+
+        Users certainly request these.
+        """
         sent = {check.fqdn for one in group.records for check in self.checks(group, one)}
         return [name for name in self.names(group)[1:] if name in sent]
 
@@ -213,20 +219,23 @@ class Evidence(Struct, kw_only=True):
         return name != zone.name and bool(self.inventory.names_above(zone, name))
 
     def user_names(self, group: Group) -> list[str]:
-        """The names that users may ask for. If health checks send some, the steps in DNS are left out."""
+        """The names that users may request. If health checks send any, intermediate DNS names are omitted."""
         names = self.names(group)
         if sent := self.sent_names(group):
             names = sent + [one for one in names if one not in sent and not self.may_be_step(group.zone, one)]
         return [name.replace("*", "watchtower-audit") for name in names]
 
     def location(self, zone: Zone, record: Record) -> Location:
-        """Where all targets of a record run; empty if they are spread or unknown."""
+        """The common location of a record's targets; empty if they are spread or unknown."""
         trail = self.trail(zone, *record.targets)
         found = {self.locations.get(one) or Location(region=region_of(one)) for one in trail} - {Location()}
         return found.pop() if len(found) == 1 else Location()
 
     def user_requests(self, group: Group, record: Record) -> list[Request]:
-        """What users ask of a side. Scheme and port are those of its health check, or of another side's."""
+        """The requests that users send to a side.
+
+        Scheme and port come from its health check, or from another side's.
+        """
         checks = (check for one in (record, *group.records) for check in self.checks(group, one))
         check = next((one for one in checks if _web_scheme(one)), None)
         if check is None or group.type not in ADDRESS_TYPES:
@@ -240,7 +249,7 @@ class Evidence(Struct, kw_only=True):
         ]
 
     def check_request(self, zone: Zone, check: HealthCheck) -> Request | None:
-        """What Route 53's checkers ask."""
+        """The request that Route 53's checkers send."""
         address = next(filter(address_of, self.ends(zone, check.address or check.fqdn)), None)
         if address is None or check.is_inverted or not check.type.startswith("HTTP"):
             return None
@@ -255,7 +264,10 @@ def _evaluates_in_vain(record: Record) -> bool:
 
 
 def _web_scheme(check: HealthCheck) -> str:
-    """An inverted check is a switch somewhere else, and says nothing about the service's port."""
+    """The HTTP scheme of a check, or "".
+
+    An inverted check is an external switch and reveals nothing about the service's port.
+    """
     if not check.is_endpoint or check.is_inverted:
         return ""
     return WEB_PORTS.get(check.port, "") if check.scheme == "tcp" else check.scheme
@@ -268,7 +280,7 @@ def is_internal(text: str) -> bool:
 
 
 def address_of(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
-    """None for a name."""
+    """Parse an IP address, or return None for a host name."""
     try:
         return ipaddress.ip_address(text)
     except ValueError:
@@ -276,17 +288,17 @@ def address_of(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | Non
 
 
 def canonical(target: str) -> str:
-    """One spelling for each address and load balancer."""
+    """The canonical spelling of an address or a load balancer name."""
     return str(address_of(target) or (target.removeprefix("dualstack.") if region_of(target) else target))
 
 
 def side_text(record: Record) -> str:
-    """`PRIMARY`, or `record eu-1`."""
+    """The label of a side, such as `PRIMARY` or `record eu-1`."""
     return record.failover or f"record {record.set_id or record.name}"
 
 
 def record_text(record: Record) -> str:
-    """A record with what it takes to find it."""
+    """Describe a record and its targets, so that the user can find it."""
     return f"{record.source or side_text(record)} points at {', '.join(record.targets) or 'nothing'}"
 
 
@@ -296,7 +308,7 @@ def path_text(check: HealthCheck) -> str:
 
 
 def check_text(check: HealthCheck) -> str:
-    """A health check with what it asks."""
+    """Describe a health check and the endpoint that it probes."""
     if not check.is_endpoint:
         return f"health check {check.id} ({check.type})"
     path = "" if check.scheme == "tcp" else path_text(check)

@@ -21,7 +21,7 @@ from watchtower.aws.inventory import (
 )
 from watchtower.aws.routing import cidr_area, geographic_area
 from watchtower.aws.terraform import Plan, Resource, checked_structure
-from watchtower.aws.traffic_policies import expanded
+from watchtower.aws.traffic_policies import policy_records
 from watchtower.core.formatting import listed
 
 _ZONE: Final = "aws_route53_zone"
@@ -77,11 +77,11 @@ _CHECK_SETTINGS: Final = {
     "alarm_region": "cloudwatch_alarm_region",
     "insufficient_data": "insufficient_data_health_status",
 }
-"""Fields of a health check, and their attributes. It cannot be judged while one of them is unknown."""
+"""The Terraform attribute for each field of a health check. All must be known to evaluate the check."""
 
 
 def read_plan(raw: bytes) -> Evidence:
-    """Raises TerraformError if `raw` is no plan or state."""
+    """Read a plan or state. Raises TerraformError if `raw` is neither."""
     with checked_structure():
         return plan_evidence(Plan(raw))
 
@@ -103,8 +103,8 @@ def _id(resource: Resource) -> str:
     return str(resource.get("zone_id") or resource.get("id") or _placeholder(resource))
 
 
-def _given(fields: dict[str, Any]) -> dict[str, Any]:
-    """A plan has null for what is unset, a state has 0 or ""."""
+def _set_fields(fields: dict[str, Any]) -> dict[str, Any]:
+    """Drop the unset fields, which are null in a plan and 0 or "" in a state."""
     return {name: value for name, value in fields.items() if value}
 
 
@@ -112,7 +112,7 @@ class _Reader:
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
         self._candidates: dict[str, set[str]] = {}
-        # A resource knows more than a data source for the same zone.
+        # A resource has more details than a data source for the same zone.
         zones = sorted(map(self._managed, plan.of_type(_ZONE)), key=lambda zone: not zone.is_data)
         self._zones = {_id(zone): _zone(zone) for zone in zones}
         self._checks = {_id(check): self._check(check) for check in plan.of_type(_CHECK)}
@@ -132,7 +132,7 @@ class _Reader:
         gaps = [
             Gap(
                 ("R13", "R14", "R19", "R26", "R29"),
-                "a file shows no certificates, blocked checkers, registrars or answers to users",
+                "certificates, blocked checkers, registrars and responses to users are not visible in a file",
             )
         ]
         gaps += [
@@ -155,7 +155,7 @@ class _Reader:
             is_terraform=True,
             assumed=assumed,
             deleted_checks={_id(one) for one in plan.destroyed if one.type == _CHECK},
-            private_checks={_id(one) for one in plan.of_type(_CHECK) if self._asks_private(one)},
+            private_checks={_id(one) for one in plan.of_type(_CHECK) if self._probes_private(one)},
             alarms={
                 (plan.region(one), str(one.get("alarm_name") or _placeholder(one))): state
                 for state, some in (("MISSING", plan.destroyed), ("PLANNED", plan.resources))
@@ -187,10 +187,10 @@ class _Reader:
         if policy is None or policy.is_sensitive("document"):
             return [record]
         is_same = instance.get("traffic_policy_version") in (None, policy.get("version") or 1)
-        return expanded(record, zone_id, policy.get("document") or "") if is_same else [record]
+        return policy_records(record, zone_id, policy.get("document") or "") if is_same else [record]
 
     def _managed(self, zone: Resource) -> Resource:
-        """A data source that is read during apply stands for the zone of that name that the plan makes."""
+        """Resolve a data source that is read during apply to the zone of that name that the plan creates."""
         if not zone.is_data or not is_placeholder(_id(zone)):
             return zone
         own = _zone(zone)
@@ -202,7 +202,10 @@ class _Reader:
         return found[0] if len(found) == 1 else zone
 
     def _listeners(self) -> dict[str, set[int]]:
-        """Of new load balancers only: an existing one may have listeners that are managed elsewhere."""
+        """The ports of each new load balancer.
+
+        An existing one may have listeners that are managed elsewhere.
+        """
         ports: dict[str, set[int]] = {}
         for one in (*self._plan.of_type("aws_lb_listener"), *self._plan.of_type("aws_alb_listener")):
             if not one.is_unknown("load_balancer_arn"):
@@ -285,7 +288,7 @@ class _Reader:
         return [*known, f"${{?{local}}}" if local else _untraced(resource, path)]
 
     def _machine(self, resource: Resource) -> Resource:
-        """An elastic address stands for its instance."""
+        """The instance that an Elastic IP is attached to, or else the resource itself."""
         return (
             self._linked(resource, "instance", "aws_instance") if resource.type == "aws_eip" else None
         ) or resource
@@ -307,7 +310,7 @@ class _Reader:
             zones=tuple(sorted(zones)),
         )
 
-    def _asks_private(self, check: Resource) -> bool:
+    def _probes_private(self, check: Resource) -> bool:
         path = "ip_address" if self._hosts(check, "ip_address") else "fqdn"
         sources = self._plan.trace(check, path).sources
         return bool(sources) and all(
@@ -336,7 +339,7 @@ class _Reader:
             "check_id": self._check_id(resource),
             "ttl_s": None if fields["alias"] else resource.get("ttl"),
         }
-        return msgspec.convert(_given(fields) | always, Record)
+        return msgspec.convert(_set_fields(fields) | always, Record)
 
     def _alias(self, record: Resource) -> dict[str, Any] | None:
         names = self._hosts(record, "alias.name")
@@ -349,7 +352,7 @@ class _Reader:
         return alias | self._hidden_target(record) if is_untraced(names[0]) else alias
 
     def _hidden_target(self, record: Resource) -> dict[str, str]:
-        """What all resources have in common that the target of an alias may be."""
+        """The alias fields that all possible targets of an untraced alias have in common."""
         plan = self._plan
         is_dynamic = plan.expression(record, "alias.name") is None
         trace = plan.trace_for_each(record) if is_dynamic else plan.trace(record, "alias.name")
@@ -370,14 +373,14 @@ class _Reader:
             return str(resource.get("health_check_id") or "")
         trace = self._plan.trace(resource, "health_check_id")
         found = {_id(one) for one, _ in trace.sources if one.type == _CHECK}
-        # An unknown id is that of a new check. Where the way is hidden, it may be any of them.
+        # An unknown id belongs to a new check. If the reference cannot be traced, it may be any of them.
         new = set(filter(is_placeholder, found or (() if trace.is_complete else self._checks)))
         if len(new) > 1:
             self._candidates[resource.address] = new
         return new.pop() if len(new) == 1 else _untraced(resource, "health_check_id")
 
     def _check(self, resource: Resource) -> HealthCheck:
-        # What is unknown without being configured gets its default from AWS.
+        # An attribute that is unknown but not configured gets its default from AWS.
         unknown = [
             path
             for path in (*_CHECK_SETTINGS.values(), "tags")
@@ -404,7 +407,7 @@ class _Reader:
         }
         kind = str(fields.pop("type") or "").upper()
         defaults = {"id": _id(resource), "type": kind, "port": 443 if kind.startswith("HTTPS") else 80}
-        return msgspec.convert(defaults | _given(fields), HealthCheck)
+        return msgspec.convert(defaults | _set_fields(fields), HealthCheck)
 
     def _alarm_name(self, check: Resource) -> str:
         alarm = self._linked(check, "cloudwatch_alarm_name", _ALARM)

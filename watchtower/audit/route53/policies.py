@@ -18,26 +18,26 @@ from watchtower.core.model import Severity
 
 
 def judge_policy(evidence: Evidence, group: Group) -> Findings:
-    """Does every record have another to fall back on, and does Route 53 learn when to use it?"""
+    """Check that every record has a fallback, and that Route 53 learns when to use it."""
     yield from _unmonitored(group)
     if group.is_failover:
         yield from _failing(evidence, group)
-    if all(one.area is not None for one in group.records):
+    if all(member.area is not None for member in group.records):
         yield from _default(group)
         for record in group.records if group.is_failover else ():
             yield from _larger_area(evidence, group, record)
-    elif group.policy == "geolocation" and not any(one.unknown for one in group.records):
+    elif group.policy == "geolocation" and not any(member.unknown for member in group.records):
         yield Gap(("R27",), "a record has a location that this release does not know", is_assumption=True)
 
 
 def _unmonitored(group: Group) -> Findings:
     records = group.records
-    bare = [one for one in records if not group.zone.is_monitored(one)]
+    bare = [member for member in records if not group.zone.is_monitored(member)]
     if not bare or len(records) == 1:
         return
-    if all(is_standby(one, records) for one in bare):
+    if all(is_standby(member, records) for member in bare):
         effect = "nobody notices when a standby of weight 0 is dead"
-    elif any(is_standby(one, records) for one in records):
+    elif any(is_standby(member, records) for member in records):
         effect = "the records of weight 0 never take over"
     else:
         effect = "they get traffic even when dead"
@@ -52,26 +52,27 @@ def _unmonitored(group: Group) -> Findings:
 
 
 def _failing(evidence: Evidence, group: Group) -> Findings:
-    """One unhealthy record among equals is a failover at work. An unhealthy last resort is not."""
+    """Report an unhealthy last resort. One unhealthy record among equals only shows that failover works."""
     for record in group.records:
         others = fallbacks(record, group.records)
-        if any(evidence.healthy.get(one.check_id) is not False for one in others):
+        if any(evidence.healthy.get(member.check_id) is not False for member in others):
             continue
-        failing = [one for one in group.records if one in (record, *others)]
+        failing = [member for member in group.records if member in (record, *others)]
         if evidence.healthy.get(record.check_id) is not False:
-            failing = [one for one in others if record.area or is_standby(one, group.records)]
+            failing = [member for member in others if record.area or is_standby(member, group.records)]
         if failing:
             yield violation(
                 "R09",
                 Severity.CRITICAL,
                 f"nothing to fail over to; failing now: {', '.join(map(side_text, failing))}",
-                f"Route 53 reports as unhealthy: health check {', '.join(one.check_id for one in failing)}",
-                "repair what these records point at",
+                f"Route 53 reports as unhealthy: "
+                f"health check {', '.join(member.check_id for member in failing)}",
+                "repair the targets of these records",
             )
 
 
 def _default(group: Group) -> Findings:
-    if all(one.area for one in group.records):
+    if all(member.area for member in group.records):
         yield violation(
             "R27",
             Severity.WARNING if any(map(group.zone.is_monitored, group.records)) else Severity.INFO,
@@ -86,7 +87,7 @@ def _larger_area(evidence: Evidence, group: Group, record: Record) -> Findings:
         return
     larger, side = fallbacks(record, group.records), side_text(record)
     own = evidence.ends(group.zone, *record.targets)
-    theirs = evidence.ends(group.zone, *(target for one in larger for target in one.targets))
+    theirs = evidence.ends(group.zone, *(target for member in larger for target in member.targets))
     fix = "make it an alias of a failover pair"
     if record.area:
         fix = f"give the default or a larger area a record with another target and health check, or {fix}"
@@ -95,7 +96,7 @@ def _larger_area(evidence: Evidence, group: Group, record: Record) -> Findings:
         summary = f"{side} never fails over: Route 53 falls back only on a larger area, and there is none"
     elif set(theirs) <= set(own) and not any(map(is_untraced, own)):
         severity, summary = Severity.WARNING, f"{side} falls back only on its own target"
-    elif record.check_id and all(one.check_id == record.check_id for one in larger):
+    elif record.check_id and all(member.check_id == record.check_id for member in larger):
         severity, summary = Severity.WARNING, f"{side} falls back only on records with its own health check"
     else:
         return
@@ -103,13 +104,13 @@ def _larger_area(evidence: Evidence, group: Group, record: Record) -> Findings:
 
 
 def judge_aliases(group: Group) -> Findings:
-    """What `evaluate_target_health` is worth, and which targets cannot stand in for each other."""
+    """Check that `evaluate_target_health` has an effect, and that the targets can replace each other."""
     for record in group.records:
-        for one in group.deciding(record):
-            yield from _target_health(group, one, is_checked=bool(record.check_id or one.check_id))
+        for member in group.deciding(record):
+            yield from _target_health(group, member, is_checked=bool(record.check_id or member.check_id))
     for kind, what in ((CLOUDFRONT, "CloudFront distribution"), (S3, "S3 bucket")):
-        alike = [one for one in group.records if one.alias and one.alias.kind == kind]
-        targets = {target for one in alike for target in one.targets if not is_untraced(target)}
+        alike = [member for member in group.records if member.alias and member.alias.kind == kind]
+        targets = {target for member in alike for target in member.targets if not is_untraced(target)}
         if len(targets) > 1 or len(alike) == len(group.records) > 1:
             yield violation(
                 "R28",

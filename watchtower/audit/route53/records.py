@@ -1,4 +1,4 @@
-"""The rules for the records of one name: do they fail over, to something else, and in time? Pure."""
+"""The rules for the records of one name, which must fail over to a different target in time. Pure."""
 
 from __future__ import annotations
 
@@ -75,24 +75,24 @@ def judge_group(evidence: Evidence, group: Group) -> Findings:
             )
         for one in filter(lambda one: one.check_id, group.deciding(record)):
             yield from judge_check(evidence, group.zone, one.check_id, side_text(record))
-            yield from _aim(evidence, group, one)
+            yield from _check_target(evidence, group, one)
         yield from _alias_target(evidence, group, record)
         if group.is_failover and evidence.is_probed:
             yield from _unresolvable(evidence, group, record)
-            yield from _users(evidence, group, record, served)
+            yield from _user_responses(evidence, group, record, served)
 
 
 def time_to_move(evidence: Evidence, group: Group) -> tuple[int | None, str]:
-    """Seconds from a failure until clients have left the slowest side, if known, and the sum in words."""
+    """The seconds from a failure until clients have left the slowest side, if known, and an explanation."""
     leaving = [record for record in group.records if not is_standby(record, group.records)] or group.records
     ttl_s = max(evidence.inventory.ttl_s(group.zone, record) for record in leaving)
     checks = [check for record in leaving for check in evidence.checks(group, record) if check.is_endpoint]
     if not checks:
-        return None, f"clients have moved {ttl_s} s (TTL) after Route 53 learns of the failure"
+        return None, f"clients fail over {ttl_s} s (TTL) after Route 53 learns of the failure"
     slowest = max(checks, key=lambda check: check.failure_threshold * check.interval_s)
     total_s = slowest.failure_threshold * slowest.interval_s + ttl_s
     parts = f"{slowest.failure_threshold} x {slowest.interval_s} s + TTL {ttl_s} s"
-    return total_s, f"clients have moved after {total_s} s ({parts})"
+    return total_s, f"clients fail over within {total_s} s ({parts})"
 
 
 def _assumed(evidence: Evidence, group: Group) -> Findings:
@@ -164,7 +164,7 @@ def _primary(group: Group) -> Findings:
     primary = group.side(PRIMARY)
     if primary is None:
         return
-    fix = "attach a health check that asks the primary itself (health_check_id)"
+    fix = "attach a health check that probes the primary itself (health_check_id)"
     if not group.zone.is_monitored(primary):
         yield violation(
             "R02",
@@ -185,7 +185,8 @@ def _primary(group: Group) -> Findings:
         yield violation(
             "R25",
             Severity.WARNING,
-            "PRIMARY has no health check of its own: only its target's view of itself can start a failover",
+            "PRIMARY has no health check of its own: "
+            "only the target's self-reported health can trigger a failover",
             f"{record_text(primary)}; a broken listener or security group goes unnoticed",
             fix,
         )
@@ -207,7 +208,7 @@ def _secondary(evidence: Evidence, group: Group, served: list[str]) -> Findings:
     errors = [one for one in _responses(evidence, group, secondary, served) if one[1].status >= 500]
     if evidence.healthy.get(secondary.check_id) is False:
         proof = f"Route 53 reports health check {secondary.check_id} as unhealthy"
-    elif errors and not _passing(evidence, group, secondary):
+    elif errors and not _passing_check(evidence, group, secondary):
         proof = _response_text(*errors[0])
     else:
         return
@@ -223,7 +224,7 @@ def _secondary(evidence: Evidence, group: Group, served: list[str]) -> Findings:
 def _one_target(evidence: Evidence, group: Group) -> Findings:
     ends = {tuple(evidence.ends(group.zone, *record.targets)) for record in group.records}
     ids = {record.check_id for record in group.records}
-    evaluates = any(one.alias and one.alias.evaluate_target_health for one in group.records)
+    evaluates = any(member.alias and member.alias.evaluate_target_health for member in group.records)
     if len(ends) > 1 and len(ids) == 1 and all(ids) and not evaluates:
         yield violation(
             "R06",
@@ -336,7 +337,7 @@ def _rto(evidence: Evidence, group: Group) -> Findings:
         return
     total_s, text = time_to_move(evidence, group)
     if total_s is None:
-        yield Gap(("R23",), "without a health check of an endpoint, the time to notice a failure is unknown")
+        yield Gap(("R23",), "without a health check of an endpoint, the time to detect a failure is unknown")
     elif total_s > rto_s:
         yield violation(
             "R23",
@@ -347,20 +348,24 @@ def _rto(evidence: Evidence, group: Group) -> Findings:
         )
 
 
-def _aim(evidence: Evidence, group: Group, record: Record) -> Findings:
-    """Does the health check ask what the record points at? Of a calculated check, one child has to."""
+def _check_target(evidence: Evidence, group: Group, record: Record) -> Findings:
+    """Verify that the health check probes the record's target.
+
+    In a calculated check, one child must do so.
+    """
     checks = [
         one for one in evidence.inventory.family(record.check_id) if one.is_endpoint and not one.is_inverted
     ]
     side, zone = side_text(record), group.zone
-    fix = f"aim the health check at {', '.join(record.targets)}"
+    fix = f"point the health check at {', '.join(record.targets)}"
     for check in checks:
         names = () if check.address else evidence.trail(zone, check.fqdn)
         if any(one.name == group.name for name in names for one in zone.matching(name)):
             yield violation(
                 "R08",
                 Severity.CRITICAL,
-                f"the health check of {side} asks the failover name itself, so traffic flips back and forth",
+                f"the health check of {side} probes the failover name itself, "
+                "so traffic flips back and forth",
                 f"{check_text(check)} reaches whichever side {group.name} answers with",
                 fix,
             )
@@ -378,7 +383,7 @@ def _aim(evidence: Evidence, group: Group, record: Record) -> Findings:
     ends = [target for target, is_end in (served | asked).items() if is_end]
     if any(map(is_untraced, served)) and not others:
         return
-    # An API and a bucket are asked by other host names than their aliases have.
+    # An API or a bucket is probed under a different host name than the one in its alias.
     hosts = (*record.targets, *(check.address or check.fqdn for check in checks))
     is_alike = (
         set(map(kind_of, hosts)) in ({API_GATEWAY}, {S3}) and len(set(map(region_of, hosts)) - {""}) < 2
@@ -388,7 +393,7 @@ def _aim(evidence: Evidence, group: Group, record: Record) -> Findings:
         yield violation(
             "R07",
             Severity.WARNING,
-            f"the health check of {side} asks {target}, not what the record points at",
+            f"the health check of {side} probes {target}, not what the record points at",
             f"{check_text(checks[0])}; {record_text(record)}",
             fix,
         )
@@ -400,9 +405,9 @@ def _aim(evidence: Evidence, group: Group, record: Record) -> Findings:
 def _outvoted(
     evidence: Evidence, group: Group, record: Record, checks: list[HealthCheck], served: dict[str, bool]
 ) -> Findings:
-    """Do the children that ask other hosts keep a calculated check healthy by themselves?"""
+    """Report a calculated check that stays healthy through the children that probe other hosts."""
     top = evidence.inventory.checks[record.check_id]
-    sides = evidence.trail(group.zone, *(target for one in group.records for target in one.targets))
+    sides = evidence.trail(group.zone, *(target for member in group.records for target in member.targets))
     strays = []
     for check in checks:
         asked = evidence.trail(group.zone, check.address or check.fqdn)
@@ -414,7 +419,7 @@ def _outvoted(
             "R07",
             Severity.WARNING,
             f"the health check of {side_text(record)} stays healthy when its target fails: "
-            "the children that ask other hosts are enough",
+            "the children that probe other hosts are enough",
             f"{check_text(top)} needs {top.health_threshold} of {len(top.children)} children; "
             f"{', '.join(map(check_text, strays))}; {record_text(record)}",
             f"remove those children, or raise the threshold to {len(strays) + 1}",
@@ -422,10 +427,10 @@ def _outvoted(
 
 
 def _are_distinct(evidence: Evidence, ends: list[str]) -> bool:
-    """Whether different spellings must be different hosts. Nothing leads to a resource that is yet to be."""
+    """Whether the names are certainly different hosts. No existing name leads to a planned resource."""
     if any(map(is_placeholder, ends)):
         return not any(map(is_untraced, ends))
-    if not evidence.is_terraform:  # a name that our own zone lacks leads nowhere
+    if not evidence.is_terraform:  # A name that is missing from our own zone leads nowhere.
         ends = [end for end in ends if not evidence.inventory.zone_of(end)]
     return all(map(address_of, ends)) or all(map(region_of, ends))
 
@@ -438,7 +443,10 @@ def _answers(evidence: Evidence, group: Group, *records: Record) -> list[tuple[R
 
 
 def _served_names(evidence: Evidence, group: Group) -> list[str]:
-    """A name that one side serves must work at every side. One that none serves may be only a step in DNS."""
+    """The names that must work on every side, because one side serves them.
+
+    A name that no side serves may be only an intermediate DNS name.
+    """
     names = evidence.user_names(group)
     if len(names) == 1:
         return names
@@ -455,12 +463,13 @@ def _other_names(evidence: Evidence, group: Group, served: list[str]) -> Finding
     names = evidence.user_names(group)
     if unserved := [name for name in names[:USER_NAMES_MAX] if name not in served]:
         reason = (
-            f"users are taken not to ask for {listed(unserved, 3)}: no side has a certificate and an answer"
+            f"users are assumed not to request {listed(unserved, 3)}: "
+            "no side has a valid certificate and a working response"
         )
         is_outermost = any(not evidence.may_be_step(group.zone, name) for name in unserved)
         yield Gap(("R13", "R26"), reason, is_assumption=is_outermost)
     if steps := sorted({name for name in evidence.names(group) if "*" not in name} - set(names)):
-        reason = f"users are taken not to ask for {listed(steps, 3)}: the health checks send {names[0]}"
+        reason = f"users are assumed not to request {listed(steps, 3)}: the health checks send {names[0]}"
         yield Gap(("R13", "R26"), reason)
     if rest := names[USER_NAMES_MAX:]:
         yield Gap(("R13", "R26"), f"only {USER_NAMES_MAX} names are probed, not {listed(rest, 3)}")
@@ -476,8 +485,8 @@ def _response_text(request: Request, response: Response) -> str:
     return f"GET {request.url} at {request.address}: {response.text}"
 
 
-def _passing(evidence: Evidence, group: Group, record: Record) -> tuple[HealthCheck, str] | None:
-    """A health check that passes, for us or for Route 53, and how."""
+def _passing_check(evidence: Evidence, group: Group, record: Record) -> tuple[HealthCheck, str] | None:
+    """A health check that passes from this host or for Route 53, with a description."""
     checks = [check for check in evidence.checks(group, record) if not check.is_inverted]
     if not checks or evidence.healthy.get(checks[0].id) is False:
         return None
@@ -485,12 +494,15 @@ def _passing(evidence: Evidence, group: Group, record: Record) -> tuple[HealthCh
         request = evidence.check_request(group.zone, check)
         ours = evidence.responses.get(request) if request else None
         if ours and ours.passes:
-            return check, f"asks {path_text(check)} ({ours.status})"
+            return check, f"probes {path_text(check)} ({ours.status})"
     return (checks[0], "is healthy") if evidence.healthy.get(checks[0].id) else None
 
 
 def _unresolvable(evidence: Evidence, group: Group, record: Record) -> Findings:
-    """A failure that Route 53 knows of is a failover at work, or a matter for R09."""
+    """Report a target that does not resolve.
+
+    If Route 53 knows of the failure, it fails over or R09 applies.
+    """
     if group.zone.is_private or evidence.healthy.get(record.check_id) is False:
         return
     ends = evidence.ends(group.zone, *record.targets)
@@ -504,7 +516,7 @@ def _unresolvable(evidence: Evidence, group: Group, record: Record) -> Findings:
         )
 
 
-def _users(evidence: Evidence, group: Group, record: Record, served: list[str]) -> Findings:
+def _user_responses(evidence: Evidence, group: Group, record: Record, served: list[str]) -> Findings:
     responses, side = _responses(evidence, group, record, served), side_text(record)
     if not responses:
         has_address = any(map(address_of, evidence.ends(group.zone, *record.targets)))
@@ -527,7 +539,7 @@ def _users(evidence: Evidence, group: Group, record: Record, served: list[str]) 
             yield Gap(
                 ("R13", "R26"), f"no answer from {request.address} port {request.port}: {response.text}"
             )
-        elif response.status >= 500 and (passing := _passing(evidence, group, record)):
+        elif response.status >= 500 and (passing := _passing_check(evidence, group, record)):
             check, how = passing
             whose = "" if side == PRIMARY else f" of {side}"
             yield violation(
@@ -535,5 +547,5 @@ def _users(evidence: Evidence, group: Group, record: Record, served: list[str]) 
                 Severity.CRITICAL,
                 f"the health check{whose} {how}, users get {response.status} on {request.path}",
                 f"{_response_text(request, response)}, but {check_text(check)} passes",
-                "repair the service, and let the health check ask a path that fails when users get errors",
+                "repair the service, and make the health check probe a path that fails when users get errors",
             )

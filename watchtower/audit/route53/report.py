@@ -1,4 +1,4 @@
-"""Applies all rules, with those for whole zones and unused health checks, and sums up. Pure."""
+"""Applies all rules, including those for zones and unused health checks, and summarizes the results. Pure."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ _PLACEHOLDER: Final = re.compile(r"\$\{\??(.*?)\}")
 
 
 class Subject(Struct, frozen=True, kw_only=True):
-    """What was judged. `kind` is failover, records, zone or health_check. The worst finding is first."""
+    """An audited resource, with its worst finding first.
+
+    `kind` is failover, records, zone or health_check.
+    """
 
     kind: str
     name: str
@@ -39,7 +42,7 @@ class Subject(Struct, frozen=True, kw_only=True):
 
 
 class Report(Struct, frozen=True, kw_only=True):
-    """`result` is clean, findings or not_judged. `gaps` are those that concern no single subject."""
+    """The result of the audit: clean, findings or not_judged. `gaps` holds those without a single subject."""
 
     result: str
     summary: str
@@ -48,7 +51,7 @@ class Report(Struct, frozen=True, kw_only=True):
 
 
 def judge(evidence: Evidence) -> Report:
-    """The whole audit. Its texts are safe to print."""
+    """Run the whole audit. The texts in the report are safe to print."""
     mark_unused(evidence)
     groups = list(evidence.groups())
     subjects = list(_unused_checks(evidence))
@@ -63,20 +66,20 @@ def judge(evidence: Evidence) -> Report:
         fatal = [one for one in about_zone if own and isinstance(one, Finding) and one.rule == "R19"]
         subjects += [_group(evidence, group, fatal) for group in own]
         subject = Subject(kind="zone", name=zone.name, zone_id=zone.id)
-        subjects.append(_judged(evidence, subject, (one for one in about_zone if one not in fatal)))
+        subjects.append(_with_results(evidence, subject, (one for one in about_zone if one not in fatal)))
     subjects.sort(key=lambda one: (one.kind != "failover", STATUSES.index(one.status), one.name, one.type))
     statuses = {subject.status for subject in subjects}
     essential = [gap for gap in evidence.gaps if gap.is_essential]
     gaps = list(evidence.gaps)
     if evidence.inventory.zones and not evidence.is_terraform and not evidence.is_probed:
-        reason = "nameservers and sides were not asked; `route53 audit` does that without --no-probes"
+        reason = "nameservers and sides were not probed; `route53 audit` does that without --no-probes"
         gaps.append(Gap(("R13", "R19", "R26", "R29"), reason))
     result = "not_judged" if essential or any(map(_is_unjudged, subjects)) else "clean"
     return Report(
         result="findings" if statuses & {"critical", "warning"} else result,
         summary=_headline(evidence, subjects, is_complete=not essential),
         subjects=tuple(subjects),
-        gaps=tuple(replace(gap, reason=_shown(evidence, gap.reason)) for gap in dict.fromkeys(gaps)),
+        gaps=tuple(replace(gap, reason=_printable(evidence, gap.reason)) for gap in dict.fromkeys(gaps)),
     )
 
 
@@ -94,7 +97,7 @@ def _headline(evidence: Evidence, subjects: list[Subject], *, is_complete: bool)
     words = {
         "critical": "would not work",
         "warning": "has warnings" if statuses.count("warning") == 1 else "have warnings",
-        "unknown": "could not be judged",
+        "unknown": "could not be evaluated",
         "assumed": f"{'has' if statuses.count('assumed') == 1 else 'have'} no findings, as far as checked",
     }
     counts = [(statuses.count(status), text) for status, text in words.items() if status in statuses]
@@ -124,14 +127,14 @@ def _group(evidence: Evidence, group: Group, inherited: list[Finding]) -> Subjec
         summary=text + (f"; unhealthy now: {', '.join(failing)}" if failing else ""),
         moved_after_s=moved_after_s,
     )
-    return _judged(
+    return _with_results(
         evidence, subject, (*judge_group(evidence, group), *judge_reach(evidence, group), *inherited)
     )
 
 
-def _judged(evidence: Evidence, subject: Subject, results: Iterable[Finding | Gap]) -> Subject:
+def _with_results(evidence: Evidence, subject: Subject, results: Iterable[Finding | Gap]) -> Subject:
     def shown(text: str) -> str:
-        return _shown(evidence, text)
+        return _printable(evidence, text)
 
     unique = dict.fromkeys(results)
     gaps = [replace(gap, reason=shown(gap.reason)) for gap in unique if isinstance(gap, Gap)]
@@ -169,14 +172,14 @@ def _judged(evidence: Evidence, subject: Subject, results: Iterable[Finding | Ga
     )
 
 
-def _shown(evidence: Evidence, text: str) -> str:
+def _printable(evidence: Evidence, text: str) -> str:
     for secret in sorted(evidence.sensitive, key=len, reverse=True):
         text = text.replace(secret, "(sensitive)")
     return clean(_PLACEHOLDER.sub(r"\1", text), TEXT_MAX)
 
 
 def _unused_checks(evidence: Evidence) -> Iterator[Subject]:
-    """What is wrong with a health check that moves no traffic is only a hint."""
+    """Report unused health checks. They move no traffic, so their problems are only hints."""
     checks = evidence.inventory.checks.values()
     used = evidence.inventory.used_checks()
     if (
@@ -198,4 +201,4 @@ def _unused_checks(evidence: Evidence) -> Iterator[Subject]:
         )
         others = judge_check(evidence, Zone(id="", name=""), check.id, "")
         hints = (replace(other, severity=Severity.INFO) for other in others if isinstance(other, Finding))
-        yield _judged(evidence, Subject(kind="health_check", name=check.id), (unused, *hints))
+        yield _with_results(evidence, Subject(kind="health_check", name=check.id), (unused, *hints))

@@ -1,4 +1,4 @@
-"""The rules for whole zones: does DNS lead to a hosted zone, and to its records? Pure."""
+"""The rules that check whether DNS leads to a hosted zone and to its records. Pure."""
 
 from __future__ import annotations
 
@@ -10,16 +10,18 @@ from watchtower.core.model import Severity
 
 
 def mark_unused(evidence: Evidence) -> None:
-    """Note in the inventory which public zones nobody asks. Parents come first, as they name the children."""
+    """Mark the public zones that receive no queries. Parents go first, because they delegate the children."""
     evidence.inventory = replace(evidence.inventory, unused=())
     for zone in sorted(evidence.inventory.zones, key=lambda one: len(one.name)):
         found = _at_parent(evidence, zone) if zone.nameservers and not zone.is_private else None
-        if isinstance(found, tuple) and zone not in served_by([zone, *_namesakes(evidence, zone)], found):
+        if isinstance(found, tuple) and zone not in served_by(
+            [zone, *_same_name_zones(evidence, zone)], found
+        ):
             evidence.inventory = replace(evidence.inventory, unused=(*evidence.inventory.unused, zone.id))
 
 
 def is_leftover(evidence: Evidence, group: Group) -> bool:
-    """Whether nobody gets these records, because the zone in use has its own failover of that name."""
+    """Whether these records are never served, because the zone in use has its own failover of that name."""
     zone = group.zone
     if zone.is_private or (zone.id not in evidence.inventory.unused and not zone.cut(group.name)):
         return False
@@ -29,11 +31,11 @@ def is_leftover(evidence: Evidence, group: Group) -> bool:
 
 
 def judge_zone(evidence: Evidence, zone: Zone, *, has_groups: bool) -> Findings:
-    """A duplicate that holds no failover of its own harms nobody."""
+    """Check the delegation and the providers of a zone. An unused duplicate without failovers is harmless."""
     if zone.is_private or not zone.name:
         return
-    if zone.id in evidence.inventory.unused and not has_groups and (used := _namesakes(evidence, zone)):
-        reason = f"nobody asks hosted zone {zone.id}: DNS delegates {zone.name} to {used[0].id}"
+    if zone.id in evidence.inventory.unused and not has_groups and (used := _same_name_zones(evidence, zone)):
+        reason = f"nobody queries hosted zone {zone.id}: DNS delegates {zone.name} to {used[0].id}"
         proof = f"zone {used[0].id} has {', '.join(used[0].nameservers)}"
         yield violation("R19", Severity.INFO, reason, proof, "delete it before somebody edits the wrong zone")
         return
@@ -42,7 +44,7 @@ def judge_zone(evidence: Evidence, zone: Zone, *, has_groups: bool) -> Findings:
 
 
 def judge_reach(evidence: Evidence, group: Group) -> Findings:
-    """Do questions for the name end in the zone that has its records?"""
+    """Check that queries for the name reach the zone that has its records."""
     zone = group.zone
     if zone.is_private or not zone.name:
         return
@@ -50,13 +52,13 @@ def judge_reach(evidence: Evidence, group: Group) -> Findings:
         yield violation(
             "R19",
             Severity.CRITICAL,
-            f"nobody gets these records: {zone.name} delegates {cut} to other nameservers",
+            f"these records are never served: {zone.name} delegates {cut} to other nameservers",
             f"{cut} has NS records for {', '.join(zone.ns_values(cut))}",
             f"move the records to the zone {cut}",
         )
     if not group.is_failover or zone.id in evidence.inventory.unused:
         return
-    if others := _namesakes(evidence, zone):
+    if others := _same_name_zones(evidence, zone):
         ids = " or ".join(sorted(one.id for one in (zone, *others)))
         yield Gap(("R19",), f"cannot tell whether DNS delegates {zone.name} to {ids}", is_assumption=True)
     elif (parent := _parent(evidence, zone)) and not parent.cut(zone.name):
@@ -68,8 +70,8 @@ def judge_reach(evidence: Evidence, group: Group) -> Findings:
             yield Gap(("R19",), reason, is_assumption=True)
 
 
-def _namesakes(evidence: Evidence, zone: Zone) -> list[Zone]:
-    """The other public zones of its name that may be in use."""
+def _same_name_zones(evidence: Evidence, zone: Zone) -> list[Zone]:
+    """The other public zones with the same name that may be in use."""
     return [
         one
         for one in evidence.inventory.zones
@@ -81,7 +83,7 @@ def _namesakes(evidence: Evidence, zone: Zone) -> list[Zone]:
 
 def _parent(evidence: Evidence, zone: Zone) -> Zone | None:
     parent = evidence.inventory.zone_of(zone.name.partition(".")[2], is_public=True)
-    return parent if parent and parent.name and not _namesakes(evidence, parent) else None
+    return parent if parent and parent.name and not _same_name_zones(evidence, parent) else None
 
 
 def _at_parent(evidence: Evidence, zone: Zone) -> tuple[str, ...] | Gap | None:
@@ -90,7 +92,7 @@ def _at_parent(evidence: Evidence, zone: Zone) -> tuple[str, ...] | Gap | None:
     if isinstance(seen, tuple) or parent is None:
         return seen
     if not evidence.is_terraform and not parent.cut(zone.name):  # a plan need not have all records
-        # Route 53 makes an empty zone for each domain that it registers, whoever serves it later.
+        # Route 53 creates an empty zone for each domain that it registers, whoever serves it later.
         is_empty = all(one.name == parent.name and one.type in ("NS", "SOA") for one in parent.records)
         return seen if is_empty else ()
     values = parent.ns_values(zone.name)
@@ -103,7 +105,7 @@ def _delegation(evidence: Evidence, zone: Zone) -> Findings:
         yield found
     if not isinstance(found, tuple) or not zone.nameservers or set(found) == set(zone.nameservers):
         return
-    # A second provider, or own names for Route 53's servers, are intended if the zone lists them too.
+    # A second provider, or white-label names for Route 53's servers, are intended if the zone lists them too.
     is_listed = set(found) == set(zone.ns_values(zone.name))
     if is_listed and evidence.trail(zone, *found).keys() & evidence.trail(zone, *zone.nameservers).keys():
         return
@@ -112,7 +114,7 @@ def _delegation(evidence: Evidence, zone: Zone) -> Findings:
         Severity.CRITICAL,
         f"the delegation of {zone.name} differs from the nameservers of its hosted zone"
         if found
-        else f"{zone.name} is not delegated: nobody asks its hosted zone",
+        else f"{zone.name} is not delegated: nobody queries its hosted zone",
         f"the parent names {', '.join(sorted(found)) or 'no nameserver'}; "
         f"zone {zone.id} has {', '.join(zone.nameservers)}",
         "enter the hosted zone's nameservers at the registrar or in the parent zone",

@@ -1,4 +1,4 @@
-"""Converts a configuration of Gatus. A key that no step of the conversion reads is reported."""
+"""Converts a Gatus configuration. A key that no step of the conversion reads is reported."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _SETTINGS: Final = {
 
 
 def convert(paths: Sequence[Path]) -> Result:
-    """The configuration in these files and folders. Raises CannotImport."""
+    """Convert the configuration in these files and folders. Raises CannotImport."""
     result = Result(source="Gatus")
     return _Conversion(GatusSection(read(paths, result)), result).run()
 
@@ -50,7 +50,7 @@ class _Conversion:
         self._rows: dict[str, str] = {}
         self._is_private = bool(root.content.get("security"))
         self._domains: set[str] = set()
-        # Each of these has the services to which one entry applies.
+        # Each of these maps an entry to the services that it applies to.
         self._notes: dict[str, list[str]] = defaultdict(list)
         self._windows: dict[tuple[str, str, str], list[str]] = defaultdict(list)
         self._reminders: dict[tuple[tuple[str, ...], float], list[str]] = defaultdict(list)
@@ -61,10 +61,10 @@ class _Conversion:
         keys = ["endpoints", "external-endpoints"] + ["services"] * isinstance(
             root.content.get("services"), list
         )
-        found = [(key, GatusSection(one)) for key in keys for one in items(root.take(key))]
-        suites = [GatusSection(one) for one in items(root.take("suites"))]
+        found = [(key, GatusSection(entry)) for key in keys for entry in items(root.take(key))]
+        suites = [GatusSection(entry) for entry in items(root.take("suites"))]
         if not found and not suites:
-            raise CannotImport("nothing to import: no `endpoints` of Gatus were found")
+            raise CannotImport("nothing to import: no Gatus `endpoints` were found")
         uses = Counter(source.text("name") for _, source in found)
         for number, (key, source) in enumerate(found, start=1):
             name = source.text("name") or f"endpoint {number}"
@@ -75,15 +75,15 @@ class _Conversion:
             except CannotImport as error:
                 self._result.skip("monitor", shown(name), shown(str(error)))
         for suite in suites:
-            steps = listed([GatusSection(one).text("name") for one in items(suite.take("endpoints"))], 10)
+            steps = listed([GatusSection(entry).text("name") for entry in items(suite.take("endpoints"))], 10)
             self._result.skip(
-                "monitor", shown(suite.text("name")), shown(f"a service cannot run steps: {steps}")
+                "monitor", shown(suite.text("name")), shown(f"multi-step suites are not supported: {steps}")
             )
         self._window(root.take("maintenance"), "*")
-        self._alerts.decline_ends()
+        self._alerts.apply_send_on_resolved()
         self._sections()
         self._status_page()
-        self._close_pages()
+        self._require_token_if_private()
         self._report()
         return self._result
 
@@ -201,19 +201,19 @@ class _Conversion:
             "status page", "main", f"it is public at /status/main; left out: {', '.join(missing)}"
         )
 
-    def _close_pages(self) -> None:
+    def _require_token_if_private(self) -> None:
         if self._is_private:
             tokens = {"viewer": {"scope": "read", "token": secrets.token_hex(16)}}
             self._result.sections.setdefault("http", {}).update(anonymous_read=False, tokens=tokens)
             self._result.note(
-                "Gatus hid or protected what the pages and the API show, so they need the new token "
+                "Gatus hid or protected these details, so the web pages and the API require the new token "
                 "in `http.tokens`; status pages need none"
             )
 
     def _report(self) -> None:
         result, variables = self._result, self._variables
         if self._root.flag("metrics"):
-            result.note("/metrics is always on, and its metrics have other names than those of Gatus")
+            result.note("/metrics is always on, and its metric names differ from those of Gatus")
         for key in self._root.unread():
             if key in _SETTINGS or isinstance(self._root.content[key], str):
                 result.skip("setting", shown(key), _SETTINGS.get(key, "there is no such setting"))
@@ -226,7 +226,7 @@ class _Conversion:
         result.note_variables()
         if variables.has_invalid:
             result.note(
-                "text like $1 or ${a.b} was removed from values: Gatus takes it for an unset variable"
+                "text like $1 or ${a.b} was removed from values: Gatus treats it as an unset variable"
             )
 
 

@@ -30,7 +30,7 @@ class _Alert(Struct, frozen=True, kw_only=True):
 
 
 class Alerts:
-    """The providers of a configuration, and the channels and escalations that were made of them."""
+    """The providers of a configuration, and the channels and escalations created from them."""
 
     def __init__(self, providers: object, result: Result) -> None:
         self._providers = {kind: mapping(one) for kind, one in mapping(providers).items()}
@@ -53,24 +53,29 @@ class Alerts:
         if "heartbeat" not in endpoint.settings:
             _thresholds(alerts, endpoint)
         elif alerts[-1].failures > 1:
-            endpoint.notes.append("the first failed or missing ping alerts, whatever `failure-threshold` was")
+            endpoint.notes.append(
+                "the first failed or missing ping triggers an alert, regardless of `failure-threshold`"
+            )
         endpoint.settings["alert"] = self._recipients([alert for alert in alerts if alert.channels], endpoint)
         repeats_s = {alert.repeat_s for alert in alerts}
         if len(repeats_s) > 1:
             endpoint.notes.append("all its channels get reminders, at the shortest of its reminder intervals")
         return endpoint.bounded("repeat", min(repeats_s - {0}), 60, _WEEK_S) if any(repeats_s) else 0
 
-    def decline_ends(self) -> None:
-        """After all endpoints: a channel gets no ends if none of its alerts asks for them."""
-        for name, wishes in self._send_on_resolved.items():
-            if wishes == {False}:
+    def apply_send_on_resolved(self) -> None:
+        """Set `resolved: false` on channels whose alerts never request recoveries.
+
+        Call this after all endpoints.
+        """
+        for name, choices in self._send_on_resolved.items():
+            if choices == {False}:
                 self._result.channels[name] = self._result.channel(name) | {"resolved": False}
                 self._result.note(
                     f"{name} has `resolved: false`, because none of its alerts has `send-on-resolved`; "
-                    "remove it to hear of the recovery of services and peers"
+                    "remove it to be notified when services and peers recover"
                 )
-            elif False in wishes:
-                what = "it gets the end of every outage, though only some alerts have `send-on-resolved`"
+            elif False in choices:
+                what = "it is notified of every recovery, though only some alerts have `send-on-resolved`"
                 self._result.lose("channel", name, what)
 
     def _alert(self, own: dict[str, Any], group: str, endpoint: Endpoint) -> _Alert | None:
@@ -81,9 +86,9 @@ class Alerts:
         channels = self._channels(kind, group, mapping(source.take("provider-override")))
         if not channels:
             endpoint.lost.append(f"its alert of type {kind}: the provider is not configured")
-        wants_end = source.flag("send-on-resolved")
+        wants_resolved = source.flag("send-on-resolved")
         for channel in channels:
-            self._send_on_resolved.setdefault(channel, set()).add(wants_end)
+            self._send_on_resolved.setdefault(channel, set()).add(wants_resolved)
         if source.text("description"):
             endpoint.notes.append(
                 "the `description` of an alert is left out: messages name the failed condition"
@@ -160,7 +165,7 @@ def _thresholds(alerts: list[_Alert], endpoint: Endpoint) -> None:
     successes = max(alert.successes for alert in alerts)
     if not successes:
         endpoint.notes.append(
-            "the two probes that end an outage are 1s apart, not one interval: see `recover`"
+            "the two probes that confirm a recovery are 1s apart, not one interval: see `recover`"
         )
     for section, key, count in (
         ("confirm", "failures", alerts[0].failures),

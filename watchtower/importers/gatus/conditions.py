@@ -13,7 +13,7 @@ from watchtower.importers.text import duration, go_duration
 from watchtower.importers.variables import MARKER
 
 _MIRRORED: Final = {"==": "==", "!=": "!=", "<=": ">=", ">=": "<=", ">": "<", "<": ">"}
-"""In the order in which Gatus looks for them."""
+"""Each operator and its mirror image, in the order in which Gatus searches for them."""
 _FIELDS: Final = {
     "STATUS": "status",
     "RESPONSE_TIME": "time",
@@ -50,7 +50,9 @@ def translate(condition: str, kind: str) -> list[str]:
     name, function = subject["name"].upper(), (subject["function"] or "").lower()
     if name == "CONNECTED":
         if not _is_true(op, value):
-            raise Inverted("it must be unreachable, and a service that does not answer is always down")
+            raise Inverted(
+                "it expects the target to be unreachable, but a service that does not answer is always down"
+            )
         return []
     if (kind, name, op, value) == ("ssh", "STATUS", "==", "0"):
         return []
@@ -94,7 +96,7 @@ def _lines(field: str, function: str, op: str, value: str) -> list[str]:
 
 
 def _has(field: str, *, is_wanted: bool) -> list[str]:
-    """To Gatus a JSON null is absent."""
+    """Translate `has()`. Gatus treats a JSON null as absent."""
     if not field.startswith("json"):
         return ["not " * (not is_wanted) + f"{field} exists"]
     return (
@@ -109,7 +111,7 @@ def _parts(condition: str) -> tuple[re.Match[str], str, str]:
         raise CannotImport("it is too long")
     op = next((op for op in _MIRRORED if f" {op} " in condition), None)
     if op is None or condition.count(f" {op} ") > 1:
-        raise CannotImport("it needs exactly one comparison, with blanks around it")
+        raise CannotImport("it needs exactly one comparison, with spaces around it")
     left, right = (side.strip() for side in condition.split(f" {op} "))
     first, second = _PLACEHOLDER.fullmatch(left), _PLACEHOLDER.fullmatch(right)
     if first and not second:
@@ -153,7 +155,7 @@ def _time(field: str, value: str) -> str:
 
 
 def _equal(field: str, value: str) -> list[str]:
-    """Clauses of which one must hold."""
+    """The alternative clauses, at least one of which must hold."""
     if value.startswith("pat(") and value.endswith(")"):
         return [_pattern(field, value[4:-1])]
     is_any = value.startswith("any(") and value.endswith(")")
@@ -161,7 +163,7 @@ def _equal(field: str, value: str) -> list[str]:
     if field == "answers":
         return [f"answers contains {one}" if one != '""' else "not answers exists" for one in values]
     if field.startswith("json"):
-        # Gatus compares text, so it takes the string "true" for the boolean.
+        # Gatus compares text, so it treats the string "true" as the boolean.
         values += [f'"{one}"' for one in values if one in ("true", "false")]
     return [f"{field} {'in' if len(values) > 1 else '=='} {' '.join(values)}"]
 
@@ -182,7 +184,7 @@ def _pattern(field: str, glob: str) -> str:
     tokens = _GLOB_TOKEN.findall(glob) or [""]
     is_open_start, is_open_end = tokens[0].startswith("*"), tokens[-1].startswith("*")
     inner = "".join(tokens[is_open_start : len(tokens) - is_open_end])
-    # In a JSON list `contains` would want a whole item.
+    # In a JSON list `contains` would have to match a whole item.
     if is_open_start and is_open_end and not re.search(r"[*?\[\\]", inner) and not field.startswith("json"):
         return f"{field} contains {_value(inner)}"
     blanks = r"\s*" * (field in ("body", "banner", "message"))
@@ -191,7 +193,7 @@ def _pattern(field: str, glob: str) -> str:
 
 
 def _expression(glob: str) -> str:
-    """A pattern of Go's `filepath.Match` as a regular expression that may stand in double quotes."""
+    """A pattern of Go's `filepath.Match` as a regular expression that is safe inside double quotes."""
 
     def part(token: str) -> str:
         if token[0] in "*?":
@@ -216,7 +218,7 @@ def _statuses(glob: str) -> str:
 
 
 def _length(field: str, op: str, value: str) -> list[str]:
-    """`len` counts the items of a list or the characters of a text; which it is shows only in the answer."""
+    """Translate `len()`, which counts list items or characters, depending on the type in the response."""
     if (op, value) == ("!=", "0"):
         op = ">"
     if op == "!=" or not re.fullmatch("[0-9]{1,6}", value):
@@ -249,12 +251,12 @@ def _at_most(field: str, count: int) -> list[str]:
 
 
 def _text_of(count: int) -> str:
-    """Matches what is no JSON list and has at least `count` characters between its outer blanks."""
+    """A pattern for text that is not a JSON list and has at least `count` characters after trimming."""
     return r"(?s)^\s*[^\[\s]" + rf".{{{count - 2}}}\s*\S" * (count > 1)
 
 
 def _validate(line: str, kind: str) -> None:
-    """One refused line would cost the whole service. A variable may hold a value of any type."""
+    """Validate a line, since one invalid line would reject the service. A variable may hold any type."""
     what = ""
     for sample in ("200", "1h", "192.0.2.1", "NOERROR"):
         try:

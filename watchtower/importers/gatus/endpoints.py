@@ -1,4 +1,4 @@
-"""Turns an endpoint of Gatus into the keys of a service: its target, client and conditions."""
+"""Turns a Gatus endpoint into the keys of a service: its target, client and conditions."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Endpoint:
         self.notes: list[str] = []
 
     def convert_external(self) -> None:
-        """An endpoint that pushes its results is a heartbeat."""
+        """Convert an endpoint that pushes its results to a heartbeat."""
         self._source.take("token")
         wanted_s = self._source.section("heartbeat").seconds("interval")
         if not wanted_s:
@@ -51,7 +51,7 @@ class Endpoint:
         self.settings |= {"heartbeat": duration(self.interval_s), "grace": "0s"}
 
     def convert_probed(self) -> None:
-        """Raises CannotImport if no service can stand for it."""
+        """Convert a probed endpoint. Raises CannotImport if there is no equivalent service."""
         if self._client.take("tunnel"):
             raise CannotImport(
                 "SSH tunnels are not supported; run `ssh -D` on each peer and set `proxy: socks5://...`"
@@ -84,7 +84,7 @@ class Endpoint:
             self.lost.append(f"`ui` ({', '.join(hidden)}): only status pages hide addresses and errors")
 
     def bounded(self, what: str, wanted_s: float, low_s: float, high_s: float) -> float:
-        """The nearest time that is allowed; a change is reported."""
+        """Clamp a duration to the allowed range, and report any change."""
         allowed_s = min(max(wanted_s, low_s), high_s)
         if allowed_s != wanted_s:
             self.notes.append(
@@ -100,7 +100,7 @@ class Endpoint:
             return "dns"
         scheme, _, rest = url.partition("://")
         if MARKER.match(scheme):
-            self.notes.append("its URL begins with a variable and is taken for HTTP")
+            self.notes.append("its URL begins with a variable and is assumed to be HTTP")
             scheme = "https"
         if scheme in ("udp", "sctp"):
             raise CannotImport(f"there is no probe for {scheme.upper()}; a program in `exec:` can check it")
@@ -150,7 +150,7 @@ class Endpoint:
         for key in ("name", "group", "url"):
             body = body.replace(f"[ENDPOINT_{key.upper()}]", self._source.text(key))
         if match := re.search(r"\[(?:RANDOM_STRING_\d+|LOCAL_ADDRESS)\]", body):
-            self.lost.append(f"{match[0]} in the body is sent as that text")
+            self.lost.append(f"{match[0]} in the body is sent literally")
         return body
 
     def _request(self) -> None:
@@ -177,7 +177,7 @@ class Endpoint:
             return
         protocol, _, resolver = self._client.text("dns-resolver").rpartition("://")
         if protocol == "tcp":
-            self.notes.append("its resolver is asked over UDP first, not TCP")
+            self.notes.append("its resolver is queried over UDP first, not TCP")
         elif not protocol and MARKER.match(resolver):
             self.notes.append(f"{resolver} must be host:port, without tcp:// or udp://")
         self.settings |= {"resolver": resolver, "ip": {"ip4": 4, "ip6": 6}.get(self._client.text("network"))}
@@ -212,7 +212,9 @@ class Endpoint:
                 "proxy": self.settings.get("proxy"),
             }
         else:
-            self.lost.append("`[DOMAIN_EXPIRATION]`: its URL shows no domain; add a service with `domain:`")
+            self.lost.append(
+                "`[DOMAIN_EXPIRATION]`: its URL contains no domain; add a service with `domain:`"
+            )
 
     def _translated(self, conditions: list[str], kind: str) -> list[str]:
         lines = []

@@ -31,7 +31,7 @@ class Provider:
         self.lost: list[str] = []
 
     def urls(self, kind: str) -> list[str]:
-        """Raises CannotImport for a provider that is unknown or incomplete."""
+        """The channel URLs. Raises CannotImport if the provider is unknown or incomplete."""
         builders: dict[str, Callable[[], str | list[str]]] = {
             "custom": self._custom,
             "discord": self._discord,
@@ -79,7 +79,7 @@ class Provider:
         return self._server("", key).rpartition("/")[2]
 
     def _server(self, scheme: str, key: str, default: str = "") -> str:
-        """An http(s) URL with `scheme` in the place of `http`."""
+        """An http(s) URL with `scheme` in place of `http`."""
         url = (self._source.text(key) or default or self._source.required(key)).strip()
         if MARKER.match(url):
             variable = url[: url.index("x") + 1]
@@ -104,7 +104,7 @@ class Provider:
         if other := slack_compatible(url):
             return other
         if not url.startswith(_SLACK):
-            raise CannotImport("its webhook is not one of hooks.slack.com/services")
+            raise CannotImport("its webhook is not under hooks.slack.com/services")
         sample = "T00000000/B00000000/" + "X" * 24
         return "slack://" + self._unmasked(url.removeprefix(_SLACK), "SLACK_TOKENS", sample)
 
@@ -188,7 +188,7 @@ class Provider:
         url, method = self._source.required("url"), self._source.text("method") or "GET"
         self._source.take("body")
         if url.startswith(_SLACK):
-            self.lost.append("its own text: Slack gets the standard message")
+            self.lost.append("its custom text is left out: Slack gets the standard message")
             return self._slack(url)
         headers = self._source.section("headers")
         sent = {

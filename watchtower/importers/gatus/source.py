@@ -60,9 +60,11 @@ class GatusSection(Section):
 
 
 def read(paths: Sequence[Path], result: Result) -> dict[str, Any]:
-    """All files and folders as one configuration: lists are joined, mappings merged."""
+    """Read all files and folders as one configuration: lists are joined, mappings merged."""
     merged: dict[str, Any] = {}
-    for found in Search(_is_configuration, lambda text: _marked(_deployed(text, result)), result).run(paths):
+    for found in Search(
+        _is_configuration, lambda text: _marked(_with_gatus_variables(text, result)), result
+    ).run(paths):
         _merge(merged, found.content, found.path)
         lists = (merged.get(key) for key in ("endpoints", "external-endpoints", "services"))
         check_monitor_count(sum(len(one) for one in lists if isinstance(one, list)))
@@ -102,16 +104,18 @@ def _merge(into: dict[str, Any], other: dict[str, Any], file: Path) -> None:
         elif isinstance(old, list) and isinstance(value, list):
             old.extend(value)
         elif value not in (None, old):
-            raise CannotImport(f"{file} sets {key!r} a second time, to another value")
+            raise CannotImport(f"{file} sets {key!r} a second time, to a different value")
 
 
-def _deployed(text: str, result: Result) -> str:
-    """With the variables of Flux and of an ExternalSecret written as those of Gatus."""
+def _with_gatus_variables(text: str, result: Result) -> str:
+    """Rewrite the variables of Flux and of an ExternalSecret in Gatus's syntax."""
     if "kind: ExternalSecret" in text:
         text = re.sub(TEMPLATED, r"${\1}", text)
     text, escapes = _FLUX_ESCAPE.subn(r"\1", _FLUX_DEFAULT.sub(r"\1:-", text))
     if escapes:
-        result.note("names like $${API_KEY} are taken for variables, as under Flux; without it they are text")
+        result.note(
+            "names like $${API_KEY} are treated as variables, as under Flux; without Flux they are text"
+        )
     if "$${" in text:
         result.note("names like $${key} stay text, as in Gatus; if Flux removes one $, remove it here too")
     return text

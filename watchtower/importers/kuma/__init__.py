@@ -1,4 +1,4 @@
-"""Uptime Kuma 1.x and 2.x: the steps of the import, status pages and maintenance."""
+"""Imports Uptime Kuma 1.x and 2.x. This module runs the steps, and converts status pages and maintenance."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _PAGE_EXTRAS: Final = {"description": "description", "footer_text": "footer"}
 def convert(paths: Sequence[Path]) -> Result:
     """Convert `kuma.db`, or the data folder that holds it. Raises CannotImport."""
     if len(paths) != 1:
-        raise CannotImport("give one file: kuma.db of Uptime Kuma's data folder")
+        raise CannotImport("pass exactly one file: kuma.db from Uptime Kuma's data folder")
     database, result = Database(paths[0]), Result("Uptime Kuma")
     monitors = Monitors(database, result, add_channels(database, result))
     monitors.add_all()
@@ -35,14 +35,16 @@ def convert(paths: Sequence[Path]) -> Result:
         result.note("The database has no monitors. If it is a copy, copy kuma.db-wal with it.")
         return result
     result.sections["alerting"] = {"repeat": "never", "timezone": database.setting("serverTimezone", "UTC")}
-    result.note("Where Kuma had its defaults, those of watchtower apply: a timeout of 10s, and 5 redirects.")
+    result.note(
+        "Settings left at Kuma's defaults get watchtower's defaults: a timeout of 10s, and 5 redirects."
+    )
     result.note("History, users, API keys, and the colours, icons and styles are not imported.")
     return result
 
 
 def _page(page: Row, database: Database, monitors: Monitors, lost: list[str]) -> dict[str, Any]:
     if not page["published"] or page["password"]:
-        raise CannotImport("it is not public, and every status page of watchtower is")
+        raise CannotImport("it is not public, but watchtower's status pages are always public")
     sections = _by_weight(database.where("group", "status_page_id", page["id"]))
     sections = [section for section in sections if section["public"]]
     links = [
@@ -57,7 +59,7 @@ def _page(page: Row, database: Database, monitors: Monitors, lost: list[str]) ->
         if not keys:
             lost.append(f"the row `{name}` has no service")
         elif any(key in rows for key in keys):
-            lost.append(f"the row `{name}` overlaps with another, and a service counts in one row only")
+            lost.append(f"the row `{name}` overlaps with another, and a service can appear in only one row")
         rows |= {key: name for key in keys if key not in rows or monitor["type"] != "group"}
     if not rows:
         raise CannotImport("it shows no monitor that was converted")
@@ -78,7 +80,7 @@ def _by_weight(rows: list[Row]) -> list[Row]:
 
 def _windows(row: Row, database: Database, monitors: Monitors, lost: list[str]) -> list[dict[str, Any]]:
     if row["strategy"] == "manual":
-        raise CannotImport("it is switched by hand; use `watchtower maintenance add`")
+        raise CannotImport("it is turned on and off manually; use `watchtower maintenance add`")
     if not row["active"]:
         raise CannotImport("it is paused")
     links = database.where("monitor_maintenance", "maintenance_id", row["id"])
@@ -108,6 +110,6 @@ def _recurring(row: Row, lost: list[str]) -> dict[str, str]:
         hour, minute = map(int, row.required("start_time").split(":")[:2])
         days = int(row["interval_day"] or 1)
         if days > 1 and "/" not in cron:
-            raise CannotImport(f"cron cannot count {days} days from the last time")
+            raise CannotImport(f"cron cannot express an interval of {days} days")
         cron = f"{minute} {hour} {f'*/{days}' if days > 1 else '*'} * *"
     return {"cron": cron, "for": duration(int(row["duration"]))}

@@ -1,4 +1,4 @@
-"""Uptime Kuma's accepted status codes, keywords, JSON queries and conditions as lines of `expect:`."""
+"""Converts Uptime Kuma's status codes, keywords, JSON queries and conditions to lines of `expect:`."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ def keyword(monitor: Row, lost: list[str]) -> str:
     word = monitor.text("keyword")
     condition = f"body contains {operand(word)}"
     if re.search(r'":\S|","', word):
-        # Kuma searches in JSON that it has written again without blanks.
+        # Kuma searches the JSON after serializing it again without whitespace.
         pattern = re.sub(r"[:,]|\\[{}\[\]]", lambda mark: rf"\s*{mark[0]}\s*", _literal(word))
         if len(pattern) <= PATTERN_MAX:
             condition = f"body ~ {pattern}"
         else:
-            lost.append("the keyword must match exactly, Kuma ignored the blanks in JSON")
+            lost.append("the keyword must match exactly, whereas Kuma ignored whitespace in JSON")
     return "not " * bool(monitor["invert_keyword"]) + condition
 
 
@@ -71,7 +71,7 @@ def _on_json(field: str, operator: str, value: str, condition: str) -> list[str]
     return [condition]
 
 
-def listed(monitor: Row, field: str, lost: list[str]) -> list[str] | None:
+def monitor_conditions(monitor: Row, field: str, lost: list[str]) -> list[str] | None:
     """The conditions of Kuma 2, on the `answers` of DNS or the `value` of a query."""
     entries = [Row(entry) for entry in monitor.decoded("conditions", [])]
     clauses = [_clause(entry, field, monitor.text("dns_resolve_type")) for entry in entries]
@@ -81,7 +81,9 @@ def listed(monitor: Row, field: str, lost: list[str]) -> list[str] | None:
         return None
     is_negated = field == "answers" and any(one.startswith("not ") for one in clauses)
     if is_negated or (field == "answers" and "and" in joints):
-        lost.append("each condition applies to all answers together, in Kuma one answer had to meet them all")
+        lost.append(
+            "each condition applies to all answers together, whereas in Kuma one answer had to meet them all"
+        )
     lines = [" or ".join(clauses)] if "or" in joints else clauses
     # A name that does not exist meets a negated condition, but is down in Kuma.
     return ["answers exists"] * is_negated + lines or None
@@ -115,5 +117,5 @@ def _comparison(field: str, operator: str, value: str) -> str:
 
 
 def _literal(text: str) -> str:
-    """A regular expression for `text`, without the blanks and quotes that conditions give a meaning."""
+    """A regular expression for `text`, avoiding the spaces and quotes that are special in conditions."""
     return re.escape(text).replace("\\ ", "[ ]").replace('"', r"\x22").replace("'", r"\x27")

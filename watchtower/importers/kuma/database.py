@@ -31,7 +31,7 @@ class Row(dict[str, Any]):
         return "" if self[column] is None else str(self[column])
 
     def required(self, column: str) -> str:
-        """The text without blanks around it. Raises CannotImport if there is none."""
+        """The text without surrounding whitespace. Raises CannotImport if there is none."""
         if not (text := self.text(column).strip()):
             raise CannotImport(f"it has no {column}")
         return text
@@ -63,7 +63,7 @@ class Database:
         return self._indexes[table, column].get(value, [])
 
     def row(self, table: str, value: Any, column: str = "id") -> Row:
-        """The first such row, or an empty one."""
+        """The first matching row, or an empty one."""
         return next(iter(self.where(table, column, value)), Row())
 
     def setting(self, key: str, default: Any) -> Any:
@@ -83,7 +83,10 @@ class Database:
 
 @contextmanager
 def converting(result: Result, kind: str, name: str) -> Iterator[list[str]]:
-    """Convert one entry, and collect what is lost of it. An entry that fails is listed as not converted."""
+    """Convert one entry, and collect the settings that are lost.
+
+    An entry that fails is listed as not converted.
+    """
     lost: list[str] = []
     try:
         yield lost
@@ -109,10 +112,10 @@ def _read(path: Path) -> dict[str, list[Row]]:
                 row[0] for row in connection.execute("select name from sqlite_master where type = 'table'")
             }
             if not {"monitor", "notification"} <= found:
-                raise CannotImport(f"{path}: not a database of Uptime Kuma; give kuma.db of its data folder")
+                raise CannotImport(f"{path}: not an Uptime Kuma database; pass kuma.db from its data folder")
             return {table: _rows(connection, table) if table in found else [] for table in _TABLES}
     except sqlite3.Error as error:
-        hint = "give kuma.db of Uptime Kuma's data folder; JSON backups and MariaDB are not read"
+        hint = "pass kuma.db from Uptime Kuma's data folder; JSON backups and MariaDB are not read"
         raise CannotImport(f"{path}: {error} ({hint})") from None
 
 

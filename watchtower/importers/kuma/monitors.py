@@ -1,4 +1,4 @@
-"""Uptime Kuma's monitors as services: their timing, groups, tags and who is notified."""
+"""Converts Uptime Kuma's monitors to services, with their timing, groups, tags and notifications."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _DAY_S: Final = 86_400
 
 
 class Monitors:
-    """Adds the services. `keys` then has them by the ID of their monitor, and of each group they are in."""
+    """Adds the services. Afterwards `keys` maps the ID of each monitor and group to its service keys."""
 
     def __init__(self, database: Database, result: Result, channels: dict[int, list[str]]) -> None:
         self._database, self._result, self._channels = database, result, channels
@@ -122,7 +122,7 @@ class Monitors:
                 name = f"tag_{name}"
             if name in labels or len(labels) == 20:
                 lost.append(
-                    f"the tag `{tag}: {value}` is left out: a service has 20 labels, with one value each"
+                    f"the tag `{tag}: {value}` is left out: the limit is 20 labels, with one value each"
                 )
             else:
                 labels[name] = value or "true"
@@ -130,7 +130,7 @@ class Monitors:
 
 
 def matches(keys: list[str]) -> list[dict[str, list[str]]]:
-    """As many values of `match:` as it takes to name these services."""
+    """The `match:` values that together name these services, each within the pattern limit."""
     return [{"service": keys[start : start + PATTERNS_MAX]} for start in range(0, len(keys), PATTERNS_MAX)]
 
 
@@ -158,6 +158,6 @@ def _within(what: str, wanted_s: float, low_s: float, high_s: float, lost: list[
 
 
 def _first_host(url: str) -> str:
-    """The URL of a database may have several."""
+    """The first host in a URL. A database URL may list several."""
     authority = re.split("[/?#]", url.partition("//")[2], maxsplit=1)[0]
     return urlsplit("//" + authority.rpartition("@")[2].partition(",")[0]).hostname or ""

@@ -1,4 +1,4 @@
-"""Uptime Kuma's notifications as channels."""
+"""Converts Uptime Kuma's notifications to channels."""
 
 from __future__ import annotations
 
@@ -47,7 +47,9 @@ def _urls(config: Row, lost: list[str]) -> list[str]:
     if kind == "apprise":
         return re.split(r"[\s,]+(?=\w+://)", config.required("appriseURL"))
     if kind not in _PROVIDERS:
-        raise CannotImport(f"the type `{kind}` is not read; find its URL at https://appriseit.com/services/")
+        raise CannotImport(
+            f"the type `{kind}` is not converted; find its URL at https://appriseit.com/services/"
+        )
     return [_PROVIDERS[kind](config, lost)]
 
 
@@ -89,13 +91,13 @@ def _mails(config: Row, lost: list[str]) -> list[str]:
 def _slack(config: Row, _lost: list[str]) -> str:
     url = config.required("slackwebhookURL")
     if not (found := re.fullmatch(r"https://hooks\.slack\.com/services/(\w+/\w+/\w+)/?", url)):
-        raise CannotImport("its URL is not an incoming webhook of Slack")
+        raise CannotImport("its URL is not a Slack incoming webhook")
     return f"slack://{found[1]}/{config.text('slackchannel').strip()}"
 
 
 def _telegram(config: Row, lost: list[str]) -> str:
     if config.text("telegramServerUrl").rstrip("/") not in ("", "https://api.telegram.org"):
-        raise CannotImport("it uses a Telegram server of its own")
+        raise CannotImport("it uses a custom Telegram server")
     if config["telegramProtectContent"]:
         lost.append("messages can be forwarded")
     options = {"topic": config["telegramMessageThreadID"], "silent": config["telegramSendSilently"] and "yes"}

@@ -1,4 +1,4 @@
-"""What each type of Uptime Kuma monitor probes, as the keys of one service or of several."""
+"""Converts each type of Uptime Kuma monitor to the probe settings of one or more services."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _UNSUPPORTED: Final = {
     "ntp": "there is no NTP probe; use `exec` with check_ntp_time",
     "steam": "there is no probe for Steam's API",
     "system-service": "it checks a unit on Kuma's own machine; let that machine send heartbeats",
-    "manual": "its status is set by hand, nothing is probed",
+    "manual": "its status is set by hand, so nothing is probed",
 }
 
 
@@ -45,7 +45,9 @@ def probes_of(monitor: Row, database: Database, lost: list[str]) -> list[Probe]:
         if not (probes := _CLUSTERS[kind](monitor, lost)):
             raise CannotImport("it names no server")
         if len(probes) > 1:
-            lost.append("each server is a service that alerts by itself, in Kuma one of them was enough")
+            lost.append(
+                "each server becomes a service that alerts, whereas in Kuma one working server was enough"
+            )
         return probes
     if kind not in _SINGLE:
         raise CannotImport(_UNSUPPORTED.get(kind, f"there is no probe for the type `{kind}`"))
@@ -79,7 +81,7 @@ def _http(monitor: Row, lost: list[str]) -> Probe:
     if body and "content-type" not in names:
         headers["Content-Type"] = _CONTENT_TYPES.get(monitor["http_body_encoding"], "application/json")
     if monitor["cache_bust"]:
-        lost.append("no random parameter is added against caches")
+        lost.append("no cache-busting parameter is added")
     if monitor["retry_only_on_status_code_failure"] and monitor["maxretries"]:
         lost.append("every failure is retried, not only a wrong status")
     method, redirects = monitor.text("method").upper(), monitor["maxredirects"]
@@ -116,7 +118,7 @@ def _login(monitor: Row, lost: list[str]) -> Probe:
         lost.append(f"save the PEM texts from Kuma's form on each peer as {', '.join(files.values())}")
         return files
     if method:
-        lost.append(f"there is no {str(method).upper()} login: only that the server asks for one is checked")
+        lost.append(f"{str(method).upper()} login is not supported: the probe only checks for status 401")
         return {"expect": ["status == 401"]}
     return {}
 
@@ -172,7 +174,7 @@ def _dns(monitor: Row, lost: list[str]) -> Probe:
         "dns": monitor.required("hostname"),
         "type": monitor["dns_resolve_type"],
         "servers": [host_port(server, port) for server in servers] or None,
-        "expect": conditions.listed(monitor, "answers", lost),
+        "expect": conditions.monitor_conditions(monitor, "answers", lost),
     }
 
 
@@ -212,7 +214,7 @@ def _database(monitor: Row, lost: list[str]) -> Probe:
             options = {"sslmode": mode if is_libpq else _ssl_mode(mode), **options}
         statement = monitor.text("database_query").strip()
         probe["query"] = None if statement.lower() in ("", "select 1") else statement
-        probe["expect"] = conditions.listed(monitor, "value", lost)
+        probe["expect"] = conditions.monitor_conditions(monitor, "value", lost)
     if monitor["type"] == "mysql" and monitor["radius_password"]:
         # Kuma keeps MySQL's password in this column, and prefers it to that of the URL.
         url, probe["password"] = re.sub(r"(://[^:@/]*):.*@", r"\1@", url), monitor.text("radius_password")
@@ -229,7 +231,10 @@ def _ssl_mode(mode: str) -> str:
 
 
 def _with_options(url: str, options: dict[str, str], lost: list[str]) -> str:
-    """`url` with those options that the probe takes. The others are not named: they may be a password."""
+    """`url` with the options that the probe supports.
+
+    The report does not name the rest, which may be secret.
+    """
     kept, has_files = 0, False
     # No URL is valid without its host, and no key without its certificate.
     for option in sorted(options.items(), key=lambda one: (one[0] != "host", "key" in one[0]))[:_OPTIONS_MAX]:

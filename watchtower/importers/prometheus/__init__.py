@@ -1,1 +1,1 @@
-"""The files of Prometheus, blackbox_exporter and Alertmanager, which share their syntax and client keys."""
+"""Imports the files of Prometheus, blackbox_exporter and Alertmanager, which share syntax and client keys."""

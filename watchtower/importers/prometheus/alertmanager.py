@@ -11,7 +11,7 @@ from watchtower.importers.prometheus.deployment import configuration
 from watchtower.importers.prometheus.matchers import braced, matcher, matchers, texts
 from watchtower.importers.prometheus.own_incidents import arrange_channels, with_own_routes
 from watchtower.importers.prometheus.receivers import Receivers
-from watchtower.importers.prometheus.routes import Tree, written
+from watchtower.importers.prometheus.routes import Tree, route_entries
 from watchtower.importers.prometheus.values import time_within
 from watchtower.importers.result import CannotImport, Result
 from watchtower.importers.section import Section, key_list
@@ -37,7 +37,7 @@ def convert(paths: Sequence[Path]) -> Result:
     arrange_channels(rows, result)
     timeout = time_within(shared, "resolve_timeout", (10, 86_400), result) or "5m"
     sections = {
-        "routes": with_own_routes(rows, written(rows), result),
+        "routes": with_own_routes(rows, route_entries(rows), result),
         "inhibitions": [_inhibition(rule, result) for rule in file.sections("inhibit_rules")],
         "prometheus": {"resolve_timeout": timeout},
     }
@@ -63,9 +63,9 @@ def _report(file: Section, result: Result) -> None:
         result.skip("setting", key, "there is no equivalent, or no channel uses it")
     if names := [name for name in result.channels if "resolved" in result.channel(name)]:
         result.note(
-            f"{listed(names, 10)}: `resolved: false` stands for `send_resolved`, which is off by default "
-            "for mail and Slack. It also holds back the recovery of services and peers; "
-            "remove it to hear of ends."
+            f"{listed(names, 10)}: `resolved: false` corresponds to `send_resolved`, which is off by default "
+            "for mail and Slack. It also suppresses recovery notifications for services and peers; "
+            "remove it to receive them."
         )
     if result.channels:
         result.note(

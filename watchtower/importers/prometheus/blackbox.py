@@ -18,7 +18,7 @@ from watchtower.core.rules.matching import BUILT_IN
 from watchtower.importers.foreign_yaml import documents, lists
 from watchtower.importers.kubernetes import Search
 from watchtower.importers.prometheus.modules import convert_module
-from watchtower.importers.prometheus.probe_objects import is_wanted, plain
+from watchtower.importers.prometheus.probe_objects import is_wanted, native_config
 from watchtower.importers.prometheus.relabeling import relabel
 from watchtower.importers.result import MONITORS_MAX, CannotImport, Result, check_monitor_count
 from watchtower.importers.section import Section, key_list
@@ -28,7 +28,7 @@ from watchtower.probes.probe import ConditionTimeoutError
 
 _INTERVAL_S: Final = 60.0
 _TIMEOUT_S: Final = 10.0
-_USAGE: Final = "name both files, as in `watchtower import prometheus blackbox.yml prometheus.yml`"
+_USAGE: Final = "pass both files, as in `watchtower import prometheus blackbox.yml prometheus.yml`"
 
 
 @dataclass
@@ -43,7 +43,8 @@ def convert(paths: Sequence[Path]) -> Result:
     """Convert files of modules and of targets, or folders of them, in any order."""
     result = Result("Prometheus")
     files = [
-        (one.path, Section(plain(one, result))) for one in Search(is_wanted, _prepared, result).run(paths)
+        (one.path, Section(native_config(one, result)))
+        for one in Search(is_wanted, _prepared, result).run(paths)
     ]
     modules: dict[str, object] = {}
     defaults = Section({})
@@ -52,7 +53,7 @@ def convert(paths: Sequence[Path]) -> Result:
         for name, module in file.section("modules").content.items():
             file.section("modules").ignore(name)
             if modules.setdefault(name, module) != module:
-                raise CannotImport("two files define one module differently; import each exporter by itself")
+                raise CannotImport("two files define one module differently; import each exporter separately")
     jobs = [(path.parent, job) for path, file in files for job in _jobs(path, file, result)]
     if not modules or not jobs:
         raise CannotImport(f"found no `{'scrape_configs' if modules else 'modules'}`: {_USAGE}")
@@ -130,7 +131,9 @@ def _targets(job: Section, folder: Path, result: Result) -> Iterator[dict[str, s
             if discovery.text("type").upper() in {"A", "AAAA"}:
                 yield {"__address__": host_port(name, discovery.text("port")), "__meta_dns_name": name}
             else:
-                result.skip("monitor", name, "its hosts are in DNS records, and the import does not ask DNS")
+                result.skip(
+                    "monitor", name, "its hosts are in DNS records, and the import does not query DNS"
+                )
     for key in job.unread():
         if key.endswith("_sd_configs"):
             result.skip("job", job.text("job_name"), f"the targets of `{key}` are known only at run time")
@@ -183,7 +186,7 @@ def _monitors(
 
 
 def _shown(target: str) -> str:
-    """Without the login and the query, which may be secret."""
+    """The target without the login and the query, which may be secret."""
     address, _, query = shown(target).partition("?")
     if "@" in query and re.search(r"@|:(?!//|\d+/)", address):
         address += "@***"  # the ? may be part of a password
@@ -222,7 +225,7 @@ def _monitor(labels: dict[str, str], modules: dict[str, object]) -> _Monitor:
 
 
 def _stem(monitor: _Monitor) -> tuple[str, str]:
-    """What is probed, and how."""
+    """The base of the service name, and a suffix that distinguishes probes of the same target."""
     if "dns" in monitor.keys:
         return slug(f"dns {shown(monitor.keys['dns'])}"), f"{monitor.keys['type']} {monitor.name}"
     scheme, _, rest = _shown(monitor.keys["url"]).partition("://")

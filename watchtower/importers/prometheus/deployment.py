@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from watchtower.core.schema.label_matchers import text_of
 from watchtower.importers.foreign_yaml import flag, items, mapping, string
-from watchtower.importers.kubernetes import Found, Search, at, over
+from watchtower.importers.kubernetes import Found, Search, at, merge_values
 from watchtower.importers.prometheus.matchers import matcher, matchers, texts
 from watchtower.importers.result import CannotImport, Result
 from watchtower.importers.section import Section
@@ -39,7 +39,7 @@ _CHARTS: Final[dict[str, dict[str, Any]]] = {
     },
     "alertmanager": {"route": {"receiver": "default-receiver", "group_wait": "10s", "repeat_interval": "3h"}},
 }
-"""Where the defaults of a chart differ from those of Alertmanager. The default receiver is silent."""
+"""The chart defaults that differ from Alertmanager's. The default receiver notifies nobody."""
 _RENAMED: Final = {
     "source_match": "source_matchers",
     "target_match": "target_matchers",
@@ -55,17 +55,17 @@ def configuration(paths: Sequence[Path], result: Result) -> dict[str, Any]:
     servers = [one for one in found if _is_server(one)]
     files = [one for one in found if "kind" not in one.content and not _is_server(one)]
     spec: dict[str, Any] = reduce(
-        over, (mapping(one.content.get("spec", one.content)) for one in servers), {}
+        merge_values, (mapping(one.content.get("spec", one.content)) for one in servers), {}
     )
     if not files and not objects:
         raise CannotImport(
-            "found no `route` with `receivers`: name alertmanager.yml, or the Helm values, HelmRelease, "
+            "found no `route` with `receivers`: pass alertmanager.yml, or the Helm values, HelmRelease, "
             "Secret or AlertmanagerConfig that has them"
         )
     if name := string(at(spec, "alertmanagerConfiguration", "name")):
         main = next((one for one in objects if at(one, "metadata", "name") == name), None)
         if main is None:
-            raise CannotImport(f"the routes are in the AlertmanagerConfig `{shown(name)}`: name its file too")
+            raise CannotImport(f"the routes are in the AlertmanagerConfig `{shown(name)}`: pass its file too")
         objects.remove(main)
         base = _converted(main, result) | {"global": _global(spec, result)}
         for one in files:
@@ -77,11 +77,11 @@ def configuration(paths: Sequence[Path], result: Result) -> dict[str, Any]:
     else:
         base = _SILENT
         result.note(
-            "The main configuration is in none of the files, so alerts that no AlertmanagerConfig takes "
-            "go to nobody. Name the Helm values, or the Alertmanager object and its Secret, too."
+            "The main configuration is in none of the files, so alerts that no AlertmanagerConfig matches "
+            "go to nobody. Also pass the Helm values, or the Alertmanager object and its Secret."
         )
     if objects and servers:
-        result.note("Every AlertmanagerConfig in the files is used, whatever the operator's selectors say.")
+        result.note("Every AlertmanagerConfig in the files is used, regardless of the operator's selectors.")
     _report_server(spec, result)
     objects.sort(key=_prefix)
     parts = [_confined(one, _namespace(one, spec, servers, result), result) for one in objects]
@@ -104,7 +104,7 @@ def _is_server(one: Found) -> bool:
 def _is_configuration(one: Found) -> bool:
     content = one.content
     if content.get("kind") == "VMAlertmanagerConfig":
-        raise CannotImport("a VMAlertmanagerConfig is not read; import the Secret that its operator makes")
+        raise CannotImport("a VMAlertmanagerConfig is not read; import the Secret that its operator creates")
     if "kind" in content:
         return "spec" in content and content["kind"] in ("Alertmanager", "AlertmanagerConfig")
     has_routes = isinstance(content.get("receivers"), list) or bool(at(content, "route", "receiver"))
@@ -115,23 +115,25 @@ def _base(files: list[Found], result: Result) -> dict[str, Any]:
     values = [one for one in files if one.keys[-1:] == ("config",)]
     whole = [one for one in files if one not in values]
     if whole[1:]:
-        raise CannotImport(f"found two configurations, {whole[0].place} and {whole[1].place}; name one")
+        raise CannotImport(f"found two configurations, {whole[0].place} and {whole[1].place}; pass only one")
     if whole:
         for one in values:
             result.skip("setting", one.place, f"{whole[0].place} is used instead")
         return whole[0].content
     if any(flag(at(one.parents[-1], "alertmanagerSpec", "useExistingSecret")) for one in values):
-        raise CannotImport("with `useExistingSecret` the routes are in a Secret: name its file too")
-    content: dict[str, Any] = reduce(over, (one.content for one in values), {})
+        raise CannotImport("with `useExistingSecret` the routes are in a Secret: pass its file too")
+    content: dict[str, Any] = reduce(merge_values, (one.content for one in values), {})
     content.pop("enabled", None)
     if chart := _chart(values[0]):
         return _with_defaults(chart, content, result)
-    result.note("The defaults of this chart are not known. To include them, import the Secret that it makes.")
+    result.note(
+        "The defaults of this chart are unknown. To include them, import the Secret that it generates."
+    )
     return content
 
 
 def _chart(values: Found) -> str:
-    """A file of values does not name its chart, so its other keys must tell."""
+    """The name of the chart, or "". A values file does not name it, so it is inferred from the other keys."""
     names = [at(one, *keys) for one in values.parents for keys in (("chart",), ("chart", "spec", "chart"))]
     name = next((one.rpartition("/")[2] for one in names if isinstance(one, str)), "")
     if name:
@@ -150,12 +152,12 @@ def _with_defaults(chart: str, values: dict[str, Any], result: Result) -> dict[s
     if taken:
         result.note(
             f"Taken from the defaults of the chart {chart}: {', '.join(taken)}. "
-            "If yours is another chart, import the Secret that it makes."
+            "If you use a different chart, import the Secret that it generates."
         )
     receivers, silent = items(values.get("receivers")), defaults["route"]["receiver"]
     if all(at(one, "name") != silent for one in receivers):
         receivers.append({"name": silent})
-    return over(defaults, values) | {"receivers": receivers}
+    return merge_values(defaults, values) | {"receivers": receivers}
 
 
 def _global(spec: dict[str, Any], result: Result) -> dict[str, Any]:
@@ -179,7 +181,7 @@ def _namespace(config: dict[str, Any], spec: dict[str, Any], servers: list[Found
     if strategy == "None" or (strategy == "OnNamespaceExceptForAlertmanagerNamespace" and own in homes):
         return ""
     what = (
-        f'applies only to alerts with namespace="{own}", as the operator has it by default'
+        f'applies only to alerts with namespace="{own}", as the operator enforces by default'
         if own
         else "has no `metadata.namespace`, so it applies to all alerts; the operator may have limited it"
     )
@@ -188,7 +190,10 @@ def _namespace(config: dict[str, Any], spec: dict[str, Any], servers: list[Found
 
 
 def _confined(config: dict[str, Any], namespace: str, result: Result) -> dict[str, Any]:
-    """An object beside the main configuration: its route always continues, and keeps to its namespace."""
+    """Convert an additional AlertmanagerConfig.
+
+    Its route always continues and is limited to its namespace.
+    """
     part = _converted(config, result)
     part["inhibit_rules"] = rules = [mapping(one) for one in items(part.get("inhibit_rules"))]
     places = [(rule, side) for rule in rules for side in ("source_", "target_")]
@@ -229,7 +234,7 @@ def _is_secret(value: object) -> bool:
 
 
 def _with_secrets(value: Any, namespace: str, result: Result) -> Any:
-    """With a variable for each reference to a Secret. `urlSecret` takes the place of `url`."""
+    """Replace each reference to a Secret with a variable. `urlSecret` becomes `url`."""
     if isinstance(value, list):
         return [_with_secrets(one, namespace, result) for one in value]
     if not isinstance(value, dict):

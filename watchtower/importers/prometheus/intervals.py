@@ -1,4 +1,4 @@
-"""Alertmanager's time intervals as the `active` hours of a route."""
+"""Converts Alertmanager's time intervals to the `active` hours of a route."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def active_hours(route: Section, intervals: Mapping[str, Section]) -> tuple[str,
             zones.add(interval.text("location") or "UTC")
             change(_minutes(interval))
     if len(zones) > 1 or "Local" in zones:
-        raise CannotImport("its time intervals do not name one time zone")
+        raise CannotImport("its time intervals do not share one named time zone")
     days: dict[str, list[str]] = {}
     for number, day in enumerate(_DAYS):
         start = 0

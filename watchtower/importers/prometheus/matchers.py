@@ -1,4 +1,4 @@
-"""The matchers of Alertmanager's routes and inhibitions, and what follows from them."""
+"""Reads, combines and compares the matchers of Alertmanager's routes and inhibitions."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ Match = tuple[Matcher, ...]
 
 
 def matchers(section: Section, prefix: str = "") -> Match:
-    """Those of `match`, `match_re` and `matchers`."""
+    """The matchers from `match`, `match_re` and `matchers`."""
     found = [matcher(label, "=", value) for label, value in section.pairs(f"{prefix}match").items()]
     found += [matcher(label, "=~", value) for label, value in section.pairs(f"{prefix}match_re").items()]
     for text in section.texts(f"{prefix}matchers"):
@@ -24,7 +24,7 @@ def matchers(section: Section, prefix: str = "") -> Match:
 
 
 def matcher(label: str, operator: str, value: str) -> Matcher:
-    """Raises CannotImport."""
+    """Build a matcher. Raises CannotImport if it is invalid."""
     try:
         return make(label, operator, value)
     except NoMatcher as error:
@@ -48,23 +48,23 @@ def braced(match: Match) -> str:
 def both(first: Match, second: Match) -> list[Match]:
     """The match that requires both, or none if it is certain that they exclude each other."""
     merged = tuple(dict.fromkeys(first + second))
-    follows = {one: _follows(one, merged) for one in merged}
-    return [] if False in follows.values() else [tuple(one for one in merged if not follows[one])]
+    follows = {term: _follows(term, merged) for term in merged}
+    return [] if False in follows.values() else [tuple(term for term in merged if not follows[term])]
 
 
 def covers(wide: Match, narrow: Match) -> bool:
-    """True if it is certain that all that matches `narrow` matches `wide`."""
-    return all(one in narrow or _follows(one, narrow) for one in wide)
+    """Whether everything that matches `narrow` is certain to match `wide`."""
+    return all(term in narrow or _follows(term, narrow) for term in wide)
 
 
-def _follows(one: Matcher, others: Match) -> bool | None:
-    """Whether it holds wherever the others do; None if they leave that open."""
+def _follows(term: Matcher, others: Match) -> bool | None:
+    """Whether the matcher holds wherever the others do, or None if they do not determine that."""
     for other in others:
-        if other.label != one.label or other == one:
+        if other.label != term.label or other == term:
             continue
-        if (other.patterns, other.syntax) == (one.patterns, one.syntax):
+        if (other.patterns, other.syntax) == (term.patterns, term.syntax):
             return False
         is_value = other.syntax is Syntax.TEXT and not other.is_not
-        if is_value and not MARKER.search(one.patterns[0] + other.patterns[0]):
-            return accepts(one, other.patterns[0])
+        if is_value and not MARKER.search(term.patterns[0] + other.patterns[0]):
+            return accepts(term, other.patterns[0])
     return None

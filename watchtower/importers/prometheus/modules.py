@@ -1,4 +1,4 @@
-"""A module of blackbox_exporter and one target, as the keys of a service."""
+"""Converts a blackbox_exporter module and one target to the keys of a service."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _STARTTLS: Final = {
     r"^\x00\x00\x00\x08\x04": "postgres",
     r"xmpp-tls": "xmpp",
 }
-"""What a dialogue sends, and the protocol that this shows."""
+"""Patterns for the commands in a dialogue, and the protocol that each one indicates."""
 _CEL: Final = re.compile(
     r"""body(?P<path>(?:\.\w+|\[\d+\])+)(?:\s*(?P<op>[=!<>]=|[<>])\s*|\.(?P<call>\w+)\()"""
     r"""(?:(?P<quote>['"])(?P<text>[^'"\\]*)(?P=quote)|(?P<plain>true|false|-?\d+(?:\.\d+)?))(?(call)\))"""
@@ -34,7 +34,7 @@ _CEL_CALLS: Final = {"startsWith": "^{}", "endsWith": "{}$", "contains": "{}"}
 
 @dataclass
 class Probe:
-    """The keys of a service, and what it does not check although the exporter did."""
+    """The keys of a service, and the exporter's checks that it does not perform."""
 
     target: str
     hostname: str
@@ -48,7 +48,7 @@ def convert_module(module: Section, target: str, hostname: str) -> Probe:
     probers = {"http": _http, "tcp": _tcp, "icmp": _icmp, "dns": _dns, "grpc": _grpc, "websocket": _websocket}
     prober = module.text("prober")
     if prober not in probers:
-        raise CannotImport(f"there is no probe like the prober `{prober}`; `exec` can run a program")
+        raise CannotImport(f"there is no equivalent of the prober `{prober}`; `exec` can run a program")
     probe, options = Probe(target, hostname), module.section(prober)
     module.ignore(*probers)
     probers[prober](probe, options)
@@ -64,7 +64,7 @@ def convert_module(module: Section, target: str, hostname: str) -> Probe:
 
 
 def _matches(name: str, pattern: str) -> str:
-    """A condition. What its syntax would read as a quote, an `or` or padding is written as an escape."""
+    """A regex condition. Characters that would be parsed as a quote, an `or` or padding are escaped."""
     pattern = python_pattern(pattern) or "^"
     if re.search(r"\\[dDwWbBsS]", pattern) and (pattern.isascii() or "(?i" not in pattern):
         pattern = f"(?a){pattern}"  # In Go these classes have only ASCII.
@@ -204,7 +204,9 @@ def _body_conditions(probe: Probe, http: Section) -> None:
         if all(terms):
             probe.expect += terms
         else:
-            probe.lost.append("the CEL expression is not checked: it is more than comparisons with `&&`")
+            probe.lost.append(
+                "the CEL expression is not checked: only comparisons joined by `&&` are supported"
+            )
 
 
 def _cel_term(term: str) -> str:
@@ -309,7 +311,7 @@ def _dns(probe: Probe, dns: Section) -> None:
             else:
                 probe.expect.append(f"answers {'contains' if 'none' in key else 'in'} {address}")
             if found and pattern[: found.start(1)] not in {"", ".*"}:
-                probe.lost.append(f"of `{key}` only the address is checked")
+                probe.lost.append(f"only the address in `{key}` is checked")
 
 
 def _grpc(probe: Probe, grpc: Section) -> None:

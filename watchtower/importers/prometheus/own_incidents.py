@@ -1,4 +1,4 @@
-"""Who hears of peers, channels and probed services, which Alertmanager's routes were not written for."""
+"""Routes incidents of peers, channels and probed services, which Alertmanager's routes do not anticipate."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from watchtower.core.records.prometheus import ALERT_PREFIX
 from watchtower.core.rules.channels import ALWAYS_FIRING
 from watchtower.core.rules.matching import fits
 from watchtower.core.settings import CLUSTER_SUBJECT, PAGERS, PEER_PREFIX
-from watchtower.importers.prometheus.routes import Row
+from watchtower.importers.prometheus.routes import FlatRoute
 from watchtower.importers.result import Result
 
 _NOT_POSTED: Final = {"service": ["*", f"!{ALERT_PREFIX}*"]}
@@ -17,8 +17,8 @@ _ITSELF: Final = {"service": [CLUSTER_SUBJECT, f"{PEER_PREFIX}*", f"{RESTORE_PRE
 _LEVELS: Final = {"critical": "down", "warning": "degraded"}
 
 
-def arrange_channels(rows: list[Row], result: Result) -> None:
-    """Mark dead man's switches, and put first the channel for the messages that no route directs."""
+def arrange_channels(rows: list[FlatRoute], result: Result) -> None:
+    """Mark dead man's switches, and move the best channel for unrouted messages to the front."""
     ranks = {}
     for name in result.channels:
         channel, routes = result.channel(name), [row for row in rows if name in row.notify]
@@ -26,7 +26,7 @@ def arrange_channels(rows: list[Row], result: Result) -> None:
         if is_switch and "format" in channel:
             result.channels[name] = channel | {"dead_mans_switch": True}
             result.note(
-                f"{name} is taken for a dead man's switch: it gets the firing alert and nothing else, "
+                f"{name} is treated as a dead man's switch: it gets the firing alert and nothing else, "
                 f"every {routes[0].repeat}, even if `group_interval` is longer."
             )
         is_pager = channel["url"].partition(":")[0] in PAGERS
@@ -35,7 +35,9 @@ def arrange_channels(rows: list[Row], result: Result) -> None:
     result.channels = {name: result.channels[name] for name in sorted(ranks, key=ranks.__getitem__)}
 
 
-def with_own_routes(rows: list[Row], routes: list[dict[str, Any]], result: Result) -> list[dict[str, Any]]:
+def with_own_routes(
+    rows: list[FlatRoute], routes: list[dict[str, Any]], result: Result
+) -> list[dict[str, Any]]:
     """The `routes` of `rows`, with one for watchtower's own incidents before each that would drop them."""
     people = [name for name in result.channels if "dead_mans_switch" not in result.channel(name)][:1]
     if not people:
@@ -74,7 +76,7 @@ def with_own_routes(rows: list[Row], routes: list[dict[str, Any]], result: Resul
     return made
 
 
-def _is_always_firing(row: Row) -> bool:
+def _is_always_firing(row: FlatRoute) -> bool:
     for term in row.match:
         names = set(term.patterns[0].strip("^$()").split("|")) - {"InfoInhibitor"}
         if (

@@ -1,4 +1,4 @@
-"""Go's regular expressions as those of Python."""
+"""Translates Go regular expressions to Python's syntax."""
 
 from __future__ import annotations
 

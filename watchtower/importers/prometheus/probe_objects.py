@@ -1,11 +1,11 @@
-"""The modules and scrape jobs that Helm charts and the operator's Probe objects stand for."""
+"""Converts Helm values and the operator's Probe objects to modules and scrape jobs."""
 
 from __future__ import annotations
 
 from typing import Any, Final
 
 from watchtower.importers.foreign_yaml import mapping, parse
-from watchtower.importers.kubernetes import Found, at, over
+from watchtower.importers.kubernetes import Found, at, merge_values
 from watchtower.importers.result import Result
 from watchtower.importers.section import Section, key_list
 
@@ -20,7 +20,7 @@ _CHART_TARGET: Final = {"module": "http_2xx", "interval": _INTERVAL, "scrapeTime
 
 
 def is_wanted(found: Found) -> bool:
-    """True for what has modules, jobs or targets."""
+    """Whether the mapping contains modules, jobs or targets."""
     content = found.content
     if content.get("kind") in _PROBES or _is_chart(found) or any(content.get(key) for key in _JOBS):
         return True
@@ -30,14 +30,14 @@ def is_wanted(found: Found) -> bool:
     )
 
 
-def plain(found: Found, result: Result) -> dict[str, Any]:
-    """What was found, with the keys of blackbox.yml and prometheus.yml."""
+def native_config(found: Found, result: Result) -> dict[str, Any]:
+    """Rewrite the mapping with the keys of blackbox.yml and prometheus.yml."""
     content = found.content
     if content.get("kind") in _PROBES:
         return {"scrape_configs": [_operator_job(Section(content), result)]}
     if _is_chart(found):
-        result.note("The module http_2xx has the chart's defaults where it sets none, as a timeout of 5s.")
-        modules = over(_CHART_MODULES, mapping(at(content, "config", "modules")))
+        result.note("The module http_2xx inherits the chart's defaults, such as a timeout of 5s.")
+        modules = merge_values(_CHART_MODULES, mapping(at(content, "config", "modules")))
         return {
             "modules": modules,
             "scrape_configs": _chart_jobs(Section(content.get("serviceMonitor")), result),
@@ -57,7 +57,7 @@ def plain(found: Found, result: Result) -> dict[str, Any]:
 
 
 def _is_chart(found: Found) -> bool:
-    """True for the values of prometheus-blackbox-exporter."""
+    """Whether these are the values of prometheus-blackbox-exporter."""
     release = found.parents[-1] if found.keys[-1:] == ("values",) else {}
     is_named = "blackbox-exporter" in str(at(release, "chart", "spec", "chart"))
     return is_named or bool(
@@ -91,11 +91,11 @@ def _chart_jobs(monitor: Section, result: Result) -> list[dict[str, Any]]:
 
 
 def _operator_job(probe: Section, result: Result) -> dict[str, Any]:
-    """The scrape job that the Prometheus operator makes of a Probe, or VictoriaMetrics' of a VMProbe."""
+    """The scrape job that the operator generates for a Probe or for a VictoriaMetrics VMProbe."""
     spec = probe.section("spec")
     prober = spec.section("vmProberSpec" if "vmProberSpec" in spec.content else "prober")
     static = spec.section("targets").section("staticConfig")
-    params = {one.text("name"): one.texts("values") for one in spec.sections("params")}
+    params = {param.text("name"): param.texts("values") for param in spec.sections("params")}
     labels = {"namespace": probe.section("metadata").text("namespace")} | static.pairs("labels")
     job = {
         "job_name": spec.text("jobName") or probe.section("metadata").text("name"),

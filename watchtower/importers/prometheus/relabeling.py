@@ -1,4 +1,4 @@
-"""`relabel_configs`, which decide what target and module the exporter is asked for."""
+"""Applies `relabel_configs`, which select the target and module that the exporter probes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from watchtower.probes.probe import cpu_limit
 
 VALUE_MAX: Final = 65536
 LIMIT_S: Final = 2.0
-"""For one target. A pattern that Go matches in linear time can take hours in Python."""
+"""The CPU limit for one target. A pattern that Go matches in linear time can take hours in Python."""
 
 
 def relabel(labels: dict[str, str], rules: Iterable[Section]) -> dict[str, str]:
@@ -54,12 +54,12 @@ def _apply(rule: Section, labels: dict[str, str]) -> dict[str, str]:
     else:
         raise CannotImport(f"the relabeling action `{action}` is not known")
     if any(len(text) > VALUE_MAX for text in changes.values()):
-        raise CannotImport(f"relabeling makes a value of more than {VALUE_MAX} characters")
+        raise CannotImport(f"relabeling produces a value of more than {VALUE_MAX} characters")
     return labels | changes
 
 
 def _expand(template: str, found: re.Match[str]) -> str:
-    """As Go does it: `$1x` is the group `1x`, and a group that does not exist is empty."""
+    """Expand as Go does: `$1x` is the group `1x`, and a group that does not exist is empty."""
     numbered = {str(number): text for number, text in enumerate((found[0], *found.groups()))}
     groups = {**numbered, **found.groupdict(), "$": "$"}
     return re.sub(r"\$(?:\{(\w+)\}|(\w+|\$))", lambda name: groups.get(name[1] or name[2]) or "", template)

@@ -1,4 +1,4 @@
-"""Alertmanager's tree of routes as a list that notifies the same receivers.
+"""Flattens Alertmanager's routing tree into a list that notifies the same receivers.
 
 An inner route comes before its outer one and has the matchers of both. In the tree, `continue` goes on to the
 siblings but not to the parent's receiver; in the list a route without channels stops the alert before it.
@@ -23,10 +23,10 @@ _WEEK_S: Final = 7 * 86_400
 
 
 @dataclass(frozen=True)
-class Row:
+class FlatRoute:
     """A route of the list, with Alertmanager's defaults. `node` is its place in the tree, like `2.1`.
 
-    A row without a node is a stop: it keeps an alert that has continued from the rows after it.
+    A row without a node is a stop, which prevents a continued alert from reaching the later rows.
     """
 
     match: Match
@@ -41,7 +41,7 @@ class Row:
 
 
 class _TooManyRoutes(CannotImport):
-    """Ends the whole import: leaving out some route would send its alerts to the wrong people."""
+    """Aborts the import, because leaving out a route would send its alerts to the wrong people."""
 
     def __init__(self) -> None:
         super().__init__(
@@ -50,11 +50,11 @@ class _TooManyRoutes(CannotImport):
         )
 
 
-def _reachable(rows: list[Row], checked: list[Row]) -> list[Row]:
+def _reachable(rows: list[FlatRoute], checked: list[FlatRoute]) -> list[FlatRoute]:
     """The rows that no earlier one covers. Those in `checked` have been compared with each other."""
     old = set(map(id, checked))
-    kept: list[Row] = []
-    new: list[Row] = []
+    kept: list[FlatRoute] = []
+    new: list[FlatRoute] = []
     for row in rows:
         earlier = new if id(row) in old else kept
         if not any(not before.is_continued and covers(before.match, row.match) for before in earlier):
@@ -66,31 +66,31 @@ def _reachable(rows: list[Row], checked: list[Row]) -> list[Row]:
     return kept
 
 
-def _continued(rows: list[Row], later: list[Row]) -> list[Row]:
+def _continued(rows: list[FlatRoute], later: list[FlatRoute]) -> list[FlatRoute]:
     """The rows of a route with `continue`, and then those of its later siblings."""
-    made: list[Row] = []
+    made: list[FlatRoute] = []
     for position, row in enumerate(rows, 1):
         if row.notify:
             made.append(replace(row, is_continued=True))
         if row.is_continued:
             continue
         if position == len(rows):
-            return [*made, *later, Row(row.match)]
+            return [*made, *later, FlatRoute(row.match)]
         # The siblings are repeated here, because the alert must skip the remaining rows.
-        made += [replace(one, match=match) for one in later for match in both(row.match, one.match)]
-        made.append(Row(row.match))
+        made += [replace(other, match=match) for other in later for match in both(row.match, other.match)]
+        made.append(FlatRoute(row.match))
     return made + later
 
 
-def _shortened(rows: list[Row]) -> list[Row]:
-    """Without `continue` where it can only lead to a stop, and without the stops that change nothing."""
-    made: list[Row] = []
+def _shortened(rows: list[FlatRoute]) -> list[FlatRoute]:
+    """Remove `continue` where it can only lead to a stop, and remove the stops that have no effect."""
+    made: list[FlatRoute] = []
     for row in reversed(rows):
         if row.active or (row.node and not row.is_continued):
             made.append(row)
             continue
-        following = (one for one in reversed(made) if both(row.match, one.match))
-        end = next((one for one in following if one.notify or covers(one.match, row.match)), None)
+        following = (other for other in reversed(made) if both(row.match, other.match))
+        end = next((other for other in following if other.notify or covers(other.match, row.match)), None)
         if end is None or end.notify:
             made.append(row)
         elif row.node:
@@ -98,8 +98,8 @@ def _shortened(rows: list[Row]) -> list[Row]:
     return _reachable(made[::-1], [])
 
 
-def written(rows: list[Row]) -> list[dict[str, Any]]:
-    """The entries of `routes`. Those of one node share their groups, and those of two nodes never do."""
+def route_entries(rows: list[FlatRoute]) -> list[dict[str, Any]]:
+    """The entries of `routes`. Entries share their groups only if they come from the same node."""
     nodes = Counter(row.node for row in rows if row.notify)
     matches = Counter(frozenset(row.match) for row in rows if row.notify)
     routes = []
@@ -121,37 +121,39 @@ def written(rows: list[Row]) -> list[dict[str, Any]]:
 
 @dataclass
 class Tree:
-    """What routes refer to: the channels of each receiver, and the time intervals by name."""
+    """Flattens a routing tree, given the channels of each receiver and the time intervals by name."""
 
     result: Result
     receivers: Mapping[str, tuple[str, ...]]
     intervals: Mapping[str, Section]
 
-    def rows(self, root: Section) -> list[Row]:
-        """The list, whose last row takes every alert.
+    def rows(self, root: Section) -> list[FlatRoute]:
+        """The flattened routes, the last of which matches every alert.
 
         Raises CannotImport for a route that cannot be read: without it, its alerts would go to other people.
         """
         if not root.text("receiver"):
             raise CannotImport("the outermost `route` has no `receiver`")
-        own = self._own(root, Row((), node="root"))
+        own = self._own(root, FlatRoute((), node="root"))
         self._list_unread(root, "at the root")
         rows = _shortened(_reachable([*self._children(root, own, ""), own], []))
         if len(rows) > ROUTES_MAX:
             raise _TooManyRoutes
         if any(row.is_continued and not row.active for row in rows):
-            self.result.note("A channel that an alert reaches by several routes gets it once, by the first.")
+            self.result.note(
+                "A channel that an alert reaches by several routes gets it once, through the first route."
+            )
         return list(map(self._with_wait, rows))
 
-    def _with_wait(self, row: Row) -> Row:
-        """Somebody who has asked for no grouping should not wait half a minute for the first alert."""
+    def _with_wait(self, row: FlatRoute) -> FlatRoute:
+        """Set the default `group_wait`. Without grouping, the first alert should not wait half a minute."""
         if row.group_wait or row.group_by or not row.notify:
             return replace(row, group_wait=row.group_wait or "30s")
         what = "routes without `group_by` wait 10s for further alerts, not Alertmanager's default of 30s"
         self.result.lose("setting", "group_wait", what)
         return replace(row, group_wait="10s")
 
-    def _own(self, route: Section, parent: Row) -> Row:
+    def _own(self, route: Section, parent: FlatRoute) -> FlatRoute:
         receiver, labels = route.text("receiver"), tuple(route.texts("group_by"))
         if receiver and receiver not in self.receivers:
             raise CannotImport(f"there is no receiver `{shown(receiver)}`")
@@ -175,14 +177,14 @@ class Tree:
         if unread := key_list(route.unread()):
             self.result.lose("route", name, f"no equivalent of {unread}")
 
-    def _children(self, route: Section, own: Row, path: str) -> list[Row]:
-        later: list[Row] = []
+    def _children(self, route: Section, own: FlatRoute, path: str) -> list[FlatRoute]:
+        later: list[FlatRoute] = []
         for number, child in reversed(list(enumerate(route.sections("routes"), 1))):
             rows = self._rows(child, own, f"{path}{number}")
             later = _reachable(_continued(rows, later) if child.flag("continue") else rows + later, later)
         return later
 
-    def _rows(self, route: Section, parent: Row, node: str) -> list[Row]:
+    def _rows(self, route: Section, parent: FlatRoute, node: str) -> list[FlatRoute]:
         terms = matchers(route)
         name, matches = f"{node} {braced(terms)}", both(parent.match, terms)
         if not matches:
@@ -198,8 +200,8 @@ class Tree:
         rows = self._children(route, own, f"{node}.")
         if hours and own.notify:
             self.result.note(
-                "The hours of a route also hold back the failures of probed services that take it."
+                "The hours of a route also apply to the failures of probed services that match it."
             )
             rows.append(replace(own, active=hours, is_continued=True))
-        # Outside its hours a route of Alertmanager still takes the alert, and sends nothing.
+        # Outside its hours an Alertmanager route still consumes the alert, but sends nothing.
         return [*rows, own if hours is None else replace(own, notify=())]

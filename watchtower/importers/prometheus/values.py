@@ -36,7 +36,7 @@ def from_file(path: str) -> str:
 
 
 def authorization(client: Section) -> str:
-    """The Authorization header that the token keys of an HTTP client ask for, or ""."""
+    """The Authorization header that the token keys of an HTTP client specify, or ""."""
     given = client.section("authorization")
     scheme, token = given.text("type") or "Bearer", secret(given, "credentials")
     token = token or secret(client, "bearer_token")
@@ -52,11 +52,11 @@ def header_values(headers: Section, name: str) -> list[str]:
 
 
 def time_within(section: Section, key: str, limits_s: tuple[float, float], result: Result) -> str:
-    """A duration as the configuration spells it, or "". One beyond the limits is cut and reported."""
+    """A duration in configuration syntax, or "". A value beyond the limits is clamped and reported."""
     if not (text := section.text(key)) or MARKER.search(text):
         return text
     wanted_s = section.seconds(key)
     kept_s = min(max(wanted_s, limits_s[0]), limits_s[1])
     if kept_s != wanted_s:
-        result.lose("setting", f"{key}: {text}", f"it is {duration(kept_s)}, which is the limit")
+        result.lose("setting", f"{key}: {text}", f"it was changed to the limit of {duration(kept_s)}")
     return duration(kept_s)

@@ -28,7 +28,7 @@ def audit(raw: bytes, *options: str) -> Result:
 
 
 def verdicts(raw: bytes) -> dict[str, set[str]]:
-    """What is said of each subject."""
+    """The outcomes for each subject."""
     found: dict[str, set[str]] = {}
     for one in judge_plan(raw):
         word = one.rule if isinstance(one, Finding) else "ok"
@@ -48,10 +48,12 @@ def update(kind: str, before: dict, changed: dict) -> bytes:
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_the_classic_shop_is_clean(encoding: str) -> None:
-    """Whatever shell saved it."""
     done = audit(CLASSIC.encode(encoding))
     assert done.exit_code == 0, done.output
-    assert "would not show a slice() or a computed index in aws_autoscaling_group.primary" in done.output
+    assert (
+        "no slice() or computed index, which plans do not show, in aws_autoscaling_group.primary"
+        in done.output
+    )
 
 
 @pytest.mark.parametrize(
@@ -80,7 +82,6 @@ def test_a_ruined_shop(address: str, values: dict, code: int, rules: set[str]) -
 
 
 def test_plans_as_people_write_them() -> None:
-    """Modules, count, for_each, defaults and unknown values."""
     assert verdicts((PLANS / "cases.json").read_bytes()) == {
         "plan": {"unproven"},
         "module.vpc.aws_vpc.this": {"ok"},
@@ -114,7 +115,7 @@ def test_plans_as_people_write_them() -> None:
 
 
 def test_files_that_prove_nothing() -> None:
-    """They are refused or not judged, never clean."""
+    """They are rejected or reported as incomplete, never as clean."""
     assert audit(b'{"planned_values": {}}').exit_code == 3
     assert audit(json.dumps(json.loads(CLASSIC) | {"complete": False}).encode()).exit_code == 3
     assert audit(CLASSIC.replace('"multi_az":true', '"multi_az":"false"').encode()).exit_code == 2
@@ -122,7 +123,7 @@ def test_files_that_prove_nothing() -> None:
 
 
 def test_other_stores_copies_and_the_constructs_of_popular_modules() -> None:
-    """A copy whose source is in the plan has no verdict of its own."""
+    """A replica whose source is in the plan has no outcome of its own."""
     assert verdicts((PLANS / "stores.json").read_bytes()) == {
         "plan": {"unproven"},
         "aws_db_instance.of_outside": {"unproven"},
@@ -212,14 +213,12 @@ def test_an_engine_or_mode_without_a_rule(kind: str, values: dict) -> None:
 @pytest.mark.parametrize("part", [(), ("--checklist",)])
 @pytest.mark.parametrize("form", [(), ("--json",), ("--markdown",)])
 def test_every_output_has_what_was_not_checked(part: tuple[str, ...], form: tuple[str, ...]) -> None:
-    """Also under a line that fails, and also from the Route 53 audit."""
     assert "no rule for this type" in audit((PLANS / "stores.json").read_bytes(), *part, *form).output
-    assert "a file shows no certificates" in audit(CLASSIC.encode(), *part, *form).output
+    assert "certificates, blocked checkers, registrars" in audit(CLASSIC.encode(), *part, *form).output
 
 
 @pytest.mark.parametrize(("is_tolerated", "result"), [(True, "clean"), (False, "not_judged")])
-def test_a_tolerated_gap_is_no_pass_and_changes_no_exit_code(*, is_tolerated: bool, result: str) -> None:
-    """Not even that of --checklist."""
+def test_a_tolerated_gap_does_not_pass_or_change_the_exit_code(*, is_tolerated: bool, result: str) -> None:
     passed = [Passed("shop", "sound", line.topic) for line in report_of((), (), 0).checklist]
     report = report_of([*passed, Gap("mq:*", "denied", "", "replicas", is_tolerated=is_tolerated)], (), 0)
     assert (report.checklist[0].status, report.result, report.checklist_result) == (
@@ -239,7 +238,7 @@ def state(**resources: dict) -> dict:
 
 
 def judged(document: dict) -> dict[str, set[str]]:
-    """The verdicts about a plan or state."""
+    """The outcomes for a plan or state."""
     return verdicts(json.dumps(document).encode())
 
 
@@ -252,7 +251,7 @@ def judged(document: dict) -> dict[str, set[str]]:
     ],
     ids=["index", "spread", "endpoint"],
 )
-def test_an_assumption_is_no_pass(raw: bytes) -> None:
+def test_an_assumption_prevents_a_pass(raw: bytes) -> None:
     """It is listed as not checked, though the checklist shows it too, and the exit code stays."""
     done = audit(raw, "--json")
     report = json.loads(done.stdout)
@@ -296,7 +295,7 @@ def aurora(name: str, zones: str, **more: object) -> dict:
 
 @pytest.mark.parametrize(("minimum", "verdict"), [(0, "no-replica"), (1, "unproven")])
 def test_auto_scaling_keeps_its_minimum_of_replicas(minimum: int, verdict: str) -> None:
-    """But not for a cluster of the same name in another region."""
+    """The minimum does not apply to a cluster of the same name in another region."""
     document = state(
         **aurora("far", "a", cluster_identifier="db", region="us-east-1"),
         **aurora("db", "a", region="eu-west-1"),

@@ -25,7 +25,6 @@ def test_region_of(name: str, region: str) -> None:
 
 
 def test_internal_addresses() -> None:
-    """In each spelling; private addresses are ordinary sides."""
     assert all(map(is_internal, ("169.254.0.1", "::ffff:169.254.0.1", "fe80::1", "fd00:ec2::1")))
     assert not any(map(is_internal, ("10.0.0.1", "fd00::1")))
 

@@ -68,7 +68,6 @@ def referring(plan: dict, address: str, attribute: str, *references: str) -> dic
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_the_classic_pair_is_clean(encoding: str) -> None:
-    """Also as Windows saves it."""
     done = audit(CLASSIC.replace("\n", "\r\n").encode(encoding))
     assert (done.exit_code, done.stdout.splitlines()[0]) == (0, "2 of 2 failovers would work")
 
@@ -101,7 +100,7 @@ def test_the_classic_pair_is_clean(encoding: str) -> None:
     ],
 )
 def test_one_change_to_the_classic_pair(plan: dict, code: int, rules: str) -> None:
-    """A mistake yields its rule, and what cannot be known is not judged."""
+    """A mistake yields its rule, and an unknown value makes the audit incomplete."""
     assert outcome(plan) == (code, rules)
 
 
@@ -129,7 +128,7 @@ def test_sides_behind_local_values(standby: str, code: int) -> None:
 
 @pytest.mark.parametrize(("port", "expected"), [(80, (0, "")), (443, (1, "R07")), (None, (0, ""))])
 def test_the_port_of_a_health_check_needs_a_listener(port: int | None, expected: tuple) -> None:
-    """The health check asks port 80."""
+    """The health check probes port 80."""
     plan, listener = changed(CHECK), {"address": "aws_lb_listener.web", "type": "aws_lb_listener"}
     change = {"actions": ["create"], "after_unknown": {"load_balancer_arn": True}}
     plan["planned_values"]["root_module"]["resources"].append(listener | {"values": {"port": port}})
@@ -141,7 +140,6 @@ def test_the_port_of_a_health_check_needs_a_listener(port: int | None, expected:
 
 @pytest.mark.parametrize(("label", "rules"), [("stock", ""), ("stok", "R01"), ("www", "R01 R06")])
 def test_a_standby_that_is_an_alias_within_the_zone(label: str, rules: str) -> None:
-    """Of another record, of none, and of itself."""
     standby = "aws_route53_record.www_secondary"
     plan = changed(standby, alias=[{"name": f"{label}.shop.example", "evaluate_target_health": True}])
     (change,) = (one["change"] for one in plan["resource_changes"] if one["address"] == standby)
@@ -160,7 +158,7 @@ def test_a_health_check_that_the_plan_destroys() -> None:
 
 
 def test_unknown_values_are_traced() -> None:
-    """Through modules, outputs, objects, count, for_each and splats. What is sensitive stays hidden."""
+    """The trace follows modules, outputs, objects, count, for_each and splats, and hides sensitive values."""
     done = audit((PLANS / "tangled.json").read_bytes(), "--json")
     document = json.loads(done.stdout)
     assert {
@@ -241,7 +239,7 @@ def from_one_map(target: str, routing: list[dict], check: dict | None) -> dict:
     ],
 )
 def test_records_from_one_map(target: str, routing: str, check: dict | None, expected: tuple) -> None:
-    """They are judged and their repair passes, but what is guessed is not said to work."""
+    """They are evaluated and their repair passes, but a guess is not reported as working."""
     policy, key, *values = routing.split()
     plan = from_one_map(
         target, [{f"{policy}_routing_policy": [{key: one}], "set_identifier": one} for one in values], check
@@ -249,7 +247,7 @@ def test_records_from_one_map(target: str, routing: str, check: dict | None, exp
     assert outcome(plan) == expected
     text = audit(plan).stdout
     assert "would work" not in text
-    assert ("is taken to use" in text.partition("Not checked")[2]) == (check is not None)
+    assert ("is assumed to use" in text.partition("Not checked")[2]) == (check is not None)
 
 
 @pytest.mark.parametrize(("version", "expected"), [(2, (1, "R02 R09")), (1, (0, ""))])
@@ -276,7 +274,7 @@ def test_a_traffic_policy(version: int, expected: tuple) -> None:
 
 
 def test_both_forms_of_a_state() -> None:
-    """That of `terraform show -json`, and the state file. Hostile text stays on its line."""
+    """These are the output of `terraform show -json` and the state file. Hostile text stays on its line."""
     record = {
         "zone_id": "Z1",
         "name": "www",
@@ -313,7 +311,6 @@ def test_both_forms_of_a_state() -> None:
     ],
 )
 def test_other_files_are_refused_with_the_cause(raw: bytes, text: str) -> None:
-    """None of them is clean."""
     done = audit(raw)
     assert done.exit_code == 2
     assert text in done.stderr
