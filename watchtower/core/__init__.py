@@ -4,8 +4,8 @@ No asyncio, sockets, files, clocks, randomness or logging; import-linter checks 
 function of its arguments, so every rule can be read, tested and replayed by itself.
 
     commands  ->  apply  ->  model.State               replicated, equal on every peer
-    State + View  ->  evaluate.observe                 eligibility, quorum, heartbeats, peers
-    State + verdicts  ->  decide.decide  ->  commands  incidents, routing, muting, delivery
+    State + View  ->  evaluate.observe                 eligibility, majority, heartbeats, peers
+    State + statuses  ->  decide.decide  ->  commands  incidents, routing, muting, delivery
 
 Read model (the types), then ledger (what may be written), then decide (the policy).
 """

@@ -86,7 +86,7 @@ def _check_port(parts: SplitResult) -> None:
 
 
 def parse_http_url(text: str) -> tuple[str, Secret | None]:
-    """URL without user info, and the `Authorization` header that the user info stands for."""
+    """The URL without its user info, and the equivalent `Authorization` header."""
     parts = split_url(text)
     if parts.scheme not in {"http", "https"}:
         raise InvalidValue(
@@ -143,7 +143,7 @@ def parse_dns_name(text: str) -> str:
         from yarl import URL  # noqa: PLC0415 - few names need it
 
         try:
-            # The codec makes another domain of one with a sharp s or a final sigma.
+            # The idna codec would turn a name with a sharp s or a final sigma into a different domain.
             labels = (
                 URL.build(host=one).raw_host or "" if re.search("[ßς]", one) else one
                 for one in text.split(".")

@@ -2,7 +2,7 @@
 
 A subject stays on the agenda until a pass has nothing to propose for it. It returns when one of its rows
 changes, or those of a cause, or something that all subjects depend on, and at its next deadline. While the
-agenda fits into a pass, that proposes exactly what a pass over all subjects would.
+agenda fits into a pass, the pass proposes exactly what a pass over all subjects would.
 """
 
 from __future__ import annotations
@@ -32,22 +32,25 @@ from watchtower.core.view import View
 
 URGENT_MIN: Final = 20
 URGENT_MAX: Final = 200
-"""Subjects in one pass that need a transition, are held, or have reached a deadline.
+"""The limits per pass for subjects that need a transition, are held, or have reached a deadline.
 
-A critical alert that comes just after a pass waits until all of that is in the log.
+A critical alert that arrives just after a pass has to wait until all of these are in the log.
 """
 ENDED_MAX: Final = 500
-"""Others without an open incident. The summary of alerts that ended unsent must outrun their pruning."""
+"""The limit for other subjects without an open incident.
+
+Unsent alerts must be summarized before they are pruned.
+"""
 CHANGED_MAX: Final = 200
-"""Others whose own rows have changed."""
+"""The limit for other subjects whose own rows have changed."""
 REST_MAX: Final = 200
-"""The rest, most of which need nothing."""
+"""The limit for the remaining subjects, most of which need nothing."""
 ALL_EVERY_S: Final = 300.0
-"""Everything returns this often, so that a bug in this choice would delay an alert and not lose it."""
+"""All subjects are revisited this often, so that a bug here would delay an alert and not lose it."""
 
 
 class Agenda:
-    """Remembers the previous pass. It reads no clock and does no I/O."""
+    """Runs passes of `decide` and remembers the previous one. It reads no clock and does no I/O."""
 
     def __init__(self) -> None:
         self._before: Context | None = None
@@ -56,17 +59,17 @@ class Agenda:
         self._queues = self._urgent, self._ended, self._changed, self._rest = [
             SubjectQueue() for _ in range(4)
         ]
-        """A subject is only in the first that applies."""
+        """Each subject is only in the first queue that applies to it."""
         self._sources: Sources | None = None
         self._again: list[str] = []
         self._priorities: dict[str, Priority] = {}
-        """Kept while a verdict stands, because routing all open incidents again would hold up a pass."""
+        """Cached until the status changes, because routing all open incidents again would delay a pass."""
         self.is_behind = False
         """True if the latest pass had no room for all subjects."""
 
     def decide(self, state: State, settings: Settings, view: View, now: Instant) -> tuple[Command, ...]:
-        """As `decide.decide`."""
-        # If this pass fails, the next one begins anew.
+        """Like `decide.decide`, but only for the subjects on the agenda."""
+        # If this pass fails, the next one starts from scratch.
         before, self._before = self._before, None
         context = Context(state, settings, view, now)
         self._note(before, context)
@@ -89,7 +92,10 @@ class Agenda:
         return commands
 
     def _take(self, context: Context) -> Iterator[str]:
-        """Fewer transitions if their alerts would be shed: by the next pass, digests have made room."""
+        """Take the subjects of this pass from the queues.
+
+        Fewer transitions are taken if their alerts would be shed. By the next pass, digests have made room.
+        """
         room = outbox.UNFINISHED_MAX - len(queued(context))
         for count, subject in enumerate(islice(self._urgent.drain(), URGENT_MAX), 1):
             yield subject
@@ -171,13 +177,13 @@ class Agenda:
 
 
 def _is_moving(context: Context, subject: str) -> bool:
-    """True if the verdict differs from the ledger."""
+    """True if the subject's status differs from that in the ledger."""
     incident, held = context.state.open_incident(subject), context.view.held_verdicts.get(subject)
     return held is not None and held.level not in (incident.level if incident else Level.UP, Level.UNKNOWN)
 
 
 def _judged(before: Context, context: Context) -> Iterator[str]:
-    """The subjects with new votes, pings or verdicts. That a heartbeat counts seconds is no news."""
+    """The subjects with new votes, pings or statuses. A heartbeat whose age has merely grown is ignored."""
     yield from changed(before.state.heartbeats, context.state.heartbeats)
     for subject in changed(before.view.held_verdicts, context.view.held_verdicts):
         service = context.settings.services.get(subject)
@@ -198,7 +204,7 @@ def _with_changed_rows(before: State, state: State) -> Iterator[str]:
         item = new or before.notifications[key]
         if item.incident:
             yield item.service
-        # Members share the outcome of their message. One that joins or leaves has changed itself.
+        # Members share the outcome of their message. A member that joins or leaves has a changed row.
         if item.members and _outcome(old) != _outcome(new):
             yield from _services(item.members, state)
 

@@ -1,4 +1,4 @@
-"""What differs between two versions of a table. Rows are immutable, so one that is unchanged is the same."""
+"""What differs between two versions of a table. Rows are immutable, so they are compared by identity."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def written(before: Mapping[_K, object], after: Mapping[_K, object]) -> list[_K]
 
 
 def changed(before: Mapping[_K, object], after: Mapping[_K, object]) -> list[_K]:
-    """Those that are `written`, then those that are deleted."""
+    """The keys of the rows that were `written`, then those of the deleted rows."""
     keys = written(before, after)
     if len(before) + sum(key not in before for key in keys) > len(after):
         keys += [key for key in before if key not in after]

@@ -90,7 +90,7 @@ class Report(Struct, frozen=True, kw_only=True, tag="report"):
 
 
 class Activate(Struct, frozen=True, kw_only=True, tag="activate"):
-    """The config in force becomes `config_hash`."""
+    """Put the configuration with `config_hash` in force."""
 
     epoch: int
     gen: int
@@ -106,7 +106,7 @@ class Leaving(Struct, frozen=True, kw_only=True, tag="leaving"):
 
 
 class Resize(Struct, frozen=True, kw_only=True, tag="resize"):
-    """One peer more or one less: `members` replace those of generation `members_gen`."""
+    """Add or remove one peer: `members` replace the members of generation `members_gen`."""
 
     members: tuple[str, ...]
     members_gen: int
@@ -176,9 +176,10 @@ class Draft(Struct, frozen=True, kw_only=True):
 
 
 class Transition(Struct, frozen=True, kw_only=True):
-    """What every incident transition is compared on: epoch, generation, vote and policy revision, incident.
+    """The fields that must match the state for an incident transition to be applied.
 
-    `incident` is the number of the service's latest incident, 0 when it never had one.
+    They are the epoch, the generation, the vote and policy revisions, and the incident. `incident` is the
+    number of the service's latest incident, 0 when it never had one.
     """
 
     epoch: int
@@ -204,9 +205,9 @@ class Open(Transition, frozen=True, kw_only=True, tag="open"):
 
 
 class Shift(Transition, frozen=True, kw_only=True, tag="shift"):
-    """Change the level or the finding of an open incident. A lower level alone is not notified.
+    """Change the status or the finding of an open incident. A milder status alone is not notified.
 
-    A flapping incident may be at any level, including UP; `is_flapping` False ends the flapping.
+    A flapping incident may have any status, including UP; `is_flapping` False ends the flapping.
     """
 
     severity: Severity = Severity.CRITICAL
@@ -219,7 +220,7 @@ class Shift(Transition, frozen=True, kw_only=True, tag="shift"):
 class Close(Transition, frozen=True, kw_only=True, tag="close"):
     """Close an incident. `notice`, if any, goes to every channel that may have been notified of it.
 
-    Left out are the channels that have `declined` messages about ends.
+    The channels in `declined` do not want recovery messages and are left out.
     """
 
     notice: Notice | None = None
@@ -256,9 +257,9 @@ class Drop(Struct, frozen=True, kw_only=True, tag="drop"):
 
 
 class Retract(Struct, frozen=True, kw_only=True, tag="retract"):
-    """A peer has taken over the end of these alerts while there was no quorum.
+    """Record that a peer has sent the recovery of these alerts while there was no majority.
 
-    `ended_wall`: the number of each incident, and when the peer reported its end.
+    `ended_wall` has the number of each incident, and the time at which the peer reported its recovery.
     """
 
     ids: tuple[str, ...]
@@ -323,8 +324,8 @@ class Claim(Struct, frozen=True, kw_only=True, tag="claim"):
 class Settle(Struct, frozen=True, kw_only=True, tag="settle"):
     """How attempt `attempt` ended. `detail` is redacted; `retry_after_s` is what the provider asked for.
 
-    `is_permanent`: the channel will reject every message until its configuration is fixed.
-    `took_s`: the time to `at_wall` from the claim, or from when a part of it was sent without a quorum.
+    `is_permanent`: the channel will reject every message until its configuration is fixed. `took_s`: the time
+    to `at_wall` from the claim, or from when a part of it was sent without a majority.
     """
 
     id: str
@@ -344,7 +345,7 @@ class Settle(Struct, frozen=True, kw_only=True, tag="settle"):
 class Ping(Struct, frozen=True, kw_only=True, tag="beat"):
     """A job has pinged its heartbeat service. `text` is already cleaned.
 
-    `is_late`: it was refused when it came, so its place in the log says nothing.
+    `is_late`: the ping could not be written when it arrived, so its position in the log is meaningless.
     """
 
     service: str
@@ -394,7 +395,7 @@ class AddNote(Struct, frozen=True, kw_only=True, tag="add_note"):
 
 
 class TryChannels(Struct, frozen=True, kw_only=True, tag="try_channels"):
-    """A test message to each channel from each of `senders`, in turn. `id` is fresh."""
+    """Queue a test message to each channel from each of `senders`, in turn. `id` must be new."""
 
     id: str
     channels: tuple[str, ...]
@@ -426,7 +427,7 @@ class SendAudit(Struct, frozen=True, kw_only=True, tag="send_audit"):
 
 
 class PutAlerts(Struct, frozen=True, kw_only=True, tag="put_alerts"):
-    """Alerts as a peer has received them, by subject."""
+    """Store the alerts that a peer has received, by subject."""
 
     alerts: dict[str, Alert]
 
@@ -449,7 +450,10 @@ class AddPost(Struct, frozen=True, kw_only=True, tag="add_post"):
 
 
 class RecordPage(Struct, frozen=True, kw_only=True, tag="record_page"):
-    """Change the record of a status page, in which None removes a key, and delete those of `forgotten`."""
+    """Update the record of a status page, and delete the records of the `forgotten` pages.
+
+    A value of None removes its key.
+    """
 
     epoch: int
     gen: int
@@ -563,7 +567,10 @@ class AnswerRevision(Struct, frozen=True, kw_only=True, tag="answer_revision"):
 
 
 class AcceptRevision(Struct, frozen=True, kw_only=True, tag="accept_revision"):
-    """All members but those `away` can run a revision. `channels` are notified before it is applied."""
+    """Record that all members except those in `away` can run a revision.
+
+    `channels` are notified before it is applied.
+    """
 
     epoch: int
     number: int
@@ -674,7 +681,7 @@ ForArchive = tuple[Incident | AddNote, ...]
 
 
 class Answer(Struct, frozen=True, kw_only=True):
-    """What applying an entry did. `ok` False is a no-op, `reason` says why."""
+    """The result of applying an entry. If `ok` is False, nothing changed and `reason` says why."""
 
     ok: bool
     reason: str = ""

@@ -40,11 +40,14 @@ from watchtower.core.versions import BATCHES_SINCE
 from watchtower.core.view import HeldVerdict, View, last_unclaimed_boot
 
 COMMANDS_MAX: Final = 800
-"""Commands of one stage in a pass, so that none can crowd out another. The next pass derives the rest."""
+"""The limit of commands per stage and pass, so that no stage crowds out another.
+
+The next pass derives the rest.
+"""
 UNBATCHED_MAX: Final = 75
-"""The same while a peer runs a release without batches."""
+"""Replaces COMMANDS_MAX while a peer runs a release without batches."""
 FORGOTTEN_MAX: Final = 300
-"""Services forgotten by one command, so that long names still fit into one entry."""
+"""The limit of services in one Forget command, so that long names still fit into one entry."""
 _STATE_FIELDS: Final = tuple(name for name in State.__struct_fields__ if name not in ("entries", "lease"))
 _LEASE_FIELDS: Final = ("epoch", "holder", "session", "released")
 
@@ -52,14 +55,14 @@ _LEASE_FIELDS: Final = ("epoch", "holder", "session", "released")
 def decide(state: State, settings: Settings, view: View, now: Instant) -> tuple[Command, ...]:
     """The commands to propose now; none unless this peer holds the lease.
 
-    `view.held_verdicts` must be those of this pass. The caller checks that the lease has not expired.
-    This pass over all subjects is the reference for agenda.py, which chooses some.
+    `view.held_verdicts` must be those of this pass. The caller checks that the lease has not expired. This
+    pass over all subjects is the reference for agenda.py, which visits only some of them.
     """
     return reconcile(Context(state, settings, view, now))[0]
 
 
 def reconcile(context: Context) -> tuple[tuple[Command, ...], bool]:
-    """The commands for the subjects of `context` and for the cluster, and whether these are all."""
+    """The commands for the subjects of `context` and for the cluster, and whether the list is complete."""
     state, lease, me = context.state, context.state.lease, context.view.me
     if lease.holder != me or lease.session != state.row(me).session:
         return (), False
@@ -106,15 +109,15 @@ def _activation(context: Context) -> Activate | None:
 
 
 def _wanted_hash(context: Context) -> str:
-    """The config that should be in force: that of a majority, or else the one that is.
+    """The configuration that should be in force: that of a majority, or else the current one.
 
-    If no possible alerter runs either, this peer's is better than none.
+    If no possible alerter runs either, this peer's configuration is better than none.
     """
     state = context.state
     counted = (name for name in state.members if _has_config(state, name))
     hashes = [_hash_of(context, name) for name in counted]
     agreed = next((one for one in hashes if hashes.count(one) >= peers.majority(state)), "")
-    # Just after a loss of quorum, nobody has reported for a while.
+    # Just after a loss of the majority, nobody has reported for a while.
     if agreed and (quorum.is_resuming(context.view, context.now) or _possible_alerters(context, agreed)):
         return agreed
     if _is_in_force_somewhere(context):
@@ -125,7 +128,7 @@ def _wanted_hash(context: Context) -> str:
 def _has_config(state: State, peer: str) -> bool:
     """True if a member with a live session has reported a config.
 
-    Those that do not run the revision in force are left out: their outdated files must not replace it.
+    Members that do not run the revision in force are left out: their outdated files must not replace it.
     """
     row = state.row(peer)
     return bool(row.boot_id and row.config_hash) and not is_behind(state.revisions, row.revision)
@@ -169,7 +172,7 @@ def _possible_alerters(context: Context, config_hash: str) -> list[str]:
 def _has_missed_lease(context: Context, peer: str) -> bool:
     """True if the lease was left free since the last report of another peer, which is then likely dead.
 
-    That shows within a failover time; missing reports take three times as long.
+    This is noticed within a failover time; missing reports take three times as long.
     """
     view, now = context.view, context.now
     heard_boot = now.boot - quorum.silent_s(peer, view, now)
@@ -198,11 +201,14 @@ def _drills(context: Context) -> Iterator[Command]:
 
 
 def _removed_services(context: Context) -> Iterator[Command]:
-    """Rows of services that left the configuration, or are heartbeats no more, and have no open incident."""
+    """Delete the rows of services that were removed or are no longer heartbeats.
+
+    A service with an open incident keeps its row.
+    """
     state, known = context.state, context.view.held_verdicts
     if not is_config_agreed(state):
         return
-    # A channel has a verdict only while it fails, but its row is needed for flap detection.
+    # A channel has a status only while it fails, but its row is needed for flap detection.
     channels = {f"{CHANNEL_PREFIX}{name}" for name in context.settings.channels}
     unjudged = (name for name in filterfalse(known.__contains__, state.services) if name not in channels)
     names = dict.fromkeys((*unjudged, *state.heartbeats))
@@ -222,7 +228,7 @@ def _is_outlived(context: Context, name: str) -> bool:
 
 
 def _ended_alerts(context: Context) -> Iterator[Command]:
-    """They are kept as long as they count towards flapping, and deleted at most once a minute."""
+    """Delete ended alerts once they no longer count towards flapping, at most once a minute."""
     state = context.state
     before_wall = context.now.wall - flap_window_s(ALERT_PREFIX, context.settings)
     old = [subject for subject, alert in (state.alerts or {}).items() if alert.ends_wall <= before_wall]
@@ -246,8 +252,8 @@ def _page_records(context: Context) -> Iterator[Command]:
 def is_idle(state: State, held_verdicts: Mapping[str, HeldVerdict]) -> bool:
     """True if no incident is open, nothing is queued, and every subject is up or unknown.
 
-    Passes are most of an idle peer's CPU time. What time alone changes (a missing report or ping) takes many
-    seconds, so while the state `is_as_before`, one pass a second is enough.
+    Passes are most of an idle peer's CPU time. Changes that depend only on time (a missing report or ping)
+    take many seconds, so while the state `is_as_before`, one pass a second is enough.
     """
     if state.queued() or state.held() or any(one.is_open for one in state.incidents.values()):
         return False

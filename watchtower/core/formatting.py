@@ -19,7 +19,7 @@ from zoneinfo import ZoneInfo
 from watchtower.core.model import EVIDENCE_TEXT_MAX
 
 _BLANK_GLYPHS: Final = "\u034f\u115f\u1160\u2800\u3164\ufe0e\ufe0f\uffa0"
-"""Printable by Unicode's categories, but drawn as nothing."""
+"""Characters that Unicode counts as printable, but that are invisible."""
 HIDDEN: Final = "***"
 _READ_MAX: Final = 16_384
 """Longer text is cut before any work is done on it."""
@@ -27,7 +27,7 @@ _JOINERS: Final = "\u200c\u200d"
 _BIDI: Final = "\u202a\u202b\u202c\u202d\u202e\u2066\u2067\u2068\u2069"
 """Embeddings, overrides and isolates, which reorder the displayed text."""
 NO_DIGEST: Final = r"(?!sha\d+:)"
-"""Follows the at sign of credentials. The image `api:1.4@sha256:…` has none."""
+"""A lookahead after the at sign of credentials, so that an image like `api:1.4@sha256:…` is not masked."""
 # Each part of a pattern begins at a token's edge, so that a long hostile text costs linear time.
 _URL_CREDENTIALS: Final = re.compile(r"(?<=://)[^\s/?#]*@" + NO_DIGEST)
 _BARE_CREDENTIALS: Final = re.compile(r"(?<![^\s/:@'\"(])[^\s/:@'\"(]+:[^\s/@]+@" + NO_DIGEST)
@@ -116,7 +116,7 @@ def _visible(character: str) -> str:
     """The character itself, a space for whitespace, nothing for what cannot be seen."""
     if character.isspace():
         return " "
-    # Cf format (bidi overrides, zero width) but the joiners, Co private use, Cn unassigned.
+    # Category C includes format characters (bidi overrides, zero width), private use and unassigned ones.
     is_hidden = unicodedata.category(character)[0] == "C" and character not in _JOINERS
     return "" if is_hidden else character
 
@@ -144,7 +144,7 @@ def stage_called(word: str) -> str:
 
 
 def endpoint_text(host: str, port: int) -> str:
-    """`192.0.2.1:80` or `[2001:db8::1]:80`."""
+    """Format an address like `192.0.2.1:80` or `[2001:db8::1]:80`."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
@@ -173,7 +173,7 @@ def suggestion(word: str, known: Iterable[str]) -> str:
 
 
 def duration(seconds: float) -> str:
-    """`3 min 12 s`, `2 d 4 h`: at most two adjacent units, rounded down."""
+    """Format a duration like `3 min 12 s` or `2 d 4 h`: at most two adjacent units, rounded down."""
     whole = max(0, int(seconds))
     for (size, unit), (next_size, next_unit) in pairwise(_UNITS):
         if whole >= size:
@@ -183,18 +183,18 @@ def duration(seconds: float) -> str:
 
 
 def rounded_duration(seconds: float) -> str:
-    """As `duration`, rounded to the nearest second instead of down."""
+    """Like `duration`, but rounded to the nearest second."""
     return duration(round(seconds))
 
 
 def coarse_duration(seconds: float) -> str:
-    """`90 s`, `3 min`, `26 h`: in the largest unit that fits twice."""
+    """Format a duration like `90 s`, `3 min` or `26 h`, in the largest unit that fits twice."""
     size, unit = next((pair for pair in _UNITS if seconds >= 2 * pair[0]), _UNITS[-1])
     return f"{max(0.0, seconds) / size:.0f} {unit}"
 
 
 def duration_text(seconds: float) -> str:
-    """As in the configuration, in the largest unit that divides it: `90s`, `2m`, `250ms`."""
+    """Format a duration for the configuration, in the largest unit that divides it: `90s`, `2m`, `250ms`."""
     total_ms = round(seconds * 1000)
     for size_s, unit in _UNITS:
         size = size_s * 1000
@@ -213,7 +213,7 @@ def span(seconds: float) -> str:
 
 
 def lifetime(seconds: float) -> str:
-    """`10 days`, `5 hours`; never rounded up."""
+    """Format a duration like `10 days` or `5 hours`. It is never rounded up."""
     count, unit = (seconds / 86_400, "day") if seconds >= 172_800 else (seconds / 3600, "hour")
     text = f"{count:.0f}" if count == int(count) else f"{int(count * 10) / 10:g}"
     return f"{text} {unit}{'s' * (text != '1')}"
@@ -233,17 +233,17 @@ def to_datetime(wall: float) -> datetime | None:
 
 
 def local_time(at_wall: float, timezone: str) -> str:
-    """`Mon 2026-03-30 09:00 Europe/Berlin`."""
+    """Format a time like `Mon 2026-03-30 09:00 Europe/Berlin`."""
     return f"{datetime.fromtimestamp(at_wall, ZoneInfo(timezone)):%a %Y-%m-%d %H:%M} {timezone}"
 
 
 def utc(at_wall: float, pattern: str = "%Y-%m-%d %H:%M:%S") -> str:
-    """`2026-01-31 09:16:04 UTC`."""
+    """Format a time like `2026-01-31 09:16:04 UTC`."""
     return f"{datetime.fromtimestamp(at_wall, UTC):{pattern}} UTC"
 
 
 def utc_and_local(at_wall: float, timezone: str = "UTC") -> str:
-    """`2026-01-31 09:16:04 UTC = 10:16:04 CET`; the local part only where it differs."""
+    """Format a time like `2026-01-31 09:16:04 UTC = 10:16:04 CET`, with the local time only if it differs."""
     at = datetime.fromtimestamp(at_wall, UTC)
     try:
         local = at.astimezone(ZoneInfo(timezone))
@@ -257,7 +257,7 @@ def utc_and_local(at_wall: float, timezone: str = "UTC") -> str:
 
 
 def rfc3339(at_wall: float) -> str | None:
-    """`2026-01-31T09:16:04Z`; None for 0 (never)."""
+    """Format a time like `2026-01-31T09:16:04Z`; None for 0 (never)."""
     return datetime.fromtimestamp(at_wall, UTC).strftime("%Y-%m-%dT%H:%M:%SZ") if at_wall else None
 
 
@@ -265,7 +265,7 @@ def rfc3339(at_wall: float) -> str | None:
 
 
 def plural(count: int, noun: str, nouns: str = "") -> str:
-    """`1 alert`, `2 alerts`; `nouns` is an irregular plural."""
+    """Format a count like `1 alert` or `2 alerts`. `nouns` is an irregular plural."""
     return f"1 {noun}" if count == 1 else f"{count} {nouns or noun + 's'}"
 
 
@@ -277,7 +277,7 @@ def listed(names: Sequence[str], limit: int, total: int | None = None) -> str:
 
 
 def joined(names: Iterable[str]) -> str:
-    """`a, b and c`, each name once."""
+    """Join names like `a, b and c`, without duplicates."""
     *first, last = [*dict.fromkeys(names)] or [""]
     return f"{', '.join(first)} and {last}" if first else last
 

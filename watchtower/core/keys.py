@@ -25,7 +25,7 @@ from watchtower.core.secret import Secret
 KeyPath = tuple[str | int, ...]
 JsonSchema = dict[str, Any]
 KnownValues = dict[tuple["Type", str], Any]
-"""Values by their type and content. Thousands of services repeat a few intervals and conditions."""
+"""Caches values by type and content. Thousands of services repeat a few intervals and conditions."""
 
 _VARIABLE: Final = {"type": "string", "pattern": r"\$\{"}
 SYNONYMS: Final = {
@@ -129,9 +129,9 @@ class Key(Struct, frozen=True, eq=False):
     unset: str = ""
     """What the reference gives as the default; by default the value of the field."""
     required: bool = False
-    """Implied for a field without a default."""
+    """A field without a default is always required."""
     secret: bool = False
-    """Error reports mask the value. Implied for a field that holds a Secret."""
+    """Error reports mask the value. A field that holds a Secret is always masked."""
 
 
 class Type(ABC):
@@ -187,7 +187,7 @@ class Value(Type):
         return self.convert(content)
 
     def is_public(self, path: Sequence[str]) -> bool:
-        """Nothing is known about keys below a scalar."""
+        """True for the scalar itself. Nothing is known about keys below it."""
         return not path
 
     def json_schema(self) -> JsonSchema:
@@ -213,7 +213,7 @@ class ListOf(Type):
         return tuple(self.item.read(item, (*path, index), faults) for index, item in enumerate(items))
 
     def is_public(self, path: Sequence[str]) -> bool:
-        """Indexes are not part of the path."""
+        """Delegate to the item type, because indexes are not part of the path."""
         return self.item.is_public(path)
 
     def json_schema(self) -> JsonSchema:
@@ -224,7 +224,7 @@ class ListOf(Type):
 
 
 def sorted_items(mapping: dict[str, Any]) -> tuple[tuple[str, Any], ...]:
-    """Sorted by name, so that files with equal hashes give equal settings."""
+    """The items sorted by name, so that files with equal hashes give equal settings."""
     return tuple(sorted(mapping.items()))
 
 
@@ -262,7 +262,7 @@ class MapOf(Type):
         return self._build(parsed)
 
     def is_public(self, path: Sequence[str]) -> bool:
-        """A scalar in place of the mapping could be anything."""
+        """Delegate to the item type. A scalar in place of the mapping could be a secret."""
         return bool(path) and self.item.is_public(path[1:])
 
     def json_schema(self) -> JsonSchema:
@@ -346,7 +346,7 @@ class Section(Type):
         return InvalidValue(f"unknown key `{shown_key(name)}`", fix)
 
     def is_public(self, path: Sequence[str]) -> bool:
-        """Only for a key that is declared, and not secret."""
+        """True only for a key that is declared and not secret."""
         key = self.keys.get(path[0] if path else self._short)
         return key is not None and not key.secret and key.type.is_public(path[1:])
 

@@ -1,9 +1,9 @@
-"""The data model: probe results, votes, verdicts, incidents, notifications and the replicated State.
+"""The data model: probe results, votes, statuses, incidents, notifications and the replicated State.
 
 All types are frozen. Times ending in `_wall` are Unix seconds on the proposing peer's clock, for display and
 for rules that tolerate seconds of skew. Times ending in `_boot` are this machine's CLOCK_BOOTTIME and never
-leave the process. `field(name=...)` keeps the name that a field has on the wire and on disk. A field that
-is UNSET is not encoded, so the state keeps its hash until the command version that sets it is in force.
+leave the process. `field(name=...)` keeps the name that a field has on the wire and on disk. A field that is
+UNSET is not encoded, so the state keeps its hash until the command version that sets it is in force.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from watchtower.core.records.statuspage_rows import PageRecord
 from watchtower.core.versions import ORIGINAL_LABELS_SINCE
 
 _RUN: Final = "/"
-"""Cannot occur in a service name."""
+"""Separates a service from the id of a run. It cannot occur in a service name."""
 SILENCES_MAX: Final = 500
 SILENCE_KEPT_S: Final = 86_400.0
 """How long an expired silence is still shown."""
 MATCHERS_MAX: Final = 10
 POSTED_MATCHERS_MAX: Final = 110
-"""The form of karma or Grafana begins with a matcher for each label of an alert."""
+"""The silence forms of karma and Grafana start out with a matcher for each label of an alert."""
 AUTHOR_MAX: Final = 60
 REASON_MAX: Final = 200
 NOTES_MAX: Final = 100
@@ -45,24 +45,24 @@ UNPROVEN_KEPT: Final = 50
 DRILL_PREFIX: Final = "drill/"
 """A fire drill on the channel `chat` is an incident of the subject `drill/chat`."""
 ANSWER_PREFIX: Final = "DNS answer: "
-"""Begins the text of an up vote that is reported so that the answers at the peers can be compared."""
+"""The prefix of an up vote whose text is reported so that the peers' DNS answers can be compared."""
 REFUSED: Final = "this message was refused: "
 DEFERRED: Final = "this message was deferred: "
-"""They begin an attempt's detail after a lasting or a passing rejection that concerns only that message."""
+"""The prefixes of an attempt's detail after a permanent or temporary rejection of only that message."""
 TOO_LATE: Final = "its time to send had run out"
-"""As the whole detail of an attempt: the cluster was too slow, which says nothing about the channel."""
+"""The detail of an attempt for which the cluster was too slow. It does not count against the channel."""
 EVIDENCE_TEXT_MAX: Final = 160
 COMMAND_VERSION: Final = 13
 
 
 class Instant(Struct, frozen=True, kw_only=True):
-    """Now: `wall` Unix seconds, `boot` CLOCK_BOOTTIME seconds of this machine."""
+    """The current time: `wall` in Unix seconds, `boot` in CLOCK_BOOTTIME seconds of this machine."""
 
     wall: float
     boot: float
 
 
-# Probe results, votes and verdicts
+# Probe results, votes and statuses
 
 
 class Opinion(StrEnum):
@@ -75,7 +75,7 @@ class Opinion(StrEnum):
 
 
 class Level(StrEnum):
-    """The status of a service according to the quorum."""
+    """The status of a service according to the majority."""
 
     UP = "up"
     DEGRADED = "degraded"
@@ -102,7 +102,7 @@ class ResultKind(StrEnum):
 
 
 class Basis(StrEnum):
-    """What unmet conditions test: the content of the answer, a date in it, or how well it got here."""
+    """What the failed conditions test: the content of the response, a date in it, or its transport."""
 
     CONTENT = "content"
     DATE = "date"
@@ -114,10 +114,9 @@ class Result(Struct, frozen=True, kw_only=True):
 
     `text`: one line of at most EVIDENCE_TEXT_MAX characters, without control characters or credentials.
     `phases_ms`: whichever of resolve, connect, tls, first_byte, transfer, login and query the probe has.
-    `facts`: the values that conditions test, kept for metrics and the API.
-    `basis`: of a result of the kind CONDITION.
-    `without_lookup`: the result if a slow or unanswered lookup is not held against the service; None if that
-    changes nothing.
+    `facts`: the values that conditions test, kept for metrics and the API. `basis` applies only to the kind
+    CONDITION. `without_lookup`: the result if a slow or unanswered lookup is not held against the service;
+    None if that changes nothing.
     """
 
     service: str
@@ -133,7 +132,7 @@ class Result(Struct, frozen=True, kw_only=True):
 
     @property
     def finding(self) -> str:
-        """Which of several problems this is, for kinds whose problems each call for another action."""
+        """Identifies the problem, for kinds of probe whose problems each call for a different action."""
         return str(self.facts.get("finding", ""))
 
 
@@ -150,7 +149,7 @@ class Vote(Struct, frozen=True, kw_only=True):
 
 
 class Verdict(Struct, frozen=True, kw_only=True):
-    """The quorum's judgement of a service. `level` is None if no rule applies."""
+    """The status of a service with its reason and vote counts. `level` is None if no rule applies."""
 
     level: Level | None
     reason: str
@@ -173,10 +172,9 @@ class Signal(StrEnum):
 class Heartbeat(Struct, frozen=True, kw_only=True):
     """The latest pings of a job; 0.0 means none.
 
-    `at_wall`, `previous_wall`: the last two successes.
-    `started_wall`: the first start since the last end.
-    `failed_wall`: the first failure since the last success.
-    `exit`, `text`: of the latest failure; without one, `text` is the last message.
+    `at_wall`, `previous_wall`: the last two successes. `started_wall`: the first start since the last end.
+    `failed_wall`: the first failure since the last success. `exit` and `text` describe the latest failure; if
+    there is none, `text` is the last message.
     """
 
     at_wall: float = 0.0
@@ -188,7 +186,10 @@ class Heartbeat(Struct, frozen=True, kw_only=True):
 
 
 class Watch(Struct, frozen=True, kw_only=True):
-    """Since when the cluster could receive pings without a gap of 30 s, by the reports in the log."""
+    """The period in which the cluster could receive pings without a gap of 30 s.
+
+    It is derived from the reports in the log.
+    """
 
     last_wall: float = 0.0
     since_wall: float = 0.0
@@ -217,7 +218,7 @@ class Severity(StrEnum):
 
     @property
     def rank(self) -> int:
-        """Its place, from 0 for the highest."""
+        """The position in the order of severities, from 0 for the highest."""
         return _RANKS[self]
 
     @property
@@ -230,7 +231,7 @@ _RANKS: Final = {severity: rank for rank, severity in enumerate(Severity)}
 
 
 class Syntax(StrEnum):
-    """What the pattern of one of Alertmanager's matchers is."""
+    """How the pattern of an Alertmanager matcher is interpreted."""
 
     TEXT = "text"
     REGEX = "regex"
@@ -239,7 +240,8 @@ class Syntax(StrEnum):
 class Matcher(Struct, frozen=True, kw_only=True):
     """`label` matches one of the glob `patterns`, or with `is_not` none of them.
 
-    With `syntax` it is Alertmanager's, and has one pattern. `keyed_hash`: of a text with a masked password.
+    If `syntax` is set, this is an Alertmanager matcher with a single pattern. If a password in the pattern
+    was masked, `keyed_hash` is the hash of the original text.
     """
 
     label: str
@@ -257,7 +259,7 @@ class SilenceKind(StrEnum):
 
 
 class SilenceDetails(Struct, frozen=True, kw_only=True):
-    """What only Alertmanager's API shows of a silence. `comment` is its reason in full."""
+    """The fields of a silence that only the Alertmanager API shows. `comment` is the full reason."""
 
     comment: str
     annotations: dict[str, str]
@@ -324,7 +326,7 @@ class Muted(Struct, frozen=True, kw_only=True):
     """Why an incident is muted, with a `text` like "silenced by jane until 14:00 UTC: deploying".
 
     `until_wall` is 0 if unknown. `root` is the number of the incident that it is grouped under, or 0.
-    `is_paused`: the limit of grouping does not run, because that cause is in maintenance or silenced.
+    `is_paused`: the time limit for grouping is paused, because that cause is in maintenance or silenced.
     """
 
     why: MuteReason
@@ -335,7 +337,7 @@ class Muted(Struct, frozen=True, kw_only=True):
 
     @property
     def is_grouped(self) -> bool:
-        """True if a cause explains the incident, also one that is in maintenance."""
+        """True if a cause explains the incident, even if that cause is in maintenance."""
         return bool(self.root) and self.why is not MuteReason.HELD
 
 
@@ -363,7 +365,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
 
 
 def finding_of(evidence: tuple[Evidence | Vote, ...]) -> str:
-    """The finding of most failing peers, on a tie the first; "" if most have none."""
+    """The most common finding of the failing peers (the first, on a tie); "" if most have none."""
     findings = [one.finding or "" for one in evidence if one.opinion in (Opinion.DOWN, Opinion.DEGRADED)]
     return Counter(findings).most_common(1)[0][0] if any(findings) else ""
 
@@ -386,7 +388,7 @@ class Note(Struct, frozen=True, kw_only=True):
 
 
 class Worst(Struct, frozen=True, kw_only=True):
-    """The highest level of an incident with its latest reason and evidence, and the highest severity."""
+    """The worst status of an incident with its latest reason and evidence, and the highest severity."""
 
     level: Level
     reason: str
@@ -397,9 +399,9 @@ class Worst(Struct, frozen=True, kw_only=True):
 class Incident(Struct, frozen=True, kw_only=True):
     """A numbered period in which a subject (a service, `peer/x`, `cluster`) is degraded, partial or down.
 
-    `since_wall`: the first failure; `opened_wall`: the quorum agreed; `closed_wall`: 0 while open. While
-    `is_flapping` it stays open at any level. Level, reason, evidence and severity are the current ones while
-    it is open, and its `worst` once it is closed. That field is set only while the two differ.
+    `since_wall`: the first failure; `opened_wall`: the majority agreed; `closed_wall`: 0 while open. While
+    `is_flapping` it stays open whatever its status. Status, reason, evidence and severity are the current
+    ones while it is open, and its `worst` once it is closed. That field is set only while the two differ.
     """
 
     number: int
@@ -430,7 +432,10 @@ class Incident(Struct, frozen=True, kw_only=True):
 
 
 class NoticeKind(StrEnum):
-    """What a notification is about. CHANGED: another finding. CEILING: a channel is at its hourly limit."""
+    """What a notification is about.
+
+    CHANGED means that the finding has changed. CEILING means that a channel is at its hourly limit.
+    """
 
     FIRING = "firing"
     WORSENED = "worsened"
@@ -562,11 +567,10 @@ class Notice(Struct, frozen=True, kw_only=True):
 class Notification(Struct, frozen=True, kw_only=True):
     """One incident transition addressed to one channel.
 
-    `lane`: it can be claimed only when all with the same lane and a lower `order` are finished.
-    `owner`, `session`, `claim_id`, `hold_ms`: the current claim and its length.
-    `digest`: the id of the digest that contains it; `members`: the ids that a digest contains.
-    `dropped`: why it was withdrawn unsent.
-    `is_retracted`: a peer without a quorum has reported the end of this alert, so it no longer counts.
+    `lane`: it can be claimed only when all with the same lane and a lower `order` are finished. `owner`,
+    `session`, `claim_id`, `hold_ms`: the current claim and its length. `digest`: the id of the digest that
+    contains it; `members`: the ids that a digest contains. `dropped`: why it was withdrawn unsent.
+    `is_retracted`: a peer without a majority has reported the recovery of this alert, so it no longer counts.
     `is_held`: its group has not been flushed since it was made. `flush`: the `order` at which that happened.
     """
 
@@ -601,7 +605,7 @@ class Notification(Struct, frozen=True, kw_only=True):
 
     @property
     def is_singled_out(self) -> bool:
-        """True if its latest attempt failed for a reason that says nothing about other messages."""
+        """True if the latest attempt failed for a reason that concerns only this message."""
         return bool(self.attempts) and self.attempts[-1].detail.startswith((REFUSED, DEFERRED))
 
 
@@ -652,7 +656,7 @@ def settled(
     if has_reached:
         row = replace(row, recent=(*row.recent, at_wall)[-RECENT_KEPT:])
     if is_taken:
-        # The hour to count in: the row's if it is one ahead (clock skew), but not if it is further ahead.
+        # Count in the row's hour if that is one ahead (clock skew), but not if it is further ahead.
         hour = int(at_wall // HOUR_S)
         hour = row.hour if hour <= row.hour <= hour + 1 else hour
         row = replace(row, hour=hour, hour_sent=row.hour_sent + 1 if hour == row.hour else 1)
@@ -664,7 +668,7 @@ def settled(
 
 
 def is_paused(row: ChannelRow, at_wall: float) -> bool:
-    """True while the channel's latest Retry-After lasts, unless a clock that was far ahead has dated it."""
+    """True while the channel's latest Retry-After lasts, unless it was dated by a clock far ahead."""
     return 0 < row.retry_at_wall - at_wall <= row.retry_after_s + CLOCKS_DIFFER_S
 
 
@@ -729,7 +733,7 @@ def proven(drill: Drill, channel: str, at_wall: float) -> Drill:
 class Side(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One of the records that share a name. `values` are addresses or host names.
 
-    `scheme`, `port`, `path`: what its health check asks. `is_healthy`: Route 53's view, if known.
+    `scheme`, `port`, `path`: what its health check requests. `is_healthy`: Route 53's view, if known.
     `fallbacks`: the positions of the sides that its users get when it fails, which may be only its own; None
     for any side. It is empty if the routing policy needs another record and has none.
     """
@@ -746,7 +750,7 @@ class Side(Struct, frozen=True, kw_only=True, omit_defaults=True):
 class Layout(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The sides of a name; none if they are not known. A pair is the primary, then the secondary.
 
-    `type`: of the records. `within_s`: how long a failover should take; 0 if that is not known.
+    `type` is the record type. `within_s` is how long a failover should take; 0 if that is not known.
     """
 
     sides: tuple[Side, ...] = ()
@@ -781,7 +785,7 @@ class Checkpoint(Struct, frozen=True, kw_only=True):
 
 FOREIGN_DATA: Final = "its volume holds another peer's data: "
 SLOW_DISK: Final = "the disk is slow: "
-"""With FOREIGN_DATA, the prefixes of the reasons that a peer reports although its probes are sound."""
+"""SLOW_DISK and FOREIGN_DATA begin the reasons that a peer reports although its probes are reliable."""
 
 
 def distrusts_probes(reason: str) -> bool:
@@ -790,7 +794,7 @@ def distrusts_probes(reason: str) -> bool:
 
 
 def trouble_text(reason: str) -> str:
-    """A peer's `unhealthy_reason` as people read it."""
+    """A peer's `unhealthy_reason`, formatted for display."""
     return f"unhealthy: {reason}" if distrusts_probes(reason) else reason
 
 
@@ -832,7 +836,7 @@ class PeerRow(Struct, frozen=True, kw_only=True):
 
 
 class Lease(Struct, frozen=True, kw_only=True):
-    """The alerting lease. `entry_id` names the very claim or renewal that set it."""
+    """The alerting lease. `entry_id` identifies the claim or renewal that set it."""
 
     epoch: int = 0
     holder: str = ""
@@ -913,7 +917,7 @@ class State(Struct, frozen=True, kw_only=True):
         return self.rev_base + self.service(service).rev
 
     def queued(self) -> list[Notification]:
-        """The unfinished messages that are not `held`. A digest stands for its members."""
+        """The unfinished messages that are not `held`. A digest is listed instead of its members."""
         return [item for item in self.notifications.values() if item.stage in UNFINISHED and not item.is_held]
 
     def held(self) -> list[Notification]:
@@ -926,7 +930,7 @@ class State(Struct, frozen=True, kw_only=True):
         return self.incidents.get(row.incident) if row.open else None
 
     def alert_of(self, incident: Incident) -> Alert | None:
-        """The latest copy of its alert, but none of a later incident."""
+        """The latest copy of the incident's alert, unless that copy belongs to a later incident."""
         is_latest = incident.alert and self.service(incident.service).incident == incident.number
         copy = (self.alerts or {}).get(incident.service) if is_latest else None
         fires_again = copy and not copy.is_resolved and 0 < incident.closed_wall < copy.received_wall

@@ -25,11 +25,11 @@ from watchtower.core.view import STILL_S
 
 AWAY_AFTER_S: Final = 30.0
 ANSWER_WITHIN_S: Final = 60.0
-"""From the proposal, with or without a quorum: by then its author has been told of a failure, or has left."""
+"""This counts from the proposal, even without a majority: by then its author has seen a failure or left."""
 REASONS_WITHIN_S: Final = 2.0
 """How long a refusal waits for further answers, so that it names all that is missing."""
 NOTICE_WITHIN_S: Final = 30.0
-"""Long enough to take over the claim of a sender that has died."""
+"""This is long enough to take over the claim of a sender that has died."""
 NOTICE_FAILURES_MAX: Final = 3
 """A broken channel must not hold up the revision that repairs it. The third attempt is by another peer."""
 
@@ -41,7 +41,7 @@ def rollout(context: Context) -> Iterator[Command]:
     revision = pending(state.revisions)
     if revision is None:
         return
-    # Time without a quorum does not count: nobody could answer or send.
+    # Time without a majority does not count: nobody could answer or send.
     seen_boot = view.revision_boot.get((revision.number, revision.stage), now.boot)
     waited_s = now.boot - max(seen_boot, _reports_since_boot(context))
     if revision.stage is RevisionStage.CHECKING:
@@ -54,7 +54,10 @@ def rollout(context: Context) -> Iterator[Command]:
 
 
 def _newcomers(context: Context) -> Iterator[Command]:
-    """Only when the new configuration is active: until then a sender takes an unknown channel for removed."""
+    """Notify new channels once their configuration is in force.
+
+    Until then, a sender would treat them as removed.
+    """
     state, settings = context.state, context.settings
     for revision, handovers in with_newcomers(state.revisions):
         known = tuple(name for name in handovers.newcomers if name in settings.alert_channels)
@@ -99,7 +102,7 @@ def _decision(context: Context, revision: Revision, waited_s: float) -> Iterator
 
 
 def _age_s(context: Context, revision: Revision) -> float:
-    """By the clock that has dated it, as far as this peer knows that."""
+    """The age of the revision by its proposer's clock, as far as this peer knows that clock."""
     return context.now.wall + context.view.clock_offset_s.get(revision.peer, 0.0) - revision.at_wall
 
 
@@ -115,12 +118,12 @@ def _is_away(context: Context, peer: str) -> bool:
 
 
 def _has_recent_report(context: Context, peer: str) -> bool:
-    """By its date, because the view leaves out the reports that this peer has caught up on late."""
+    """True if the peer's report has a recent date. The view omits reports that this peer applied late."""
     return 0 <= context.now.wall - context.state.row(peer).reported_wall < AWAY_AFTER_S
 
 
 def _reasons(lacking: dict[str, str]) -> str:
-    """`a, b cannot run it: ...`, once for each reason."""
+    """A text like `a, b cannot run it: ...` for each reason."""
     names: dict[str, list[str]] = {}
     for name, lacks in lacking.items():
         names.setdefault(lacks, []).append(name)

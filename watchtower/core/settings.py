@@ -117,7 +117,7 @@ class Timing(Struct, frozen=True, kw_only=True):
     patience_s: float = 1.0
 
     def times(self, factor: float) -> Timing:
-        """The same with every wait `factor` times as long."""
+        """The timing with every duration multiplied by `factor`."""
         return Timing(**{name: factor * getattr(self, name) for name in self.__struct_fields__})
 
     @property
@@ -132,7 +132,7 @@ PROFILES: Final = {"lan": LAN, "wan": WAN}
 
 
 class WithoutQuorum(Struct, frozen=True, kw_only=True):
-    """What a peer does after `after_s` without a quorum; see quorum_loss.py."""
+    """What a peer does after `after_s` without a majority; see quorum_loss/."""
 
     after_s: Annotated[
         float, Key(duration(5, 3600), "how long there must be no majority before a notification is sent")
@@ -176,7 +176,7 @@ class ClusterSettings(Struct, frozen=True, kw_only=True):
 
     @property
     def voter_names(self) -> tuple[str, ...]:
-        """Names of the peers that judge services: all but the witnesses."""
+        """Names of the peers that vote on services: all but the witnesses."""
         return tuple(peer.name for peer in self.peers if not peer.witness)
 
     @property
@@ -296,12 +296,12 @@ class ChannelTemplate(Struct, frozen=True, kw_only=True):
 
 
 PLACEHOLDER_SCHEMA: Final = "todo"
-"""Of a channel that an import could not convert."""
+"""The URL scheme of a channel that an import could not convert."""
 PAGERS: Final = frozenset(
     ("pagerduty", "opsgenie", "jira", "splunk", "victorops", "ilert", "pagertree", "squadcast", "incidentio",
      "firehydrant", "signl4", "goalert", "goalerts", "opsimate", "opsimates")
 )  # fmt: skip
-"""Schemas of on-call services, which merge messages with the same key into a page that must be closed."""
+"""Schemes of on-call services, which merge messages with the same key into a page that must be closed."""
 
 
 class Channel(Struct, frozen=True, kw_only=True):
@@ -445,7 +445,7 @@ class Slo(Struct, frozen=True):
 
     @property
     def text(self) -> str:
-        """As in the configuration."""
+        """The objective as it is written in the configuration."""
         return f"{self.target * 100:g}% over {duration_text(self.window_s)}"
 
 
@@ -462,7 +462,7 @@ def _read_slo(text: str) -> Slo:
 
 
 class Service(Struct, frozen=True, kw_only=True):
-    """A monitored service. `voters` are the peers whose votes make its verdict.
+    """A monitored service. `voters` are the peers whose votes make its status.
 
     `alert` names channels and escalations; None leaves that to the routes.
     """
@@ -653,10 +653,10 @@ class WatchdogSettings(Struct, frozen=True, kw_only=True):
 
 
 class BreakerSettings(Struct, frozen=True, kw_only=True):
-    """When a circuit breaker stops asking, and for how long.
+    """When a circuit breaker blocks calls, and for how long.
 
-    It opens when more than `error_threshold` percent of at least `volume` calls within `window_s` (counted
-    in `buckets`) failed or took longer than `timeout_s`; after `reset_s` it lets one trial through.
+    It opens when more than `error_threshold` percent of at least `volume` calls within `window_s` (counted in
+    `buckets`) failed or took longer than `timeout_s`; after `reset_s` it lets one trial through.
     """
 
     timeout_s: Annotated[
@@ -782,7 +782,7 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     paused: tuple[str, ...] = ()
     """Services with `enabled: false`."""
     paused_services: dict[str, Service] = {}
-    """The same with their keys, because their past is still shown."""
+    """The settings of the paused services, whose history is still shown."""
     parts: dict[str, Part] = {}
     """The components, and services with more on the map than their Service has. Read it through `map_of`."""
     audit: AuditSettings = AuditSettings()
@@ -823,7 +823,7 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def grouping_routes(self) -> dict[str, Route]:
-        """Those with `group_by`, by `group_id`. Of those that share their groups, the first."""
+        """The routes with `group_by`, by `group_id`. If several share their groups, the first one counts."""
         return {one.group_id: one for one in reversed(self.routes) if one.group_by is not None}
 
     @cached_property
@@ -912,7 +912,7 @@ def reload_refusal(old: Settings, new: Settings) -> str:
 
 
 def sharing_services(old: Settings, new: Settings) -> Settings:
-    """`new` with the very objects of `old` for unchanged services, so that `is` finds the changed ones."""
+    """`new` with the same objects of `old` for unchanged services, so that `is` finds the changed ones."""
     services = {
         name: before if (before := old.services.get(name, one)) == one else one
         for name, one in new.services.items()

@@ -1,6 +1,6 @@
 """Unreplicated data that the parts of a peer exchange, so that they need not import each other.
 
-Counters, Raft status, history records, alerts sent without a quorum, and the Snapshot that requests are
+Counters, Raft status, history records, alerts sent without a majority, and the Snapshot that requests are
 answered from.
 """
 
@@ -40,8 +40,8 @@ class Submit(Protocol):
     async def __call__(self, command: Command, *, timeout_s: float = WRITE_S) -> Answer | None:
         """The answer once this peer has applied the entry; None when its fate is not known.
 
-        None is no failure: act on applied state only, and let the next pass derive the command again.
-        Never raises for reasons of the cluster.
+        None is not a failure: act on applied state only, and let the next pass derive the command again.
+        Problems of the cluster never raise an exception.
         """
         ...
 
@@ -265,7 +265,7 @@ class LatencyReader:
         return Latencies()
 
 
-# Alerts without a quorum
+# Alerts without a majority
 
 
 class OwnVotes(Struct, frozen=True, kw_only=True):
@@ -285,19 +285,23 @@ class OwnVotes(Struct, frozen=True, kw_only=True):
 
 
 class UnconfirmedAlert(Struct, frozen=True, kw_only=True):
-    """A message that may have been delivered without a quorum; saved in a file and shared over HTTP.
+    """A message that may have been delivered without a majority; saved in a file and shared over HTTP.
 
-    `id`: its delivery id for all attempts, and the key and mail thread of its recovery.
-    `subjects`: the services without a recovery yet, or CLUSTER_SUBJECT for the loss of quorum.
-    `channel`: where it is routed; `taken_by`: the channel that accepted it, or "".
-    `maybe_delivered`: the channels that may have got the latest message about it.
-    `copy_of`: the id of an alert that another channel accepted after this one may have got it too.
-    `step`: of the escalation. `ending`: the subjects whose recovery any peer may have delivered.
-    `replaces`: the ids of alerts in the ledger whose end is reported from here, until the ledger knows that;
-    `key`: their page or mail thread. `at_wall`: when it was delivered, or at last its recovery.
-    `attempts`: how often each peer has begun to send it.
-    `may_cross`: the ledger may have sent what it replaces unknown to this peer. Older releases do not say.
-    `has_posted`: it is about posted alerts. Older releases would end those as removed, and never see it.
+    - `id`: its delivery id for all attempts, and the key and mail thread of its recovery.
+    - `subjects`: the services without a recovery yet, or CLUSTER_SUBJECT for the loss of the majority.
+    - `channel`: where it is routed. `taken_by`: the channel that accepted it, or "".
+    - `at_wall`: when it was delivered or, once all is resolved, when its recovery was.
+    - `maybe_delivered`: the channels that may have received the latest message about it.
+    - `copy_of`: the id of an alert that another channel accepted after this channel may have received it.
+    - `step`: the escalation step.
+    - `ending`: the subjects whose recovery any peer may have delivered.
+    - `replaces`: the ids of the ledger's alerts that this record resolves, until the ledger has retracted
+      them. `key` is their page or mail thread.
+    - `attempts`: how often each peer has begun to send it.
+    - `may_cross`: the ledger may have sent the replaced alerts without this peer's knowledge. Older releases
+      omit this field.
+    - `has_posted`: it is about Prometheus alerts. It is hidden from older releases, which would resolve these
+      as removed services.
     """
 
     id: str
@@ -323,11 +327,11 @@ class UnconfirmedAlert(Struct, frozen=True, kw_only=True):
 
 
 Notified = Mapping[tuple[str, str], float]
-"""By service and channel, when an alert without a quorum was sent that is still the last word there."""
+"""When each unconfirmed alert was sent that is still the latest message, by service and channel."""
 
 
 class Recovery(Struct, frozen=True, array_like=True):
-    """A recovery that a channel has got from one peer, and not through the ledger."""
+    """A recovery that a channel has received from one peer, and not through the ledger."""
 
     service: str
     channel: str
@@ -335,7 +339,7 @@ class Recovery(Struct, frozen=True, array_like=True):
 
 
 class Unsent(Struct, frozen=True, array_like=True):
-    """An outage without a quorum that `channel` has not been told of. It was last seen at `until_wall`."""
+    """An outage without a majority that `channel` was not notified of. It was last seen at `until_wall`."""
 
     service: str
     channel: str
@@ -345,7 +349,7 @@ class Unsent(Struct, frozen=True, array_like=True):
 
 
 class Content(StrEnum):
-    """What a message without a quorum is about."""
+    """What a message without a majority is about."""
 
     NO_MAJORITY = "no majority"
     DOWN = "down"
@@ -356,14 +360,13 @@ class Content(StrEnum):
 
 
 class Obstacles(Struct, frozen=True, kw_only=True):
-    """What one peer knows of why it has no quorum.
+    """What one peer knows of why it has no majority.
 
     `missing`: the peers without a link. `small_packets`: the peers that only small packets reach.
     `disk_errors`, `slow_disks`: by peer, why it cannot write, and how long its slow disk takes for a sync.
-    `stall`: the reason of the Stall, unless missing links explain it.
-    `foreign_data`: by peer, its finding that it runs on the volume of another.
-    `slow_answers`: by peer, how long an answer took that was too late for its round.
-    `unhealthy_reason`: its own, as in OwnVotes.
+    `stall`: the reason of the Stall, unless missing links explain it. `foreign_data`: by peer, its finding
+    that it runs on the volume of another. `slow_answers`: by peer, how long an answer took that was too late
+    for its round. `unhealthy_reason`: this peer's reason, as in OwnVotes.
     """
 
     missing: tuple[str, ...] = ()
@@ -379,15 +382,17 @@ class Obstacles(Struct, frozen=True, kw_only=True):
 class Outgoing(Struct, frozen=True, kw_only=True):
     """A message to send; `channels` are tried in order until one accepts it.
 
-    `alerts`: the new alert, or all that it resolves; `subjects`: what it names.
-    `seen`, `is_cut_off`: the evidence, as in OwnVotes.
-    `elsewhere`: the peers that have a quorum.
-    `is_confirmed`: a quorum agrees with the recovery; `goes_on`: what still fails and passes to the ledger.
-    `is_again`: the channel may know of it under another id. `periods`: of the missed outages.
-    `incidents`: its subjects as this peer sees them.
-    `group`: the key of their group, if they share one; `rest`: what else fires in it.
-    `news`: those of the rest whose alert this end also is.
-    `is_apart`: other groups may be waiting for messages of their own.
+    - `alerts`: the new alert, or all alerts that it resolves. `subjects`: what it names.
+    - `seen`, `is_cut_off`: the evidence, as in OwnVotes.
+    - `elsewhere`: the peers that have a majority.
+    - `is_confirmed`: a majority agrees with the recovery.
+    - `goes_on`: the subjects that still fail and pass to the ledger.
+    - `is_again`: the channel may have received it under another id.
+    - `periods`: the times of the missed outages.
+    - `incidents`: its subjects as this peer sees them.
+    - `group`: the key of their group, if they share one. `rest`: the other alerts that fire in that group.
+    - `news`: the subjects in `rest` for which this recovery is also the first alert.
+    - `is_apart`: other groups may be waiting for messages of their own.
     """
 
     id: str
@@ -428,7 +433,7 @@ PADDING_BYTES: Final = 10_000
 class QuorumDoc(Struct, frozen=True, kw_only=True):
     """What other peers read in the answer of `/quorum`; `alerts` are sealed by peer/quorum_loss.py.
 
-    So is `posted`, which a release lacks that sends no posted alerts without a quorum.
+    `posted` is sealed too. It is missing in releases that send no Prometheus alerts without a majority.
     """
 
     status: str
@@ -442,12 +447,11 @@ class QuorumDoc(Struct, frozen=True, kw_only=True):
 
 
 class PeerState(Struct, frozen=True, kw_only=True):
-    """Whether a peer has a quorum and can notify, and all alerts it knows from any sender.
+    """Whether a peer has a majority and can notify, and all alerts it knows from any sender.
 
-    `is_reserve`: it is unhealthy, but has probe results that count; it notifies if no peer can.
-    `sync_s`, `disk_error`: as in ClusterStatus.
-    `loses_large_packets`: it has answered only in small ones.
-    `kept`: the posted alerts that it could not write; None from a release that neither keeps nor sends any.
+    `is_reserve`: it is unhealthy, but has probe results that count; it notifies if no peer can. `sync_s`,
+    `disk_error`: as in ClusterStatus. `loses_large_packets`: it has answered only in small ones. `kept`: the
+    posted alerts that it could not write; None from a release that neither keeps nor sends any.
     """
 
     has_quorum: bool
@@ -475,16 +479,13 @@ class Stall(Struct, frozen=True, kw_only=True):
 
 
 class ClusterStatus(Struct, frozen=True, kw_only=True):
-    """This peer's Raft status, for the API, metrics and the notice of a lost quorum.
+    """This peer's Raft status, for the API, metrics and the notice of a lost majority.
 
-    `trouble`: the current disk error.
-    `quarantine`: why this peer must not vote yet, or "".
-    `findings`: what recovery found on disk at the start.
-    `members`: the peers that Raft counts, including this one.
-    `snapshot_s`: how long the latest snapshot blocked.
-    `namesakes`: for each peer name that two processes use, the address of the other.
-    `sync_s`: the usual time of the latest syncs, or the wait for the disk that is going on if that is longer.
-    `stall`, `alerter`: as in Progress.
+    `trouble`: the current disk error. `quarantine`: why this peer must not vote yet, or "". `findings`: what
+    recovery found on disk at the start. `members`: the peers that Raft counts, including this one.
+    `snapshot_s`: how long the latest snapshot blocked. `namesakes`: for each peer name that two processes
+    use, the address of the other. `sync_s`: the usual time of the latest syncs, or the wait for the disk that
+    is going on if that is longer. `stall`, `alerter`: as in MajorityProgress.
     """
 
     role: str = "follower"
@@ -518,22 +519,22 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
 
     @property
     def can_write(self) -> bool:
-        """True when it also knows a leader."""
+        """True when this peer is linked to a majority and knows a leader."""
         return bool(self.leader) and self.is_linked
 
     @property
     def has_quorum(self) -> bool:
-        """True when that majority also makes progress, so that alerts can be left to it."""
+        """True when this peer can write and the majority makes progress, so that alerts can be left to it."""
         return self.can_write and self.stall is None
 
     @property
     def is_quorum_lost(self) -> bool:
-        """True when there is no quorum, and that is more than the moment of an election."""
+        """True when there is no majority, and that is more than the moment of an election."""
         return not self.is_linked or self.stall is not None
 
     @property
     def stall_reason(self) -> str:
-        """Why there is no quorum although there are a leader and links, or ""."""
+        """Why there is no majority although there are a leader and links, or ""."""
         return self.stall.reason if self.stall and self.can_write else ""
 
     @property
@@ -594,7 +595,7 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     waits_for_start: tuple[str, ...] = ()
     mismatch: str = ""
     drained_until_wall: float = 0.0
-    """0.0 unless this peer is drained."""
+    """The end of the drain, or 0.0 unless this peer is drained."""
     history: HistoryStats = field(default_factory=HistoryStats)
     uptime: Uptime = Uptime()
     archive: Archive = Archive()
@@ -602,7 +603,7 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     watchdog: WatchdogStats = field(default_factory=WatchdogStats)
     is_only_resolver_at_fault: bool = False
     can_notify: bool = False
-    """This and the next five come from QuorumLoss; `alerts` and `posted` are sealed for the other peers."""
+    """This field and the next five come from quorum_loss/. `alerts` and `posted` are sealed."""
     is_reserve: bool = False
     is_notice_undelivered: bool = False
     alerts: str = ""

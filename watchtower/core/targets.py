@@ -46,14 +46,14 @@ class StatusCheck(Struct, frozen=True, kw_only=True):
     error: str
     """An example of what can pass when no condition makes the check."""
     other_error: str
-    """Likewise, but one that is no server error."""
+    """An example like `error` that is not a server error."""
 
 
 class Target:
     """Mixed into a frozen Struct whose tag is the name of the kind.
 
-    The defaults suit a struct with the fields `host` and `port`, or `url`. This class is no Struct itself, so
-    that msgspec leaves its decoding to a hook, which can load the kind on demand.
+    The defaults suit a struct with the fields `host` and `port`, or `url`. This class is not a Struct itself,
+    so that msgspec leaves its decoding to a hook, which can load the kind on demand.
     """
 
     __slots__ = ()
@@ -62,9 +62,9 @@ class Target:
     proves_network: ClassVar[bool] = True
     """Whether a response shows that this peer reaches the network outside the cluster."""
     failure_prefix: ClassVar[str] = ""
-    """Put before the reason when a probe gets no response."""
+    """The prefix of the reason when a probe gets no response."""
     has_findings: ClassVar[bool] = False
-    """Whether results carry the fact `finding`, a change of which is notified even at the same level."""
+    """Whether results carry the fact `finding`, a change of which is notified even at the same status."""
 
     def with_keys(self, keys: Keys) -> Self:
         """This target, as parsed from the URL or the selecting key, with the other keys applied."""
@@ -233,7 +233,7 @@ class HeartbeatTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind
         return "heartbeat"
 
     def public_address(self) -> str:
-        """None: the URL of its pings is a secret."""
+        """Always "", because the URL of its pings is a secret."""
         return ""
 
 
@@ -247,5 +247,5 @@ class PeerTarget(Struct, Target, frozen=True, kw_only=True, tag_field="kind", ta
     failure_prefix = "no answer: "
 
     def hostname(self) -> str:
-        """The addresses of peers are checked separately."""
+        """Always "", because the addresses of peers are checked separately."""
         return ""

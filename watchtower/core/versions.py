@@ -37,7 +37,7 @@ SWAPS_SINCE: Final = 4
 LATE_PINGS_SINCE: Final = 5
 """A refused ping can be recorded later."""
 MISDATED_ALERTS_SINCE: Final = 5
-"""A resend corrects the end that a wrong clock has seen."""
+"""A resend corrects a resolution that was due to a wrong clock."""
 DIGEST_PAGES_SINCE: Final = 5
 """A digest has a page of its own."""
 GROUPING_PAUSES_SINCE: Final = 5
@@ -48,7 +48,7 @@ STORMS_SINCE: Final = 5
 """Digests overtake each other, missed alerts are kept for their summary,
 and a delivery does not end a Retry-After."""
 WORST_LEVEL_SINCE: Final = 5
-"""A resolved incident keeps its worst level."""
+"""A resolved incident keeps its worst status."""
 
 ATTEMPT_DURATIONS_SINCE: Final = 6
 """An attempt records how long it took."""
@@ -66,7 +66,7 @@ DIGEST_SPLITS_SINCE: Final = 8
 BATCHES_SINCE: Final = 9
 """One entry can hold a batch of decisions."""
 PARTIAL_DIGESTS_SINCE: Final = 9
-"""A digest is made without the lanes whose message has left meanwhile."""
+"""A digest is made without the lanes whose message was sent meanwhile."""
 RESERVED_PLACES_SINCE: Final = 9
 """Each channel has some places even in a full outbox."""
 LAZY_PRUNING_SINCE: Final = 9

@@ -1,7 +1,7 @@
-"""A peer's local knowledge: when the others last reported, their clock offsets, its latest verdicts.
+"""A peer's local knowledge: when the others last reported, their clock offsets, its latest statuses.
 
 Derived from successive applied states and never replicated. After a restart no peer counts as reporting until
-a new report arrives, which makes verdicts stricter, never looser.
+a new report arrives, which makes statuses stricter, never looser.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ STARTS_KEPT: Final = 10
 JUST_NOW_S: Final = 30.0
 REPORT_EVERY_S: Final = 5.0
 STILL_S: Final = 8.0
-"""This long without any report means that there was no quorum."""
+"""This long without any report means that there was no majority."""
 UNCLAIMED_SHARE: Final = 0.5
 """A live peer claims a free lease within this share of the lease's length, of which a third is the margin."""
 
 
 class HeldVerdict(Struct, frozen=True, kw_only=True):
-    """A verdict with its history on this peer.
+    """A Verdict with its history on this peer.
 
-    `level` is the verdict's, or the previous one while no rule applies. `since_boot` is when that level was
-    first seen, `held_boot` when a rule last applied.
+    `level` is its status, or the previous status while no rule applies. `since_boot` is when that status was
+    first seen, and `held_boot` when a rule last applied.
     """
 
     verdict: Verdict
@@ -41,21 +41,23 @@ class HeldVerdict(Struct, frozen=True, kw_only=True):
 class View(Struct, frozen=True, kw_only=True):
     """What this process has observed since `started_boot`. Dictionaries are by peer unless noted.
 
-    `reported_boot`, `joined_boot`, `left_boot`: when its latest report, join or planned stop was applied.
-    `resumed_boot`: when reports resumed after a loss of quorum or a restart.
-    `lost_boot`, `regained_boot`: the latest time without reports that this process has lived through.
-    `unsteady_boot`: as `lost_boot`, except that a return shorter than JUST_NOW_S does not end the loss.
-    `report_marks`, `lease_mark`, `incidents`: as last seen; (session, sequence) and (epoch, renewals).
-    `clock_samples_s`: its wall clock minus ours.
-    `alerted_boot`: when a peer with the config in force last took or renewed the lease, or the first pass.
-    `free_boot`: when the lease expires or was released; `unclaimed_boot`: see `last_unclaimed_boot`.
-    `differs_boot`: since when it reports a config that is not in force; `section_hashes`: of its file.
-    `opened_boot`: by incident, when this process saw it open.
-    `joins_boot`: its last two joins. Unlike `joined_boot`, it leaves out the ends of sessions.
-    `starts_boot`: its latest starts that followed no planned stop, by boot id.
-    `kinds_before`: by service, its kind of probe before the reload.
-    `revision_boot`: by number and stage, when this process saw the pending revision reach that stage.
-    `links`, `namesakes`, `has_quorum`: as in ClusterStatus. `alone_boot`: when it last had no quorum.
+    - `reported_boot`, `joined_boot`, `left_boot`: when its latest report, join or planned stop was applied.
+    - `resumed_boot`: when reports resumed after a loss of the majority or a restart.
+    - `lost_boot`, `regained_boot`: the start and end of the latest period without reports in this process.
+    - `unsteady_boot`: as `lost_boot`, except that a return shorter than JUST_NOW_S does not end the loss.
+    - `report_marks`, `lease_mark`, `incidents`: as last seen; (session, sequence) and (epoch, renewals).
+    - `clock_samples_s`: its wall clock minus ours.
+    - `alerted_boot`: when a peer with the config in force last took or renewed the lease, or the first pass.
+    - `free_boot`: when the lease expires or was released; `unclaimed_boot`: see `last_unclaimed_boot`.
+    - `differs_boot`: since when it reports a config that is not in force; `section_hashes`: the hashes of its
+      file.
+    - `opened_boot`: by incident, when this process saw it open.
+    - `joins_boot`: its last two joins. Unlike `joined_boot`, it leaves out the ends of sessions.
+    - `starts_boot`: its latest starts that followed no planned stop, by boot id.
+    - `kinds_before`: by service, its kind of probe before the reload.
+    - `revision_boot`: by number and stage, when this process saw the pending revision reach that stage.
+    - `links`, `namesakes`, `has_quorum`: as in ClusterStatus.
+    - `alone_boot`: when it last had no majority.
     """
 
     me: str
@@ -123,7 +125,8 @@ def listen(view: View, state: State, now: Instant) -> View:
                 starts[peer] = dict([*known.items(), (row.boot_id, now.boot)][-STARTS_KEPT:])
         if mark == view.report_marks.get(peer, (0, 0)) or mark[1] == 0:
             continue
-        # The last entries from before a stop or a loss of quorum are applied only once there is a leader.
+        # The last entries from before a stop or a loss of the majority are applied only once there is a
+        # leader.
         is_catching_up = now.boot - view.reported_boot.get(view.me, float("-inf")) > STILL_S
         if is_catching_up and now.wall - state.row(peer).reported_wall > STILL_S:
             continue

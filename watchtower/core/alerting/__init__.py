@@ -1,1 +1,1 @@
-"""Verdicts to notifications: the stages of `decide`."""
+"""The stages of `decide` that turn statuses into incidents and notifications."""

@@ -54,13 +54,13 @@ SEEN_LATE_S: Final = 1.0
 WINDOW_MIN_S: Final = 300.0
 """The shortest window of flap detection."""
 LASTING_PROBES: Final = 4
-"""Down for this many intervals, within the two bounds below, is an outage and ends the flapping."""
+"""Being down for this many intervals, within the two bounds below, is an outage and ends the flapping."""
 LASTING_MIN_S: Final = 60.0
 LASTING_MAX_S: Final = 600.0
 _INTERVAL_S: Final = 30.0
-"""Assumed for subjects that are not services."""
+"""The probe interval that is assumed for subjects that are not services."""
 UNKNOWN_BELIEVED_S: Final = 120.0
-"""An incident whose subject is unknown for longer is notified at its last level."""
+"""An incident whose subject is unknown for longer is notified with its last known status."""
 _TRANSITIONS: Final = (
     NoticeKind.FIRING,
     NoticeKind.WORSENED,
@@ -135,7 +135,10 @@ def _of_incident(
 
 
 def is_supported(context: Context, incident: Incident) -> bool:
-    """False if the incident is about to close, or there are no votes yet after a restart or a lost quorum."""
+    """True if the current votes support the incident.
+
+    They do not if it is about to close, or if there are no votes yet after a restart or a lost majority.
+    """
     held = context.view.held_verdicts.get(incident.service)
     if held is None:
         return False
@@ -187,7 +190,7 @@ def _missing(
 def _sent_without(
     context: Context, incident: Incident, channel: str, announced: Iterable[Notification]
 ) -> Notification | None:
-    """An alert elsewhere that this channel lacks: its command was lost, or a route has gained the channel."""
+    """An alert that other channels got and this one did not: its command was lost, or the route changed."""
     alerts = (item for item in announced if item.kind in _TRANSITIONS and not item.notice.instead_of)
     other = max(alerts, key=lambda item: item.order, default=None)
     # The audience of an incident about a channel changes without a trace.
@@ -213,11 +216,11 @@ def _is_behind(context: Context, incident: Incident, item: Notification) -> bool
 
 
 def _has_changed(context: Context, incident: Incident, item: Notification) -> bool:
-    """True if the incident has another finding than in `item`, and the votes still say so."""
+    """True if the incident's finding has changed since `item`, and the votes still agree on it."""
     finding = finding_of(incident.evidence)
     if not finding or incident.is_flapping or finding == finding_of(item.notice.evidence):
         return False
-    # Flap detection counts only changes from and to up, so findings that alternate have to last instead.
+    # Flap detection counts only changes from and to up, so an alternating finding must persist instead.
     since_wall, lasting_s = (
         incidents.alternated_wall(incident),
         flap_window_s(incident.service, context.settings),
@@ -238,7 +241,7 @@ def _has_grown(context: Context, incident: Incident, item: Notification) -> bool
 def channels_to_update(context: Context, incident: Incident, items: list[Notification]) -> tuple[str, ...]:
     """The incident's current audience, and the channels notified earlier that are still on duty."""
     settings = context.settings
-    # No escalation will reach the later steps again, and their last word is a recovery that was false.
+    # Escalation will not reach the later steps again, and their last message was a false recovery.
     is_misinformed = incidents.is_acknowledged_through_retraction(incident)
     notified = [
         channel
@@ -279,13 +282,13 @@ def enqueued(
 
 
 def _page(context: Context, incident: Incident, channel: str, items: list[Notification]) -> str:
-    """The key for an alert on a pager, if that is not the incident's."""
+    """The page key for an alert on a pager, or "" if the incident's own key applies."""
     state = context.state
     mine = [item for item in items if item.channel == channel]
     if any(item.is_retracted for item in mine):
         if (key := pagers.standing_key(state, mine)) is not None:
             return key  # it must lead to the same page if the first is retracted too
-        # The peer that has reported the end may close the old page at any time.
+        # The peer that has reported the recovery may close the old page at any time.
         return f"{outbox.incident_key(narrowed(context), incident.number)}-{state.last_order}"
     # A renamed pager still has the page that was opened under its old name.
     return next(
@@ -311,7 +314,7 @@ def follow_ups(
                 yield context.drop(item, f"acknowledged by {incident.ack.by}")
     first = first_alert(context, incident, items)
     if first is None or (first.is_retracted and just_notified):
-        return  # they are timed from the new alert
+        return  # follow-ups are timed from the new alert
     if _is_only_seen_up(context, incident):
         return
     audience = routing.of(context, incident)
@@ -323,7 +326,10 @@ def follow_ups(
 
 
 def followed_up(context: Context, incident: Incident) -> list[Recipient]:
-    """Its audience; after an acknowledgement only dead man's switches, which silence would set off."""
+    """The recipients of the incident's follow-ups.
+
+    After an acknowledgement these are only dead man's switches, which would fire if the messages stopped.
+    """
     calls = routing.of(context, incident).calls
     return [call for call in calls if incident.ack is None or context.settings.is_switch(call.channel)]
 
@@ -331,8 +337,8 @@ def followed_up(context: Context, incident: Incident) -> list[Recipient]:
 def _is_only_seen_up(context: Context, incident: Incident) -> bool:
     """True if too few peers have seen the recovery to end the incident, but none sees it fail.
 
-    A peer that is drained or has a wrong clock keeps the incident open, so what it sees counts here too.
-    One that never saw the failure has seen no recovery: it may be on the other side of a broken link.
+    A peer that is drained or has a wrong clock keeps the incident open, so what it sees counts here too. A
+    peer that never saw the failure has seen no recovery: it may be on the other side of a broken link.
     """
     view = context.view
     held = view.held_verdicts.get(incident.service)
@@ -350,7 +356,8 @@ def _is_only_seen_up(context: Context, incident: Incident) -> bool:
 def first_alert(context: Context, incident: Incident, items: list[Notification]) -> Notification | None:
     """The first alert of the incident at its current severity or a higher one.
 
-    The one that was retracted last counts if only a follow-up has outlasted it: no new alert is sent then.
+    If all alerts were retracted and only a follow-up remains, no new alert is sent, so the latest retracted
+    alert counts.
     """
     severe = [
         item for item in items if item.notice.severity.rank <= incident.severity.rank and not item.is_held
@@ -364,7 +371,7 @@ def first_alert(context: Context, incident: Incident, items: list[Notification])
 
 
 def due_steps(incident: Incident, audience: Audience, elapsed_s: float) -> list[tuple[Recipient, int]]:
-    """For each channel the latest step that is due so long after the first alert, which is step 0."""
+    """The latest step that is due for each channel `elapsed_s` after the first alert, which is step 0."""
     times = sorted({call.after_s for call in audience.calls})
     reached_s = elapsed_s if incident.ack is None else 0.0
     due = {call.channel: call for call in audience.calls if call.after_s <= reached_s}
@@ -372,7 +379,7 @@ def due_steps(incident: Incident, audience: Audience, elapsed_s: float) -> list[
 
 
 def next_step(context: Context, incident: Incident) -> tuple[float, list[Recipient]] | None:
-    """The wall time of the next escalation step if only time passes, and who is on duty for it then."""
+    """The wall time of the next escalation step if nothing changes, and who is on duty for it then."""
     now, items = context.now, notifications_of(context, incident)
     first = first_alert(context, incident, items)
     held = [groups.due_wall(context, row_of(one)) for one in items if one.is_held and outbox.is_waiting(one)]
@@ -396,7 +403,7 @@ def _steps(
     first: Notification,
     items: list[Notification],
 ) -> Iterator[Enqueue]:
-    """For each channel the latest escalation step that is due."""
+    """Queue the latest escalation step that is due for each channel."""
     for call, step in due_steps(incident, audience, elapsed_since_s(context, first)):
         channel, earlier = call.channel, _before_handover(context, call, first, items)
         if not step or any(
@@ -416,7 +423,7 @@ def _reminders(
     first: Notification,
     items: list[Notification],
 ) -> Iterator[Enqueue]:
-    """For each channel that the incident has reached the latest reminder that is due."""
+    """Queue the latest reminder that is due for each channel that the incident has reached."""
     elapsed_s = elapsed_since_s(context, first)
     reached = {call.channel: call for call in calls if call.after_s <= elapsed_s}
     for channel, call in reached.items():
@@ -429,7 +436,7 @@ def _reminders(
         mine += _before_handover(context, call, first, items)
         if not step or _is_redundant(context, mine, step, call=call, first=first):
             continue
-        # By its time and not its step, whose meaning changes with `repeat`.
+        # The id uses the reminder's time, because the meaning of its step changes with `repeat`.
         number = f"{incident.number}.{first.created_wall}.{reminder_at(step, call.repeat_s):g}"
         number += _again(context, mine, NoticeKind.REMINDER, channel, step)
         yield from enqueued(context, incident, NoticeKind.REMINDER, number, channel, items=items, step=step)
@@ -447,7 +454,10 @@ def _next_reminder(
 def _before_handover(
     context: Context, call: Recipient, first: Notification, items: list[Notification]
 ) -> list[Notification]:
-    """What those who were on call before `call` got, so that it is not repeated. Failures do not count."""
+    """The notifications that went to the previous person on call and need not be repeated.
+
+    Failed ones do not count.
+    """
     state = context.state
     return [
         item
@@ -469,7 +479,7 @@ def elapsed_since_s(context: Context, first: Notification) -> float:
     """The time since the first alert, guarded against wrong wall clocks.
 
     It is never more than this process has seen the incident open. If the alert is dated in the future, the
-    age of the current verdict is used instead.
+    age of the current status is used instead.
     """
     elapsed_s = context.now.wall - first.created_wall
     if elapsed_s <= -CLOCKS_DIFFER_S:
@@ -499,7 +509,7 @@ def _again(context: Context, items: list[Notification], kind: NoticeKind, channe
         if (item.kind, item.channel, item.notice.step) == (kind, channel, step)
         and outbox.is_withdrawn(context.state, item)
     ]
-    # Not their count: only the latest withdrawn reminder is kept.
+    # Their count would not be unique, because only the latest withdrawn reminder is kept.
     return f".{max(withdrawn)}" if withdrawn else ""
 
 
@@ -553,7 +563,7 @@ def starts_flapping(context: Context, subject: str) -> bool:
     """True if `subject` has changed state too often, counting the incident that is about to open."""
     fault = wanted_fault(context.state, context.settings)
     if fault is not None and subject in (fault.subject, fault.outage):
-        return False  # or an experiment would fail for being repeated
+        return False  # otherwise an experiment would fail when it is repeated
     flap = context.settings.alerting.flap
     return _turns(context, subject) + 1 >= flap.high * flap.window
 
@@ -565,7 +575,7 @@ def has_settled(context: Context, incident: Incident) -> bool:
 
 
 def _lasts(context: Context, subject: str) -> bool:
-    """True if it has been down for several probes in a row: an outage, however much it flapped before."""
+    """True if the subject has been down for several probes in a row, which is an outage and not flapping."""
     held, service = context.view.held_verdicts.get(subject), context.settings.services.get(subject)
     if held is None or held.level is not Level.DOWN:
         return False

@@ -121,7 +121,7 @@ def fallbacks(context: Context) -> Iterator[Command]:
         if key in drafted or is_full(context, found.channel):
             continue
         drafted.add(key)
-        # Only a flush can tell when the page of a group may be closed, and a copy has none.
+        # Only a flush can decide when a group's page may be closed, and copies are not flushed.
         page = UNSET if pagers.is_of_group(item.notice.page or "") else item.notice.page
         copy = _copy(
             state,
@@ -135,7 +135,7 @@ def fallbacks(context: Context) -> Iterator[Command]:
 
 
 def may_be_copied(context: Context, item: Notification) -> bool:
-    """True while `fallbacks` or `successors` may yet copy it, depending on the time and on other messages."""
+    """True while `fallbacks` or `successors` may still copy the item, as time passes or messages change."""
     if item.channel not in context.settings.alert_channels and _is_recent_recovery(context, item):
         return True
     channel = channels(context)[item.channel]
@@ -176,7 +176,7 @@ def successors(context: Context) -> Iterator[Command]:
 def stranded_channel_alerts(context: Context) -> Iterator[Command]:
     """Notify a working channel of a broken one, if that alert is stuck on another broken one."""
     state, broken = context.state, routing.broken_channels(context)
-    # What waits on a channel with a fallback is copied there.
+    # Alerts that are stuck on a channel with a fallback are copied to the fallback anyway.
     last = [name for name, one in context.settings.channels.items() if name in broken and not one.fallback]
     for name in broken if last else ():
         incident = state.open_incident(f"{CHANNEL_PREFIX}{name}")
@@ -195,13 +195,16 @@ def stranded_channel_alerts(context: Context) -> Iterator[Command]:
 
 
 def _due_for_fallback(context: Context) -> list[tuple[Notification, NextAttempt]]:
-    """What goes to a fallback now, oldest first. Older items of the same lane go too, to keep the order."""
+    """The items to copy to a fallback now, oldest first.
+
+    Older items of the same lane are copied too, to keep the order.
+    """
     state = narrowed(context)
     by_name = channels(context)
     due: list[tuple[Notification, NextAttempt]] = []
     lanes: dict[str, NextAttempt] = {}
     retracted = {item.incident for item in state.notifications.values() if item.is_retracted}
-    # One that is kept only for the key of its page is no longer due.
+    # An item that is kept only for the key of its page is no longer due.
     replaced = outbox.replaced(state, state.notifications.values())
     current = (item for item in state.notifications.values() if item.id not in replaced)
     for item in sorted(current, key=lambda item: -item.order):
@@ -219,12 +222,12 @@ def _due_for_fallback(context: Context) -> list[tuple[Notification, NextAttempt]
 
 
 def _still_fails(context: Context, item: Notification) -> bool:
-    """For an incident whose end a peer has reported without a quorum: new votes must contradict that."""
+    """True if new votes contradict the recovery that a peer has reported without a majority."""
     return not item.is_retracted and announce.is_supported(context, context.state.incidents[item.incident])
 
 
 def _may_fall_back(state: State, item: Notification) -> bool:
-    """True if it is unfinished or dead, and still wanted: not muted, acknowledged or ended."""
+    """True if the item is unfinished or dead, and still wanted: not muted, acknowledged or ended."""
     incident = state.incidents.get(item.incident)
     if incident is None or item.is_held or (not incident.is_open and item.kind is not NoticeKind.RESOLVED):
         return False

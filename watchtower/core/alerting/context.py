@@ -39,8 +39,8 @@ _T = TypeVar("_T")
 class Context(Struct, frozen=True):
     """The input of one pass. `memo` holds the results of `per_pass` functions.
 
-    The rules for incidents are applied only to `subjects`; None stands for all.
-    `sources` of inhibition are found anew unless they are given.
+    The rules for incidents are applied only to `subjects`; None means all. The `sources` of inhibition are
+    recomputed unless they are given.
     """
 
     state: State
@@ -81,7 +81,7 @@ def queued(context: Context) -> list[Notification]:
 
 @per_pass
 def narrowed(context: Context) -> State:
-    """The state, `outbox.narrowed` to the subjects of this pass and of the `queued` messages."""
+    """The state with its outbox narrowed to the subjects of this pass and of the `queued` messages."""
     if context.subjects is None:
         return context.state
     return outbox.narrowed(context.state, context.subjects | {item.service for item in queued(context)})
@@ -89,7 +89,7 @@ def narrowed(context: Context) -> State:
 
 @per_pass
 def notifications_by_subject(context: Context) -> dict[str, list[Notification]]:
-    """Those of `narrowed`."""
+    """The notifications of the `narrowed` state, by subject."""
     found: dict[str, list[Notification]] = {}
     for item in narrowed(context).notifications.values():
         found.setdefault(item.service, []).append(item)
@@ -97,14 +97,14 @@ def notifications_by_subject(context: Context) -> dict[str, list[Notification]]:
 
 
 def notifications_of(context: Context, incident: Incident) -> list[Notification]:
-    """Those about an incident of one of the subjects."""
+    """The notifications about an incident, whose subject must be part of this pass."""
     items = notifications_by_subject(context).get(incident.service, ())
     return [item for item in items if item.incident == incident.number]
 
 
 @per_pass
 def open_incidents(context: Context) -> list[Incident]:
-    """Those of the subjects, oldest first."""
+    """The open incidents of the subjects of this pass, oldest first."""
     state = context.state
     if context.subjects is None:
         return [one for one in state.incidents.values() if one.is_open]
@@ -129,7 +129,7 @@ def severity(subject: str, level: Level, settings: Settings) -> Severity:
 
 
 def severity_now(context: Context, subject: str, level: Level) -> Severity:
-    """As `severity`, but not lowered for a partial outage in which no voter sees the service up."""
+    """Like `severity`, but not lowered for a partial outage in which no voter sees the service up."""
     if alert := (context.state.alerts or {}).get(subject):
         return alert_severity(alert)
     held, service = context.view.held_verdicts.get(subject), context.settings.services.get(subject)

@@ -40,17 +40,17 @@ from watchtower.core.versions import HOURLY_SLOWDOWN_SINCE
 
 BACKOFF_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0, 30.0)
 UNREACHED: Final = "HTTP 502"
-"""In an attempt's detail: a gateway answered, so the message most likely did not arrive."""
+"""This text in an attempt's detail means that a gateway answered, so the message probably did not arrive."""
 UNANSWERED: Final = "no answer"
-"""In an ambiguous attempt's detail: it timed out, perhaps only on the path from that peer."""
+"""This text in an ambiguous attempt's detail means a timeout, perhaps only on the path from that peer."""
 UNSEEN: Final = "; no other copy is seen"
-"""Ends an attempt's detail if the channel was searched first, or merges repeated messages."""
+"""The suffix of an attempt's detail if the channel was searched first, or merges repeated messages."""
 DEFERRALS_MAX: Final = 3
-"""Failures after which a deferred message no longer holds up a newer alert of its service."""
+"""After this many failures, a deferred message no longer blocks a newer alert of its service."""
 LATE_MAX: Final = 3
-"""Unconfirmed copies that are sent with the normal backoff; most likely all of them arrived."""
+"""This many unconfirmed copies are sent with the normal backoff; most likely all of them arrived."""
 LATE_BACKOFF_S: Final = (300.0, 900.0, 1_800.0)
-"""The backoff after that, for alerts only, in case the channel really hung."""
+"""The backoff after LATE_MAX copies, for alerts only, in case the channel really hung."""
 TROUBLED_RETRY_S: Final = 300.0
 """The retry interval of a channel with a permanent error."""
 TRIAL: Final = "half-open"
@@ -58,10 +58,10 @@ TRIAL: Final = "half-open"
 BLOCKED_RECHECK_S: Final = 1.0
 """How soon to check again while the breakers of all peers are open."""
 FAILURES_MAX: Final = 8
-"""Permanent rejections after which a message is given up, if the channel accepts others."""
+"""A message is given up after this many permanent rejections, if the channel accepts others."""
 BECAUSE_MAX: Final = 200
 FALLBACK_AFTER_S: Final = {Severity.CRITICAL: 55.0, Severity.WARNING: 300.0, Severity.INFO: 300.0}
-"""Leaves the fallback a few seconds to deliver a critical alert within a minute."""
+"""The deadlines leave the fallback a few seconds to deliver a critical alert within a minute."""
 SLOWED_S: Final = {Severity.CRITICAL: 45.0, Severity.WARNING: 290.0, Severity.INFO: 290.0}
 """The pause between messages beyond the hourly limit; shorter than FALLBACK_AFTER_S."""
 
@@ -76,7 +76,7 @@ class NextAttempt(Struct, frozen=True, kw_only=True):
 
 
 class Delay(Struct, frozen=True):
-    """Not before `at_wall`, because of `reason`."""
+    """The earliest time for an attempt, and the reason for it."""
 
     at_wall: float
     reason: str
@@ -86,13 +86,12 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     """Everything that affects an attempt on one channel at one moment.
 
     `turns`: the possible senders in order; `closed`: those that cannot reach the channel, with the reason.
-    `gate`: delays every message.
-    `repair`: after a permanent error, delays all but tests, which show whether it is fixed.
-    `ceiling`: a hard hourly limit; delays all but the notice about it.
-    `slowed`: why messages are spaced out, or ""; `latest_wall`: the end of the latest attempt.
-    `stuck`: lanes with failures; `elsewhere`: ids already copied to the fallback.
-    `dead`: ids given up, or refused for their content.
-    `is_pager`: it is an on-call service. `copies_ends`: its fallback is none, and does not decline ends.
+    `gate`: delays every message. `repair`: after a permanent error, delays all but tests, which show whether
+    it is fixed. `ceiling`: a hard hourly limit; delays all but the notice about it. `slowed`: why messages
+    are spaced out, or ""; `latest_wall`: the end of the latest attempt. `stuck`: lanes with failures;
+    `elsewhere`: ids already copied to the fallback. `dead`: ids given up, or refused for their content.
+    `is_pager`: it is an on-call service. `copies_recoveries`: its fallback wants recoveries and is not a
+    pager.
     """
 
     name: str
@@ -144,8 +143,8 @@ def _tests_channel(item: Notification) -> bool:
 def _peer(item: Notification, channel: ChannelState) -> str:
     """The next sender among the peers that are not known to be cut off from the channel.
 
-    After a failure to connect, or silence, it is the one that tried least recently. Rejections are due to the
-    channel, so the peer changes only after every second one.
+    After a failure to connect, or a timeout, it is the one that tried least recently. Rejections are due to
+    the channel, so the peer changes only after every second one.
     """
     peers = (
         [peer for peer in channel.turns if peer not in channel.closed]
@@ -160,7 +159,10 @@ def _peer(item: Notification, channel: ChannelState) -> str:
 
 
 def is_unanswered(attempt: Attempt) -> bool:
-    """That may be due to its sender's path: one that drops large packets lets a peer connect."""
+    """True if the attempt timed out.
+
+    The sender's network path may be at fault: one that drops large packets still lets a peer connect.
+    """
     return attempt.outcome is Outcome.AMBIGUOUS and UNANSWERED in attempt.detail
 
 
@@ -226,13 +228,13 @@ def _limit_reason(row: ChannelRow, rate: Rate, now_wall: float) -> str:
 
 def _pause(item: Notification, channel: ChannelState) -> Delay:
     """The pause on a slowed channel. Messages sent after the item was queued do not extend it."""
-    # One that has been begun cannot join a digest, and would hold up what is more severe in its lane.
+    # An item that was attempted cannot join a digest, and would block more severe items in its lane.
     if not channel.slowed or item.failures or item.attempt or _tests_channel(item):
         return Delay(0.0, "")
     if channel.is_pager and item.kind is NoticeKind.RESOLVED:  # closing a page disturbs nobody
         return Delay(0.0, "")
     since_wall = min(item.created_wall, channel.latest_wall)
-    # A summary stands for alerts of any severity.
+    # A summary can cover alerts of any severity.
     severity = Severity.CRITICAL if item.kind is NoticeKind.MISSED else item.notice.severity
     return Delay(since_wall + SLOWED_S[severity], channel.slowed)
 
@@ -248,12 +250,12 @@ def _is_unacceptable(item: Notification) -> bool:
 
 
 def is_filtered(item: Notification) -> bool:
-    """True if it is refused for its content, or deferred for that again and again."""
+    """True if the item is refused, or repeatedly deferred, because of its content."""
     return item.is_singled_out and (_is_unacceptable(item) or item.failures >= DEFERRALS_MAX)
 
 
 def is_in_the_way(state: State, item: Notification) -> bool:
-    """True if it is filtered and holds up a newer alert. That of an open incident is tried longer."""
+    """True if the item is filtered and blocks a newer alert. Alerts of open incidents are tried longer."""
     if not is_filtered(item) or can_split(state, item):
         return False
     parts = outbox.worth_sending(state, item) if item.kind is NoticeKind.DIGEST else (item,)
@@ -304,12 +306,18 @@ def _fallback_reason(item: Notification, channel: ChannelState, latest: Delay, n
 
 
 def can_fall_back(item: Notification, channel: ChannelState) -> bool:
-    """False for a recovery that the fallback declines. A pager gets its own if it has a page to close."""
+    """False for a recovery that the fallback does not want.
+
+    A pager gets its own recovery if it has a page to close.
+    """
     return channel.copies_ends or item.kind is not NoticeKind.RESOLVED
 
 
 def _overdue_reason(item: Notification, channel: ChannelState, gated: str, now_wall: float) -> str:
-    """The reason if it is overdue, or is critical and going to be. `gated`: what delays it now, or ""."""
+    """The reason to fall back if the item is overdue, or is critical and is going to be overdue.
+
+    `gated` is what delays it now, or "".
+    """
     after_s = FALLBACK_AFTER_S[item.notice.severity]
     is_delayed = bool(gated) or item.failures > 0 or item.lane in channel.stuck
     since_wall = outbox.waits_since_wall(item, now_wall)
@@ -399,7 +407,7 @@ def channel_states(
         row = state.channels.get(name, ChannelRow())
         closed = {peer: why for peer in turns if (why := state.row(peer).paths.get(name, ""))}
         if channel and not channel.rate.is_hard and _limit_reason(row, channel.rate, now_wall):
-            # Other peers that run an older release, which sends nothing beyond the hourly limit.
+            # Avoid peers that run an older release, which sends nothing beyond the hourly limit.
             older = (peer for peer in turns[1:] if state.row(peer).command_version < HOURLY_SLOWDOWN_SINCE)
             closed = {**dict.fromkeys(older, "its release sends nothing more in this hour"), **closed}
         alone = channel_state(channel, name, row, turns=turns, closed=closed, now_wall=now_wall)
@@ -416,7 +424,7 @@ def channel_states(
 
 
 def _notified_on_call(state: State, settings: Settings) -> dict[tuple[str, int], set[str]]:
-    """By fallback rotation and incident, who was notified while on call. A handover repeats none of that."""
+    """Who was notified while on call, by fallback rotation and incident. A handover does not repeat this."""
     found: dict[tuple[str, int], set[str]] = {}
     for name in sorted(settings.rotations.keys() & {one.fallback for one in settings.channels.values()}):
         for item in state.notifications.values():
@@ -494,7 +502,7 @@ def unknown(state: State, now_wall: float) -> frozenset[int]:
 
 
 def _undelivered_after_failure(state: State) -> list[Notification]:
-    """`undelivered`, but none if no message has failed: every status and scrape asks, and that is usual."""
+    """Like `undelivered`, but empty if no message has failed. This keeps status requests and scrapes fast."""
     return undelivered(state) if has_any_failed(state) else []
 
 

@@ -44,9 +44,9 @@ from watchtower.core.versions import DIGEST_PAGES_SINCE
 WAITING_MAX: Final = 3
 """More queued alerts than this become a digest; on a slowed channel, more than one."""
 APART_MAX: Final = 10
-"""Messages refused for their content that are kept apart. With more, the channel seems to refuse all."""
+"""At most this many refused messages are kept out of digests. With more, the channel seems to refuse all."""
 GROUPS_MAX: Final = 30
-"""With more messages queued, the last would be late at the usual rate of one a second."""
+"""Groups are merged above this queue length: at one message a second, the last one would be late."""
 _LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL, Level.UNKNOWN, Level.UP)
 
 
@@ -66,11 +66,11 @@ def digests(context: Context) -> Iterator[Command]:
 
 
 def _digest(context: Context, channel: ChannelState, items: list[Notification]) -> Iterator[Command]:
-    """`items`: all that is unfinished on the channel, oldest first."""
+    """Move queued alerts into a digest. `items` are the channel's unfinished messages, oldest first."""
     known = _unsent_digest(context, channel.name)
     apart = [item for item in items if item.is_singled_out]
     if 0 < len(apart) <= APART_MAX:
-        # What shares a message with them would be refused too, and what follows them would hold a digest up.
+        # A digest with these items would be refused too, and later items of their lanes would block it.
         held = _held(context.state, apart)
         items = [item for item in items if item.lane not in held and item not in apart]
         known = None if known is None or held & lanes(context.state, known) else known
@@ -95,7 +95,7 @@ def _coalesced(
     known: Notification | None,
     page: str,
 ) -> Coalesce:
-    """The command that moves alerts into the `known` digest, or a new one. `page` as in `_by_page`."""
+    """The command that moves alerts into the `known` digest, or a new one. `page` is as in `_by_page`."""
     state, before = context.state, known.members if known else ()
     room = MEMBERS_MAX - len(before)
     members = joining if len(joining) <= room else queue.most_urgent(joining, room)
@@ -113,9 +113,9 @@ def _coalesced(
 
 
 def new_digest(context: Context, channel: ChannelState, members: list[Notification], page: str) -> Draft:
-    """The draft of a digest of these. `page` as in `_by_page`."""
+    """The draft of a digest of `members`. `page` is as in `_by_page`."""
     state = context.state
-    # One that was left out of a digest may be the first of the next as well.
+    # An item that was left out of one digest may be the first member of the next one as well.
     number = f"{members[0].id}.{state.last_order}"
     identifier = outbox.notification_id(state, DIGEST_SUBJECT, NoticeKind.DIGEST, number, channel.name)
     return _draft(state, channel, identifier, _notice(context, channel, members), page)
@@ -130,9 +130,10 @@ def _draft(state: State, channel: ChannelState, identifier: str, notice: Notice,
 
 
 def _split(context: Context, channel: ChannelState, items: list[Notification]) -> Iterator[Split]:
-    """Halve a digest that is refused for its content, or waits for what is, so that the rest gets through.
+    """Halve a digest that is refused for its content, or is blocked by such a message.
 
-    The smallest comes first, once the previous halves were tried: that soon shows a channel that refuses all.
+    This lets the other alerts through. The smallest digest is split first, once the previous halves have been
+    tried, which quickly reveals a channel that refuses everything.
     """
     state = context.state
     filtered = [item for item in items if is_filtered(item)]
@@ -149,7 +150,7 @@ def _split(context: Context, channel: ChannelState, items: list[Notification]) -
     if not several or any(outbox.head_of_lane(state, one) for one in untried):
         return
     digest = min(several, key=lambda item: len(item.members))
-    # A page that it may have opened is shared by the parts.
+    # If the digest may have opened a page, its parts share that page.
     page = _opens(digest) if outbox.is_waiting(digest) else digest.notice.page or ""
     members = outbox.worth_sending(state, digest)
     in_order = list(dict.fromkeys(item.lane for item in members))
@@ -171,7 +172,7 @@ def _by_page(
     """The sets that may share a digest, each with the open page that it is about, or "" (these come first).
 
     A message to a pager has one key. So new alerts stay apart from those for each open page, and a recovery
-    is a message of its own. An alert waits for what is ahead of it in its lane, which decides on its page.
+    is a message of its own. An alert waits for earlier items in its lane, because they determine its page.
     """
     state = context.state
     if not channel.is_pager or not joining:
@@ -188,7 +189,7 @@ def _by_page(
         page = (pages.opened(item.incident, item.channel) or inherited) if pages else ""
         found.setdefault(page, []).append(item)
     if known is not None and (waiting := lanes(state, known)):
-        # Those that follow a member of the known digest can only join that one.
+        # Items that follow a member of the known digest can only join that one.
         fits = _opens(known) if len(known.members) + len(joining) <= MEMBERS_MAX else None
         found = {
             page: [one for one in some if page == fits or one.lane not in waiting]
@@ -204,7 +205,7 @@ def _is_ahead(state: State, item: Notification, known: Notification | None) -> b
 
 
 def _held(state: State, messages: list[Notification]) -> set[str]:
-    """The lanes that wait for these messages."""
+    """The lanes that these messages block."""
     return {lane for item in messages for lane in lanes(state, item) or {item.lane}}
 
 
@@ -215,10 +216,10 @@ def _opens(digest: Notification) -> str:
 
 
 def merges_groups(context: Context, channel: ChannelState, count: int) -> bool:
-    """Whether a channel with so many messages to send gets digests that mix groups.
+    """Whether a channel with `count` messages to send gets digests that mix groups.
 
-    A receiver of Alertmanager's JSON tracks groups. It does only if it fails, and a full outbox would keep
-    alerts from its fallback.
+    A receiver of Alertmanager's JSON tracks groups, so it gets such digests only if it is failing and a full
+    outbox would keep alerts from its fallback.
     """
     if _tracks_groups(context, channel):
         is_failing = channel.name in routing.broken_channels(context)
@@ -259,7 +260,7 @@ def _first_held(context: Context) -> dict[str, int]:
 
 
 def _behind(joining: list[Notification], count: int) -> list[Notification]:
-    """All but the first `count`, and what follows those in their lanes."""
+    """The items without the first `count`, and without later items in the lanes of those."""
     first = {item.lane for item in joining[:count]}
     return [item for item in joining if item.lane not in first]
 
@@ -290,7 +291,7 @@ def _is_storm(
 
 
 def _notice(context: Context, channel: ChannelState, alerts: list[Notification]) -> Notice:
-    """The digest's notice: the worst level and severity, the earliest start, the reason for grouping."""
+    """The digest's notice: the worst status and severity, the earliest start, the reason for grouping."""
     why = max(channel.gate, channel.repair, channel.ceiling, key=lambda gate: gate.at_wall)
     reason = why.reason if why.at_wall > context.now.wall else channel.slowed or "many at once"
     return Notice(

@@ -1,7 +1,7 @@
-"""How long a subject that needs no command goes on needing none, if nothing changes but the time.
+"""When a subject that needs no command now may need one, if nothing changes but the time.
 
-A rule that compares with the clock has its deadline here, or among the shared inputs of agenda.py. One that
-is too early costs only work, so states that are rare or brief are simply polled.
+Every rule that reads the clock has its deadline here, or among the shared inputs of agenda.py. A deadline
+that is too early only costs work, so states that are rare or brief are simply polled.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from watchtower.core.model import CLOCKS_DIFFER_S, Incident, Level, Notification
 
 
 def is_polled(context: Context, subject: str) -> bool:
-    """True if it may need a command at any time."""
+    """True if the subject may need a command at any time."""
     incident, items = context.state.open_incident(subject), notifications_by_subject(context).get(subject, [])
     if incident and (incident.is_flapping or alternated_wall(incident) is not None):
         return True
@@ -31,7 +31,7 @@ def in_s(context: Context, subject: str) -> float:
 
 
 def _deadlines_s(context: Context, subject: str) -> Iterator[float]:
-    """Negative for those that have passed."""
+    """Yield the seconds to each deadline of the subject; negative if it has passed."""
     held, items = context.view.held_verdicts.get(subject), notifications_by_subject(context).get(subject, [])
     if held is not None:
         lasting_s = (

@@ -1,7 +1,7 @@
-"""Sends on what has waited for its group: as one digest, or as it is if it is alone.
+"""Queues the notifications that were held for their group, as one digest if there are several.
 
-On a pager the group keeps one page. An alert gets a new one if joining would hide it: when it is more severe
-than all on that page, or somebody has acknowledged one of them.
+On a pager the group keeps one page. An alert gets a new page if joining would hide it: when it is more severe
+than all alerts on that page, or somebody has acknowledged one of them.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from watchtower.core.ledger.groups import flushed_wall, row_of
 from watchtower.core.model import NoticeKind, Notification
 
 QUEUED_MAX: Final = 300
-"""With so many messages queued for a channel, its groups stay held, so that they do not fill the outbox."""
+"""At this queue length, a channel's groups stay held so that they do not fill the outbox."""
 
 
 def flushes(context: Context) -> Iterator[Command]:
@@ -33,7 +33,7 @@ def flushes(context: Context) -> Iterator[Command]:
     expected = lengths + Counter(items[0].channel for items in due)
     for items in due:
         name = items[0].channel
-        if name not in context.settings.channels:  # the rules for a removed channel see to them
+        if name not in context.settings.channels:  # the rules for removed channels handle them
             yield _flush(context, items[:QUEUED_MAX])
             continue
         if not _has_room(context, name, lengths):
@@ -46,14 +46,14 @@ def flushes(context: Context) -> Iterator[Command]:
 
 
 def _has_room(context: Context, channel: str, lengths: Counter[str]) -> bool:
-    """Only what is queued can be copied to a fallback."""
+    """True if more may be queued. A channel with a fallback takes more, as only queued items fall back."""
     if channels(context)[channel].fallback:
         return not outbox.is_full(lengths, channel, context.state.gate)
     return lengths[channel] < QUEUED_MAX
 
 
 def _is_due(context: Context, row: str, items: list[Notification]) -> bool:
-    """Also if it holds up a later message of one of its lanes, which another route has chosen."""
+    """True if the group is due, or blocks a later message that another route put in one of its lanes."""
     if groups.due_wall(context, row) <= context.now.wall:
         return True
     lanes = _lanes(context)
@@ -65,7 +65,7 @@ def _is_due(context: Context, row: str, items: list[Notification]) -> bool:
 
 @per_pass
 def _lanes(context: Context) -> dict[str, list[Notification]]:
-    """All that is unfinished in each, oldest first."""
+    """The unfinished notifications of each lane, oldest first."""
     found: dict[str, list[Notification]] = {}
     for item in sorted(outbox.unfinished(context.state), key=lambda one: one.order):
         found.setdefault(item.lane, []).append(item)
@@ -91,7 +91,7 @@ def _of_group(context: Context, items: list[Notification], *, is_crowded: bool) 
 
 
 def _needless(context: Context, item: Notification) -> str:
-    """Why it is withdrawn instead, or "". The rules for its incident may not have had their turn yet."""
+    """Why the item is withdrawn instead of flushed, or "". Its incident's rules may not have run yet."""
     state = context.state
     if not item.kind.is_alert:
         is_shared = any(not outbox.is_unfinished(state, one) for one in _page_sharers(context, item))
@@ -107,7 +107,7 @@ def _needless(context: Context, item: Notification) -> str:
 
 
 def _combined(context: Context, items: list[Notification], page: str = "") -> Iterator[Flush]:
-    """One digest, without what has to wait for an older message of its lane: that would hold up the rest."""
+    """Flush the items as one digest, except those that wait for an older message and would block it."""
     ids, lanes = {item.id for item in items}, _lanes(context)
     free, alone = list[Notification](), list[Notification]()
     for item in items:
@@ -132,7 +132,10 @@ def _flush(context: Context, items: list[Notification], page: str = "") -> Flush
 
 
 def _by_page(context: Context, items: list[Notification]) -> dict[str, list[Notification]]:
-    """The items by the shared page that they go to; under "" those that have their own way to a page."""
+    """The items by the shared page that they go to.
+
+    The key "" holds those whose page is decided elsewhere.
+    """
     found, new = dict[str, list[Notification]](), []
     for item in items:
         opened = _pages(context).opened(item.incident, item.channel)
@@ -162,7 +165,7 @@ def _page_to_join(context: Context, new: list[Notification]) -> str:
 
 
 def _page_sharers(context: Context, item: Notification) -> list[Notification]:
-    """For a recovery, the alerts whose page it would close. It waits to see whether they arrive."""
+    """The alerts whose page this recovery would close. The recovery waits to see whether they arrive."""
     if item.kind is not NoticeKind.RESOLVED or not context.settings.is_pager(item.channel):
         return []
     return _on_pages(context).get((item.channel, _pages(context).key(item)), [])
@@ -175,7 +178,7 @@ def _pages(context: Context) -> pagers.Pages:
 
 @per_pass
 def _on_pages(context: Context) -> dict[tuple[str, str], list[Notification]]:
-    """By channel and page of a group, the alerts of open incidents that are on it or on their way there."""
+    """The sent or queued alerts of open incidents, by channel and group page."""
     state, found = context.state, dict[tuple[str, str], list[Notification]]()
     for item in state.notifications.values():
         page = item.notice.page or ""

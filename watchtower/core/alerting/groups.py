@@ -1,6 +1,6 @@
-"""The groups of a route with `group_by`: who belongs to one, and when its next message is due.
+"""The groups of a route with `group_by`: which alerts belong to a group, and when its next message is due.
 
-A notification that names a group is held in the outbox until flushes.py sends it on. The times are those of
+A notification that names a group is held in the outbox until flushes.py queues it. The times are those of
 Alertmanager: the first message after `group_wait`, and changes at each `group_interval` from then on.
 """
 
@@ -29,13 +29,13 @@ from watchtower.core.versions import GROUPS_SINCE
 
 GATHER_S: Final = 1.0
 GATHER_MAX_S: Final = 10.0
-"""What is due at once waits for a pause between new members, because a pass queues only so many."""
+"""A group that is due at once waits for a pause between new members, because a pass queues only some."""
 BEHIND_S: Final = 2.0
 """An alert that was posted this long before a message is missing from it only because of a storm."""
 
 
 def key_of(route: Route | None, subject: str, facts: Facts, settings: Settings) -> str:
-    """The group into which `route` puts an incident, or "". Trouble with watchtower itself never waits."""
+    """The group into which `route` puts an incident, or "". Alerts about watchtower itself never wait."""
     if route is None or route.group_by is None:
         return ""
     if not settings.is_monitored(subject, with_services=route.group_probes):
@@ -52,7 +52,7 @@ def route_of(key: str, settings: Settings) -> Route | None:
 
 
 def labels_of(route: Route, labels: Mapping[str, str]) -> dict[str, str]:
-    """Those of a member's labels that make its group."""
+    """The labels of a member that define its group."""
     names = route.group_by or ()
     return {name: value for name, value in labels.items() if name in names or ALL_LABELS in names}
 
@@ -61,7 +61,7 @@ def of(context: Context, incident: Incident, channel: str) -> str:
     """The current group of an incident on a channel, or ""."""
     settings = context.settings
     if channel in settings.channels and settings.channels[channel].is_alertmanager:
-        # The receiver would never see the end of a group that the incident has left.
+        # Keep the first group. The receiver would never see a group resolve that the incident has left.
         mine = [one for one in notifications_of(context, incident) if one.channel == channel]
         if known := [one for one in mine if outbox.announces(context.state, one)]:
             return min(known, key=lambda one: one.order).notice.group or ""
@@ -72,18 +72,18 @@ def of(context: Context, incident: Incident, channel: str) -> str:
 
 
 def with_group(context: Context, incident: Incident, channel: str, notice: Notice) -> Notice:
-    """The notice, for the group of its incident if there is one."""
+    """The notice with the group of its incident, if there is one."""
     return replace(notice, group=of(context, incident, channel) or UNSET)
 
 
 def shared_by(items: Iterable[Notification]) -> str:
-    """The group to which all of these belong, or ""."""
+    """The group to which all the items belong, or ""."""
     keys = {item.notice.group or "" for item in items}
     return keys.pop() if len(keys) == 1 else ""
 
 
 def still_firing(state: State, key: str, channel: str) -> list[Notification]:
-    """For each open and unmuted incident that the channel knows as part of the group, its latest alert."""
+    """The latest alert of each open, unmuted incident that the channel has received as part of the group."""
     mine = (one for one in state.notifications.values() if one.notice.group == key and one.channel == channel)
     sent = (one for one in mine if outbox.is_open(state, one) and outbox.has_left(state, one))
     latest = {one.incident: one for one in sorted(sent, key=lambda one: one.order)}
@@ -99,7 +99,7 @@ def still_firing(state: State, key: str, channel: str) -> list[Notification]:
 
 @per_pass
 def held(context: Context) -> dict[str, list[Notification]]:
-    """By `row_of`, what waits for each group, oldest first."""
+    """The held notifications of each group, oldest first, keyed by `row_of`."""
     found: dict[str, list[Notification]] = {}
     for item in sorted(context.state.held(), key=lambda one: one.order):
         found.setdefault(row_of(item), []).append(item)
@@ -108,7 +108,7 @@ def held(context: Context) -> dict[str, list[Notification]]:
 
 @per_pass
 def flushed(context: Context) -> dict[str, list[Notification]]:
-    """By `row_of`, the alerts of each group that no longer wait for it."""
+    """The flushed alerts of each group, keyed by `row_of`."""
     found: dict[str, list[Notification]] = {}
     for item in context.state.notifications.values():
         if item.flush and item.kind.is_alert:
@@ -118,7 +118,7 @@ def flushed(context: Context) -> dict[str, list[Notification]]:
 
 @per_pass
 def due_wall(context: Context, row: str) -> float:
-    """When what is `held` for a group is sent. A time from a clock that was ahead delays nothing."""
+    """When a group's held notifications are due. Times from a clock that was ahead delay nothing."""
     state, now_wall, items = context.state, context.now.wall, held(context)[row]
     key, channel = items[0].notice.group or "", items[0].channel
     route = route_of(key, context.settings)
@@ -147,7 +147,7 @@ def next_tick_wall(sent_wall: float, after_wall: float, interval_s: float) -> fl
 
 
 def _has_fired_since(context: Context, row: str, since_wall: float) -> bool:
-    """False for a group that was empty at that time, and so begins anew."""
+    """False if the group has been empty since that time, and so starts over."""
     if row not in (context.state.groups or {}):
         return False
     members = (context.state.incidents.get(item.incident) for item in flushed(context).get(row, ()))
@@ -155,12 +155,15 @@ def _has_fired_since(context: Context, row: str, since_wall: float) -> bool:
 
 
 def _is_from_loss(context: Context, item: Notification, route: Route) -> bool:
-    """True if it has had its wait without a quorum. One peer may have sent it, and would send its end too."""
+    """True if the item's `group_wait` passed while there was no majority.
+
+    One peer may have sent the alert then, and would send its recovery too.
+    """
     incident = context.state.incidents.get(item.incident)
     resumed_wall = context.now.wall - (context.now.boot - context.view.resumed_boot)
     if incident is None or not incident.alert or abs(incident.opened_wall - resumed_wall) > KEPT_WRITTEN_S:
         return False
-    # If all peers have just started, it is merely old, and what inhibits it may be posted next.
+    # If all peers have just started, the alert is merely old, and its inhibitor may be posted next.
     rows = (row for row in context.state.peers.values() if row.reported_wall > resumed_wall - KEPT_WRITTEN_S)
     listened_wall = min((incident.alert.received_wall, *(row.joined_wall for row in rows)))
     is_kept = incident.alert.received_wall < resumed_wall - BEHIND_S
@@ -169,21 +172,21 @@ def _is_from_loss(context: Context, item: Notification, route: Route) -> bool:
 
 
 def _was_left_out(state: State, item: Notification, sent_wall: float) -> bool:
-    """True for the first notification of an alert that was posted in time for that message."""
+    """True for the first notification of an alert that was posted in time for the message at `sent_wall`."""
     incident = state.incidents.get(item.incident)
     alert = incident.alert if incident and incident.opened_wall == item.created_wall else None
     return bool(alert and alert.received_wall < sent_wall - BEHIND_S)
 
 
 def is_within_wait(context: Context, item: Notification) -> bool:
-    """True for a held alert that is younger than `group_wait`. If it ends now, nobody wants to know."""
+    """True for a held alert that is younger than `group_wait`. If it ends now, it is not reported."""
     route = route_of(item.notice.group or "", context.settings)
     is_young = route is not None and 0 <= context.now.wall - item.created_wall < route.group_wait_s
     return is_young and bool(item.is_held) and outbox.is_waiting(item)
 
 
 def reminded_every_s(call: routing.Recipient, route: Route | None, settings: Settings) -> float:
-    """`repeat` in whole intervals of the group. A dead man's switch must not wait for them."""
+    """`repeat`, rounded up to a multiple of `group_interval` unless the channel is a dead man's switch."""
     if route is None or not route.group_interval_s or settings.is_switch(call.channel):
         return call.repeat_s
     return math.ceil(call.repeat_s / route.group_interval_s) * route.group_interval_s
@@ -192,7 +195,10 @@ def reminded_every_s(call: routing.Recipient, route: Route | None, settings: Set
 def reminder_wall(
     context: Context, incident: Incident, call: routing.Recipient, items: list[Notification]
 ) -> float | None:
-    """When a group or a dead man's switch is reminded: `repeat` after its last message. None for others."""
+    """When a group or a dead man's switch is next reminded; None for other recipients.
+
+    That is `repeat` after its last message.
+    """
     state, now_wall = context.state, context.now.wall
     channel, key = context.settings.channels.get(call.channel), of(context, incident, call.channel)
     if channel is None or not (key or channel.dead_mans_switch):
@@ -206,10 +212,11 @@ def reminder_wall(
     repeat_s = reminded_every_s(call, route, context.settings) or math.inf
     if route is None or channel.dead_mans_switch:
         return own_wall + repeat_s
-    # A message to a pager is about one page, and says nothing of the group's others.
+    # A message to a pager is about one page, and does not cover the group's other pages.
     sent_wall = max(own_wall, 0.0 if channel.is_pager else flushed_wall(state, key, channel.name, now_wall))
     if channel.is_alertmanager and sent_wall > own_wall and incidents.was_muted(incident, sent_wall):
-        # The receiver last saw the group without it. The pass that unmutes it does not see that step yet.
+        # The receiver last saw the group without this incident. The pass that unmutes the incident does not
+        # see that step in its timeline yet.
         unmuted_wall = now_wall if incident.muted else zero_if_future(incident.timeline[-1].at_wall, now_wall)
         return next_tick_wall(sent_wall, unmuted_wall, route.group_interval_s)
     return sent_wall + repeat_s

@@ -1,4 +1,4 @@
-"""Opens, changes and closes incidents according to the verdicts.
+"""Opens, changes and closes incidents according to the statuses.
 
 A transition and its notifications are one log entry; announce.py decides whether the incident is muted.
 """
@@ -25,16 +25,16 @@ from watchtower.core.versions import GROUPS_SINCE
 from watchtower.core.view import HeldVerdict
 
 STANDS_S: Final = 0.5
-"""How long a verdict must last before it changes an incident."""
+"""How long a status must last before it changes an incident."""
 GONE: Final = "no longer configured"
 PAUSED: Final = "paused"
-"""With GONE, the prefixes of the reason when an incident ends without a recovery."""
+"""GONE and PAUSED begin the reason when an incident ends without a recovery."""
 DEGRADED_STANDS_S: Final = 5.0
-"""The same for a degraded peer or cluster, because peers are often unhealthy for a moment."""
+"""Replaces DEBOUNCE_S for a degraded peer or cluster, because peers are often unhealthy for a moment."""
 
 
 def transitions(context: Context) -> Iterator[Command]:
-    """The transitions that the verdicts call for, at most one for each subject, the most urgent first."""
+    """The transitions that the statuses call for, at most one for each subject, the most urgent first."""
     verdicts, subjects = context.view.held_verdicts, context.subjects
     names = verdicts if subjects is None else filter(subjects.__contains__, verdicts if subjects else ())
     found = {name: command for name in names for command in _of_subject(context, name, verdicts[name])}
@@ -44,7 +44,7 @@ def transitions(context: Context) -> Iterator[Command]:
 
 
 def _too_brief(context: Context, close: Close) -> Iterator[Command]:
-    """Withdraw the alerts of what ends within `group_wait`, so that they do not count as missed."""
+    """Withdraw the alerts of an incident shorter than `group_wait`, so that they do not count as missed."""
     for item in notifications_of(context, context.state.incidents[close.incident]):
         if groups.is_within_wait(context, item):
             yield context.drop(item, "it ended within the wait of its group")
@@ -59,7 +59,7 @@ def _of_subject(context: Context, subject: str, held: HeldVerdict) -> Iterator[C
         return
     move = incidents.move(incident.level if incident else None, held.level)
     if incident is not None and _has_other_finding(context, incident, held):
-        yield _shift(context, incident, held)  # announce.py notifies of it
+        yield _shift(context, incident, held)  # announce.py sends the notification
     if move is None or not _stands(subject, held, context.now):
         return
     if incident is None:
@@ -79,13 +79,13 @@ def _is_after_effect(context: Context, subject: str, held: HeldVerdict) -> bool:
 
 
 def _has_other_finding(context: Context, incident: Incident, held: HeldVerdict) -> bool:
-    """True if the level is the same, but the problem is another."""
+    """True if the status is the same, but the finding has changed."""
     finding = agreed_finding(context, incident.service)
     return bool(finding) and held.verdict.level is incident.level and finding != finding_of(incident.evidence)
 
 
 def _of_flapping(context: Context, incident: Incident, held: HeldVerdict) -> Iterator[Command]:
-    """A flapping incident follows the verdicts without notifications until it has settled."""
+    """A flapping incident follows the statuses without notifications until it has settled."""
     level = held.level
     if level is Level.UNKNOWN or not _stands(incident.service, held, context.now):
         return
@@ -100,19 +100,19 @@ def _of_flapping(context: Context, incident: Incident, held: HeldVerdict) -> Ite
 
 
 def _stands(subject: str, held: HeldVerdict, now: Instant) -> bool:
-    """True when a rule supports the level right now, and has for long enough."""
+    """True when a rule supports the status right now, and has for long enough."""
     return held.verdict.level is held.level and now.boot - held.since_boot >= stands_s(subject, held)
 
 
 def stands_s(subject: str, held: HeldVerdict) -> float:
-    """How long the verdict must last before it changes an incident."""
+    """How long the status must last before it changes an incident."""
     is_ours = subject == CLUSTER_SUBJECT or subject.startswith(PEER_PREFIX)
     is_mild = held.level in (Level.DEGRADED, Level.PARTIAL)
     return DEGRADED_STANDS_S if is_ours and is_mild else STANDS_S
 
 
 def _lacks_votes(context: Context, incident: Incident, held: HeldVerdict) -> bool:
-    """True if it may only seem better because a voter is missing, whose return would alert again."""
+    """True if the service may only seem better because a voter is missing, whose return would alert again."""
     service = context.settings.services.get(incident.service)
     if service is None:
         return False
@@ -139,7 +139,7 @@ def _open(context: Context, subject: str, held: HeldVerdict) -> Open:
         alert=(state.alerts or {}).get(subject, UNSET),
     )
     if announce.starts_flapping(context, subject):
-        # Muting what feeds a dead man's switch would set it off.
+        # Muting an alert that feeds a dead man's switch would make the switch fire.
         feeds_switch = any(map(context.settings.is_switch, routing.channels(context, incident)))
         incident = replace(incident, is_flapping=not feeds_switch)
     kind = NoticeKind.FLAPPING if incident.is_flapping else NoticeKind.FIRING
@@ -168,7 +168,7 @@ def _open(context: Context, subject: str, held: HeldVerdict) -> Open:
 
 
 def _shift(context: Context, incident: Incident, held: HeldVerdict, kind: NoticeKind | None = None) -> Shift:
-    """Move the incident to the level of `held`, with notifications of `kind` if one is given."""
+    """Move the incident to the status of `held`, with notifications of `kind` if one is given."""
     state, subject, level = context.state, incident.service, held.level
     content = notice(context, subject, level, held.verdict.reason, incident.since_wall)
     drafts: tuple[Draft, ...] = ()
@@ -195,7 +195,10 @@ def _shift(context: Context, incident: Incident, held: HeldVerdict, kind: Notice
 def _shift_drafts(
     context: Context, incident: Incident, kind: NoticeKind, content: Notice
 ) -> tuple[Draft, ...]:
-    """None if the incident is muted or was never announced; announce.py then treats it as new."""
+    """The notifications of a change of status.
+
+    There are none if the incident is muted or was never announced; announce.py then treats it as new.
+    """
     mine = notifications_of(context, incident)
     is_announced = any(outbox.announces(context.state, item) for item in mine)
     if not is_announced or announce.mute_reason(context, incident) is not None:
@@ -215,7 +218,7 @@ def _drafts(
     *,
     channels: tuple[str, ...],
 ) -> tuple[Draft, ...]:
-    """One per channel, without evidence: the command has it once, so that many fit into one entry."""
+    """One draft per channel. The command carries the evidence only once, so that many drafts fit."""
     state, content = context.state, replace(content, evidence=())
     return tuple(
         Draft(
@@ -248,7 +251,7 @@ def _close(context: Context, incident: Incident, reason: str) -> Close:
 
 
 def _declining(context: Context, incident: Incident) -> tuple[str, ...]:
-    """The channels that want no end for any of the incident's alerts."""
+    """The channels that want no recovery for any of the incident's alerts."""
     items = notifications_of(context, incident) if context.state.gate >= GROUPS_SINCE else []
     wanting = {one.channel for one in items if routing.wants_end(context, incident, one.channel, one.notice)}
     return tuple(sorted({one.channel for one in items} - wanting))

@@ -1,7 +1,8 @@
 """Which alerts inhibit which, by the rules of Alertmanager.
 
-A source counts even if it is muted or has no route. What matches both sides of a rule is not inhibited by
-another that does, or the two would mute each other. Watchtower's own subjects are on neither side.
+A source counts even if it is muted or has no route. An alert that matches both sides of a rule is not
+inhibited by another that does, or the two would mute each other. Watchtower's own subjects are on neither
+side.
 """
 
 from __future__ import annotations
@@ -18,14 +19,14 @@ _Place = tuple[int, tuple[str, ...], bool]
 
 
 class _Subjects:
-    """Subjects by place, and the other way round."""
+    """A two-way index of subjects and places."""
 
     def __init__(self) -> None:
         self.at: dict[_Place, dict[str, None]] = {}
         self._places: dict[str, list[_Place]] = {}
 
     def move(self, subject: str, places: list[_Place]) -> list[_Place]:
-        """Returns the places that this changes."""
+        """Set the subject's places, and return the places that are affected."""
         before = self._places.pop(subject, [])
         for place in before:
             del self.at[place][subject]
@@ -38,7 +39,7 @@ class _Subjects:
 
 
 class Sources:
-    """What can inhibit among the `firing` subjects. The alerter keeps one up to date from pass to pass."""
+    """An index of the `firing` subjects that can inhibit. The alerter updates it from pass to pass."""
 
     def __init__(self, settings: Settings, firing: Mapping[str, Facts | None]) -> None:
         self._settings = settings
@@ -51,7 +52,7 @@ class Sources:
         return filter(None, map(self._first.get, self._as_target(subject, facts)))
 
     def update(self, firing: Mapping[str, Facts | None], targets: Mapping[str, Facts | None]) -> list[str]:
-        """Add or replace these, or remove them (None). Returns the known targets whose answer changes."""
+        """Add, replace or (with None) remove subjects. Return the known targets whose inhibitor changes."""
         for subject, facts in targets.items():
             self._targets.move(subject, list(self._as_target(subject, facts)) if facts else [])
         touched, changed = list[_Place](), list[str]()

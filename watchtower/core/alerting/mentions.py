@@ -21,10 +21,10 @@ from watchtower.core.schema.prometheus import alert_level, alert_severity
 from watchtower.core.settings import Settings
 
 MENTIONS_MAX: Final = 40
-"""In one message: the longest lists of a channel and of a route."""
+"""The limit for one message: the longest list of a channel plus that of a route."""
 EVERYBODY: Final = ("channel", "here")
 _Copies = dict[tuple[int, NoticeKind, float, str], str]
-"""By incident, kind, time and channel of a fallback copy, the channel that it stands in for."""
+"""The original channel of each fallback copy, by incident, kind, time and channel."""
 
 
 def of_notification(item: Notification, state: State, settings: Settings) -> tuple[str, ...]:
@@ -70,7 +70,10 @@ def of_unconfirmed(
 def of_facts(
     found: Facts, channels: Collection[str], settings: Settings, at_wall: float, swaps: Swaps = ()
 ) -> tuple[str, ...]:
-    """The mentions of an alert with these labels. `channels`: where it goes, and which that stands in for."""
+    """The mentions of an alert with these labels.
+
+    `channels` are its destination and, for a fallback copy, the channels that failed.
+    """
     if any(map(settings.is_public, channels)):
         return ()
     rules = [rule for one in channels if one in settings.channels for rule in settings.channels[one].mention]
@@ -96,7 +99,7 @@ def reached(names: Iterable[str], settings: Settings) -> set[str]:
 
 
 def shown(who: str) -> str:
-    """A mention as the configuration has it."""
+    """A mention as it is written in the configuration."""
     return f"@{who}" if who in EVERYBODY else who
 
 
@@ -119,7 +122,7 @@ def _of_alert(item: Notification, state: State, settings: Settings, copies: _Cop
 
 
 def _failed(item: Notification, copies: _Copies) -> list[str]:
-    """The channels that a fallback copy stands in for. Each copy names only the one before it."""
+    """The channels that a fallback copy replaces. Each copy names only the one before it."""
     name, failed = item.notice.instead_of, []
     while name and name not in failed:
         failed.append(name)
@@ -128,7 +131,10 @@ def _failed(item: Notification, copies: _Copies) -> list[str]:
 
 
 def _merged(named: Iterable[str]) -> tuple[str, ...]:
-    """Each once. The widest comes first, so that the limit never cuts it; @channel includes @here."""
+    """Remove duplicates.
+
+    The widest mention comes first, so the limit never cuts it; @channel includes @here.
+    """
     unique = dict.fromkeys(named)
     widest = [who for who in EVERYBODY if who in unique][:1]
     return (*widest, *(who for who in unique if who not in EVERYBODY))[:MENTIONS_MAX]

@@ -29,9 +29,9 @@ from watchtower.core.settings import Settings
 from watchtower.core.versions import MISSED_SUMMARIES_SINCE
 
 MISSED_MAX: Final = 500
-"""Alerts in one summary, so that it fits into an entry. Further ones go into the next."""
+"""The limit of alerts in one summary, so that it fits into an entry. Further ones go into the next."""
 WAITED_S: Final = 5.0
-"""An alert that has waited less, and whose outage another channel has got, does not count as missed."""
+"""An alert that has waited less than this does not count as missed if another channel got the outage."""
 DID_NOT_WORK: Final = "the channel did not work at that time"
 WAS_BUSY: Final = "they ended before their alerts could be sent"
 READ_LATER: Final = frozenset(
@@ -41,11 +41,11 @@ READ_LATER: Final = frozenset(
      "smtp2go", "sparkpost", "tgram", "twist", "webex", "workflow", "workflows", "wxteams",
      "xml", "xmls", "zulip")
 )  # fmt: skip
-"""Schemas of chats, mail and webhooks."""
+"""The URL schemes of chats, mail and webhooks."""
 
 
 def missed_summaries(context: Context) -> Iterator[Command]:
-    """For each channel, one summary of the outages that it has missed.
+    """Queue for each channel one summary of the outages that it has missed.
 
     It is retried like any notification, and replaced by a longer one for as long as it waits.
     """
@@ -76,7 +76,7 @@ def _latest_summaries(context: Context) -> dict[tuple[str, str], Notification]:
 
 
 def summary_channel(settings: Settings, channel: str, *, is_mentioned: bool) -> str:
-    """Where an outage is summarized that `channel` has missed; "" if nowhere.
+    """The channel that gets the summary of an outage that `channel` has missed, or "".
 
     A pager or phone hands it to a channel that is read later, unless the outage `is_mentioned` elsewhere.
     Without such a channel a phone gets it after all; a pager cannot, without opening a page.
@@ -91,7 +91,7 @@ def summary_channel(settings: Settings, channel: str, *, is_mentioned: bool) -> 
         return ""
     others = (own.fallback if own else "", *read_by_people(settings))
     read_later = (name for name in others if name in channels and channels[name].schema in READ_LATER)
-    # To a receiver of Alertmanager's JSON it would be the end of another receiver's alert.
+    # A receiver of Alertmanager's JSON would take it for the recovery of another receiver's alert.
     read_later = (name for name in read_later if not channels[name].is_alertmanager)
     return next(read_later, channel if own is not None and not own.is_pager else "")
 
@@ -101,7 +101,7 @@ def _order(item: Notification) -> int:
 
 
 def _missed(context: Context) -> dict[tuple[str, str], list[Notification]]:
-    """By the channel and group of its summary, one alert for each incident that is in none yet."""
+    """One alert for each incident that is in no summary yet, by the channel and group of its summary."""
     state, settings = narrowed(context), context.settings
     since_wall = context.now.wall - outbox.MISSED_KEPT_S
     unsent = [
@@ -124,7 +124,7 @@ def _missed(context: Context) -> dict[tuple[str, str], list[Notification]]:
     ):
         known = mentions.setdefault(item.incident, set())
         name = summary_channel(settings, item.channel, is_mentioned=bool(known))
-        made_wall = item.notice.at_wall if item.flush else item.created_wall  # a flush dates it anew
+        made_wall = item.notice.at_wall if item.flush else item.created_wall  # a flush redates it
         has_waited = made_wall <= state.incidents[item.incident].closed_wall - WAITED_S
         if name and name not in known and (has_waited or not known or item.lane in unended):
             known.add(name)
@@ -133,7 +133,10 @@ def _missed(context: Context) -> dict[tuple[str, str], list[Notification]]:
 
 
 def _is_as_end(settings: Settings, item: Notification) -> bool:
-    """True if its summary stands for its end: no failure kept it back, or the format can say no more."""
+    """True if the item's summary counts as a recovery message.
+
+    It does if the item was only held for its group, or if the channel's format has no summaries.
+    """
     channel = settings.channels.get(item.channel)
     return bool(item.is_held) or (channel is not None and channel.is_alertmanager)
 
@@ -146,12 +149,12 @@ def _is_declined(context: Context, item: Notification) -> bool:
 
 
 def _group(settings: Settings, item: Notification, channel: str) -> str:
-    """The group for whose next message its summary on `channel` waits, or ""."""
+    """The group that the item's summary on `channel` waits for, or ""."""
     return item.notice.group or "" if item.channel == channel and _is_as_end(settings, item) else ""
 
 
 def _mentions(state: State, settings: Settings) -> dict[int, set[str]]:
-    """By incident, the channels that have got word of it or will. Closing a page shows nothing."""
+    """The channels that were or will be notified of each incident. Closing a page does not count."""
     found: dict[int, set[str]] = {}
     for item in state.notifications.values():
         if outbox.is_withdrawn(state, item) and not outbox.has_arrived(state, item):
@@ -167,7 +170,7 @@ def _mentions(state: State, settings: Settings) -> dict[int, set[str]]:
 def _summary(
     context: Context, channel: str, missed: list[Notification], replaced: Notification | None
 ) -> Enqueue:
-    """The summary. It has waited as long as the one it `replaced`, whose pruned alerts still count."""
+    """Queue a summary. It inherits the waiting time and the count of alerts from the one it `replaced`."""
     state, now_wall = context.state, context.now.wall
     members = tuple(item.id for item in missed)
     new = [item for item in missed if replaced is None or item.id not in replaced.members]
@@ -185,7 +188,7 @@ def _summary(
         step=len(new) + (replaced.notice.step if replaced else 0),
         group=_group(context.settings, missed[-1], channel) or UNSET,
     )
-    # Differs from the id of any withdrawn summary.
+    # The id must differ from that of any withdrawn summary.
     identifier = outbox.notification_id(
         state, "", NoticeKind.MISSED, f"{state.last_order}.{members[-1]}", channel
     )

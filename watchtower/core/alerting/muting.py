@@ -4,10 +4,10 @@ Silences and ad hoc maintenance are in the ledger, planned maintenance is in the
 match, the one that ends last is named. The dispatcher checks them again right before it sends.
 
 An incident that a failed dependency explains is grouped under its root cause for at most `alerting.suppress`.
-That limit pauses while the cause is in maintenance or silenced, and ends nothing that was failing when the
-cause was acknowledged.
-A service with dependencies is held for `alerting.hold` after it fails, so that its cause can show first, and
-again after the cause is resolved, so that it can recover too. Recoveries are never muted.
+That limit pauses while the cause is in maintenance or silenced, and does not apply to services that were
+failing when the cause was acknowledged. A service with dependencies is held for `alerting.hold` after it
+fails, so that its cause can be detected first, and again after the cause is resolved, so that it can recover
+too. Recoveries are never muted.
 """
 
 from __future__ import annotations
@@ -58,12 +58,12 @@ from watchtower.core.versions import GROUPING_PAUSES_SINCE, GROUPS_SINCE
 
 DAY_S: Final = 86_400.0
 SWEPT_MAX: Final = 200
-"""Silences forgotten by one command."""
+"""The limit of silences that one command deletes."""
 _LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL)
 EARLY_S: Final = 1.0
-"""By then every peer has probed the dependencies; if all are up, the hold ends early."""
+"""After this time every peer has probed the dependencies; if all are up, the hold ends early."""
 AWAITED_S: Final = 30.0
-"""After a start, a cause with an open incident explains for so long without a verdict."""
+"""For this long after a start, a service with an open incident counts as a cause even without a status."""
 REPROBED_MAX_S: Final = 60.0
 """The longest wait for the next probes of a service whose inhibition has ended."""
 _MENTIONED: Final = (MuteReason.MAINTENANCE, MuteReason.SILENCED)
@@ -82,13 +82,16 @@ class _Rule(Struct, frozen=True):
 
 
 class Silences:
-    """The silences and the maintenance of one moment, for any number of incidents."""
+    """The silences and maintenance windows that are active at one moment, indexed for matching."""
 
     def __init__(self, state: State, settings: Settings, now_wall: float) -> None:
         self._state, self._settings, self._now_wall = state, settings, now_wall
 
     def matching(self, incident: Incident) -> Muted | None:
-        """The maintenance or, failing that, silence that matches. A muted drill would count as missed."""
+        """The matching maintenance, or else the matching silence.
+
+        Drills are never muted, because they would count as missed.
+        """
         for why, rules, index in () if incident.service.startswith(DRILL_PREFIX) else self._indexed:
             fitting = (
                 rules[place] for place in index.fitting(matching.incident_facts(incident, self._settings))
@@ -109,12 +112,12 @@ class Silences:
 
 @per_pass
 def silences(context: Context) -> Silences:
-    """Those of this pass."""
+    """The silences that are active in this pass."""
     return Silences(context.state, context.settings, context.now.wall)
 
 
 def active_now(state: State, settings: Settings, now_wall: float) -> list[float]:
-    """For each silence and maintenance its end if it is active, else 0."""
+    """The end time of each silence and maintenance window, or 0 if it is not active."""
     ends = [one.ends_wall * (one.starts_wall <= now_wall < one.ends_wall) for one in state.silences.values()]
     return ends + [schedules.open_until(window, now_wall) for window in settings.maintenance]
 
@@ -135,7 +138,7 @@ def muted_if_down(rules: tuple[tuple[Matcher, ...], ...], settings: Settings) ->
 
 
 def in_maintenance_by_cause(state: State) -> list[Incident]:
-    """The open incidents that maintenance of a cause explains."""
+    """The open incidents that are muted because their cause is in maintenance."""
     muted = (one for one in state.incidents.values() if one.muted and one.muted.root and one.is_open)
     return [one for one in muted if one.muted and one.muted.why is MuteReason.MAINTENANCE]
 
@@ -174,7 +177,7 @@ def _because(reason: str) -> str:
 
 
 def until_text(until_wall: float, length_s: float, timezone: str) -> str:
-    """`14:00 UTC (15:00 Europe/Berlin)`, with the date if `length_s` is more than a day.
+    """Format a time like `14:00 UTC (15:00 Europe/Berlin)`, with the date if `length_s` exceeds a day.
 
     It does not depend on the current time, so a recorded reason needs no update.
     """
@@ -220,7 +223,7 @@ def preview(state: State, settings: Settings, matchers: Iterable[Matcher]) -> Pr
 
 
 def _could_match(matchers: tuple[Matcher, ...], subject: str, settings: Settings) -> bool:
-    """True if an incident of `subject` at any level would match."""
+    """True if an incident of `subject` with any status would match."""
     return not subject.startswith(DRILL_PREFIX) and any(
         matching.fits(matchers, matching.facts(subject, level, severity(subject, level, settings), settings))
         for level in _LEVELS
@@ -265,11 +268,12 @@ def _unwanted_alert(state: State, settings: Settings, item: Notification, active
 
 
 def _unwanted_digest(state: State, settings: Settings, digest: Notification, active: Silences) -> str:
-    """A digest waits until its unwanted members have been withdrawn.
+    """Why a digest must not be sent now, or "".
 
-    One that may have been delivered cannot change, and is retried while any member is wanted.
+    It waits until its unwanted members have been withdrawn. A digest that may have been delivered cannot
+    change, and is retried while any member is wanted.
     """
-    # What has ended does not hold it up: it is listed as ended.
+    # Members whose incident has ended do not block the digest; they are listed as ended.
     members = [
         one
         for one in outbox.worth_sending(state, digest)
@@ -305,7 +309,7 @@ def stops_when_acknowledged(item: Notification, settings: Settings) -> bool:
 
 
 def inhibited(context: Context, incident: Incident) -> Muted | None:
-    """Mute it while a source fires. A service then gets the time to recover as well."""
+    """Mute the incident while a source fires. After that, a service gets some time to recover as well."""
     settings, before = context.settings, incident.muted
     if not settings.inhibitions or context.state.gate < GROUPS_SINCE:
         return None
@@ -329,7 +333,10 @@ def _sources(context: Context) -> Sources:
 
 
 def source_facts(context: Context, subject: str) -> matching.Facts | None:
-    """Those of a subject that fails. Its verdict counts, so one that opens with its target is in time."""
+    """The facts of a failing subject, or None.
+
+    Its status counts rather than its incident, so a source that fails together with its target inhibits it.
+    """
     level = current.level if (current := context.view.held_verdicts.get(subject)) else Level.UP
     incident, alert = context.state.open_incident(subject), (context.state.alerts or {}).get(subject)
     if level is Level.UNKNOWN and incident and is_starting(context):
@@ -347,7 +354,7 @@ def suppressed(context: Context, incident: Incident) -> Muted | None:
     service = context.settings.services.get(incident.service)
     if service is None or not service.needs or not context.settings.alerting.suppress_s:
         return None
-    # Maintenance is announced work, so it also covers what is more severe than the cause. A silence does not.
+    # Maintenance is planned, so unlike a silence it also covers incidents more severe than the cause.
     if why := _by_planned_work(context, incident, (MuteReason.MAINTENANCE,), MuteReason.MAINTENANCE):
         return why
     causes = _roots(context, incident)
@@ -378,7 +385,7 @@ def limit_wall(context: Context, incident: Incident) -> float:
 def _by_planned_work(
     context: Context, incident: Incident, kinds: tuple[MuteReason, ...], why: MuteReason
 ) -> Muted | None:
-    """Group it for as long as causes that are muted for one of these `kinds` explain it."""
+    """Group the incident while its causes are muted for one of the reasons in `kinds`."""
     causes = _planned_causes(context, kinds).roots(incident.service, incident.level)
     number, text = _root_of(context, incident, causes)
     if not number:
@@ -391,7 +398,7 @@ def _by_planned_work(
 
 
 def _by_acknowledgement(context: Context, incident: Incident) -> Muted | None:
-    """Group it under a cause that was acknowledged when it was already as bad as it is now."""
+    """Group the incident under an acknowledged cause, unless it began or worsened after that."""
     steps = pairwise(incident.timeline)
     worsened = [
         one.at_wall for before, one in steps if incidents.move(before.level, one.level) is Move.WORSENED
@@ -440,7 +447,7 @@ _shared_root = per_pass(_root)
 
 
 def held(context: Context, incident: Incident) -> Muted | None:
-    """Delay the alert until a cause shows, or until the recovery of the cause reaches this service."""
+    """Delay the alert until a cause appears, or until the recovery of the cause reaches this service."""
     service = context.settings.services.get(incident.service)
     hold_s, before = context.settings.alerting.hold_s, incident.muted
     if service is None or not service.needs or not hold_s:
@@ -456,7 +463,7 @@ def held(context: Context, incident: Incident) -> Muted | None:
             hold_s += _reprobed_within_s(context, service, 0)
         until_wall = min(before.until_wall, context.now.wall + hold_s)
         return _holding(context, until_wall, before.text, before.root)
-    if before is None or not before.is_grouped or _roots(context, incident):  # the limit has ended it
+    if before is None or not before.is_grouped or _roots(context, incident):  # the grouping timed out
         return None
     root = context.state.incidents.get(before.root)
     hold_s += _reprobed_within_s(context, service, before.root)
@@ -472,14 +479,14 @@ def _reprobed_within_s(context: Context, service: Service, root: int) -> int:
     count = _failed_with(context, root)
     if count <= dependencies.PROBES_PER_S:
         return 0
-    # Twice the time of the probes, because their votes and transitions are as many.
+    # Allow twice the probing time, because there are as many votes and transitions to write.
     early_s = 2 * count / dependencies.PROBES_PER_S if count <= dependencies.PROBES_MAX else math.inf
     return math.ceil(min(early_s, evaluate.probed_within_s(service), context.settings.alerting.suppress_s))
 
 
 @per_pass
 def _failed_with(context: Context, number: int) -> int:
-    """How many dependents were failing when that incident ended; if it is unknown, how many can have been."""
+    """How many dependents were failing when that incident ended; an upper bound if it is unknown."""
     state, root = context.state, context.state.incidents.get(number)
     if root is None:
         return len(context.settings.graph.needs)
@@ -526,13 +533,13 @@ def _causes(context: Context, severity: Severity) -> Causes:
 
 
 def is_starting(context: Context) -> bool:
-    """Votes arrive service by service after a start, and those on a cause may be the last."""
+    """True just after a start, when votes arrive service by service and those on a cause may come last."""
     return context.now.boot - context.view.started_boot < AWAITED_S
 
 
 @per_pass
 def _failing(context: Context) -> dict[str, Level]:
-    """Those of the failing services that the subjects of this pass need."""
+    """The failing services that the subjects of this pass depend on."""
     settings, held = context.settings, context.view.held_verdicts
     subjects = settings.graph.needs if context.subjects is None else context.subjects
     needed = (name for name in dependencies.dependencies_of(settings, *subjects) if name in held)
@@ -542,7 +549,7 @@ def _failing(context: Context) -> dict[str, Level]:
 
 @per_pass
 def _planned_causes(context: Context, kinds: tuple[MuteReason, ...]) -> Causes:
-    """The causes that are muted for one of these reasons, and explain without the help of any other."""
+    """The causes that are muted for one of these reasons, and explain a failure by themselves."""
     graph, failing = context.settings.graph, _failing(context)
     muted = {name for name in failing if _planned_work(context, name, kinds)}
     return dependencies.sole_causes(graph, failing, muted)
@@ -578,7 +585,7 @@ def undeliverable_causes(context: Context) -> frozenset[int]:
 def _may_suppress(root: Incident | None, severities: tuple[Severity, ...], unknown: frozenset[int]) -> bool:
     """True for a cause that is severe enough, has a route, and whose alert is not undeliverable.
 
-    One that is inhibited mutes nothing, because its source may be the very dependent.
+    An inhibited cause mutes nothing, because the dependent itself may be what inhibits it.
     """
     if root is None or root.severity not in severities or root.number in unknown:
         return False
@@ -586,7 +593,7 @@ def _may_suppress(root: Incident | None, severities: tuple[Severity, ...], unkno
 
 
 def _is_safe(context: Context, need: Need) -> bool:
-    """True when enough of the group is up and no voter suspects it."""
+    """True if enough members of the need are up and not suspected by any voter."""
     return sum(_is_clearly_up(context, name) for name in need.names) >= need.at_least
 
 

@@ -21,12 +21,12 @@ _CAN_WAIT: Final = (NoticeKind.RESOLVED, NoticeKind.MISSED, NoticeKind.REMINDER)
 
 
 def priority_of(item: Notification) -> Priority:
-    """Its own, whatever waits for it."""
+    """The item's own priority, regardless of what waits behind it."""
     return priority(item.notice.severity, (item.channel,), can_wait=item.kind in _CAN_WAIT)
 
 
 def most_urgent(items: list[Notification], count: int) -> list[Notification]:
-    """The first `count` of these, which are oldest first. None overtakes another of its lane."""
+    """The `count` most urgent `items`, which must be given oldest first. Each lane keeps its order."""
     ranks = _lane_ranks(items)
     return list(islice(by_priority(items, lambda item: (ranks[item.lane], ())), count))
 
@@ -39,7 +39,8 @@ def sendable(state: State, settings: Settings) -> list[Notification]:
     heads, held, ranks = outbox.lane_heads(state), _held(state, queued), _ranks(state, settings, queued)
 
     def turn(item: Notification) -> tuple[int, int, int]:
-        # After a permanent error the least refused goes first: one refused for its content would block all.
+        # After a permanent error, the item with the fewest failures goes first. Otherwise an item that is
+        # refused for its content would block all others.
         row = state.channels.get(item.channel, ChannelRow())
         rank = -1 if _is_owed_a_turn(item, row) else ranks[item.id]
         return item.failures if row.trouble or item.is_singled_out else 0, rank, item.order
@@ -65,7 +66,10 @@ def _lane_ranks(items: Iterable[Notification]) -> dict[str, int]:
 
 
 def _ranks(state: State, settings: Settings, queued: list[Notification]) -> dict[str, int]:
-    """By id. A message is as urgent as any later one that waits for it, or whose cause it may be about."""
+    """The rank of each message by id.
+
+    A message is as urgent as any later message that waits for it, or that is about one of its dependents.
+    """
     ranks, lanes = dict[str, int](), dict[str, int]()
     for item in sorted(queued, key=lambda item: -item.order):
         parts = _parts(state, item) or [item]

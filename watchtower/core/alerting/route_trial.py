@@ -1,4 +1,4 @@
-"""The routing of a hypothetical alert, by the code that routes real ones. For `watchtower route test`."""
+"""Routes a hypothetical alert for `watchtower route test`, with the code that routes real ones."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ LEVELS: Final = ("down", "partial", "degraded")
 
 
 class TriedRoute(Struct, frozen=True):
-    """`why_not` is "" if it applies, and null if it was not tried. `active_at`: when its hours begin."""
+    """The result of one route.
+
+    `why_not` is "" if the route applies, and null if it was not tried. `active_at` is when its hours begin.
+    """
 
     match: str
     notify: tuple[str, ...]
@@ -46,7 +49,8 @@ class RoutedGroup(Struct, frozen=True):
 class RoutedAlert(Struct, frozen=True, kw_only=True):
     """A hypothetical alert, all routes in their order, and its recipients.
 
-    By channel: `mentions`, `groups`, and `repeat_s` where all reminders are equally far apart.
+    `mentions`, `groups` and `repeat_s` are by channel. `repeat_s` is given only if reminders are evenly
+    spaced.
     """
 
     labels: dict[str, str]
@@ -69,7 +73,7 @@ def routed(
     swaps: Swaps,
     can_mention: Callable[[Channel], bool],
 ) -> RoutedAlert:
-    """An alert of `service`, with the `given` labels like `team=db`. Raises NoMatcher."""
+    """Route an alert of `service`, with the `given` labels like `team=db`. Raises NoMatcher."""
     if at.year in (MINYEAR, MAXYEAR):
         raise NoMatcher("this time is too far from now")
     notes: list[str] = []

@@ -38,13 +38,13 @@ class Recipient(Struct, frozen=True, kw_only=True):
     repeat_s: float
     escalation: str = ""
     rotations: tuple[str, ...] = ()
-    """Those in which it is on call. Empty if the channel itself is named."""
+    """The rotations in which the channel is on call. It is empty if the channel itself is named."""
     route: int = 0
     """The number of the route that names it, or 0."""
 
     @property
     def label(self) -> str:
-        """For display: `ann (on call in web)`."""
+        """The name for display, like `ann (on call in web)`."""
         return f"{self.channel} (on call in {', '.join(self.rotations)})" if self.rotations else self.channel
 
 
@@ -103,7 +103,10 @@ def audience(
     broken: Collection[str] = (),
     index: matching.Index | None = None,
 ) -> Audience:
-    """The audience of an incident of `subject` at `at_wall`. That of a channel avoids the `broken` ones."""
+    """The audience of an incident of `subject` at `at_wall`.
+
+    Alerts about a channel avoid `broken` channels.
+    """
     named = by_subject(subject, settings, broken)
     if named is None:
         named = by_routes(matching.facts(subject, level, severity, settings, alert), settings, at_wall, index)
@@ -231,7 +234,7 @@ def channels(context: Context, incident: Incident) -> tuple[str, ...]:
 
 @per_pass
 def priority_of(context: Context, subject: str) -> Priority:
-    """That of the alert which its verdict calls for, or else of the end of its latest incident."""
+    """The priority of the alert that the subject's status calls for, or else that of its recovery."""
     held, state = context.view.held_verdicts.get(subject), context.state
     incident = state.incidents.get(state.service(subject).incident)
     level = held.level if held else Level.UP
@@ -248,7 +251,7 @@ def in_order(context: Context, work: Mapping[str, _T]) -> Iterator[_T]:
 
 
 def at_time_of(context: Context, incident: Incident, notice: Notice, at_wall: float) -> Audience:
-    """The audience of `incident` as `notice` has it, at that time."""
+    """The audience of `incident` at `at_wall`, with the status and severity of `notice`."""
     return audience(
         incident.service,
         notice.level,
@@ -262,7 +265,7 @@ def at_time_of(context: Context, incident: Incident, notice: Notice, at_wall: fl
 
 
 def wants_end(context: Context, incident: Incident, channel: str, notice: Notice) -> bool:
-    """False if the channel that got the alert `notice`, or the route that led there, declines ends."""
+    """False if the channel that got the alert `notice`, or the route that led there, wants no recoveries."""
     settings = context.settings
     if channel in settings.channels and not settings.channels[channel].resolved:
         return False
@@ -285,7 +288,7 @@ def in_charge(context: Context, incident: Incident, item: Notification) -> tuple
 
 
 def went_to(context: Context, call: Recipient, item: Notification) -> bool:
-    """True if `item` is addressed to whoever was then on call in a rotation that `call` stands for."""
+    """True if `item` is addressed to whoever was then on call in one of the rotations of `call`."""
     return any(oncall.went_to(one, item, context.settings, context.state.swaps) for one in call.rotations)
 
 
@@ -326,7 +329,7 @@ def trials(found: Facts, settings: Settings, at_wall: float) -> Iterator[Trial]:
 
 def name(number: int, route: Route) -> str:
     """A route for display: `route 2 (team=payments)`."""
-    # It is stored with each incident that the route mutes, and expressions can be long.
+    # The name is shortened because it is stored with each incident that the route mutes.
     return f"route {number} ({clean(matching.shown(route.match), REASON_MAX)})"
 
 

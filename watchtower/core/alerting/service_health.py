@@ -1,8 +1,8 @@
 """Whether a service works, for programs that act on the answer.
 
-The pages go on showing the last verdict while votes are missing. A program cannot weigh that, so here only a
-current verdict counts. A confirmed outage is the exception: it stands while votes are merely missing, or
-trouble of the monitoring would send traffic back to a dead server.
+The pages keep showing the last status while votes are missing. A program cannot allow for that, so only a
+current status counts here. The exception is a confirmed outage, which remains in effect while votes are
+merely missing. Otherwise a failure of the monitoring would send traffic back to a dead server.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from watchtower.core.verdicts.evaluate import probed_within_s
 from watchtower.core.verdicts.quorum import is_current
 
 UNSEEN_STANDS_S: Final = 600.0
-"""How long a confirmed outage stands without any news of the service."""
+"""How long a confirmed outage remains in effect without new results for the service."""
 JUDGED_WITHIN_S: Final = 2.0
-"""After a change of the configuration, a verdict may still rest on the votes from before."""
+"""For this long after a change of the configuration, a status may still be based on earlier votes."""
 
 
 class ServiceHealth:
@@ -32,7 +32,7 @@ class ServiceHealth:
 
     @cached_property
     def why_unknown(self) -> str:
-        """Why this peer cannot know the status of any service, or "". An election is no reason."""
+        """Why this peer cannot know the status of any service, or "". A leader election does not count."""
         snap = self.snap
         if snap.cluster.is_quorum_lost:
             return f"peer {snap.settings.me} has no quorum"
@@ -46,7 +46,7 @@ class ServiceHealth:
         service, incident = snap.settings.services[name], snap.state.open_incident(name)
         is_confirmed = incident is not None and incident.level is Level.DOWN
         level, reason = (None, self.why_unknown) if self.why_unknown else _verdict(snap, service)
-        # An incident ends with the former name, before the new one has a verdict.
+        # After a rename, the old name's incident ends before the new name has a status.
         if level is None and any(former in self._unrecovered for former in service.formerly):
             is_confirmed |= _own_opinion(snap, service) is not Opinion.UP
         if is_confirmed and self.why_unknown:
@@ -74,7 +74,7 @@ def _verdict(snap: Snapshot, service: Service) -> tuple[Level | None, str]:
     verdict, config = held.verdict, snap.state.config
     if verdict.level is Level.PARTIAL and not verdict.counts.get(Opinion.UP):
         return None, verdict.reason
-    # Peers report only what is not up, so they seem to vote for a service that their configuration lacks.
+    # Peers report only what is not up, so they seem to vote up for a service that they do not know.
     if verdict.level is Level.UP and not isinstance(service.target, HeartbeatTarget):
         is_changing = (
             0 <= snap.now.wall - config.at_wall < JUDGED_WITHIN_S and snap.settings.me in service.voters
@@ -86,7 +86,10 @@ def _verdict(snap: Snapshot, service: Service) -> tuple[Level | None, str]:
 
 
 def _may_still_fail(snap: Snapshot, service: Service) -> bool:
-    """Without a result of its own, as after a start or for a heartbeat, a peer believes a recent ledger."""
+    """True if this peer sees the service down.
+
+    Without a result of its own, as after a start or for a heartbeat, it trusts a recent ledger.
+    """
     if (opinion := _own_opinion(snap, service)) is not Opinion.UNKNOWN:
         return opinion is Opinion.DOWN
     return any(snap.now.wall - row.reported_wall < UNSEEN_STANDS_S for row in snap.state.peers.values())

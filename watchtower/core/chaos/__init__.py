@@ -1,1 +1,1 @@
-"""Experiments: their description, rules and record."""
+"""The rules for planning, running and evaluating experiments."""

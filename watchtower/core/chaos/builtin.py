@@ -1,6 +1,6 @@
-"""What a built-in experiment will do, and how its run stands against the guarantees.
+"""What a built-in experiment will do, and whether its run meets the guarantees.
 
-Both follow from one peer's snapshot, so any peer can judge a run that another has begun.
+Both follow from one peer's snapshot, so any peer can evaluate a run that another has begun.
 """
 
 from __future__ import annotations
@@ -35,11 +35,11 @@ from watchtower.core.verdicts.quorum import ineligible
 NEW_INCIDENT_S: Final = 5.0
 IN_FLIGHT_S: Final = 20.0
 IN_FLIGHT_MAIL_S: Final = 40.0
-"""With the two above, the times of guarantee 14."""
+"""These three limits are the times of guarantee 14."""
 FALLBACK_S: Final = 60.0
-"""Guarantee 20."""
+"""The time limit of guarantee 20."""
 RECOVERY_S: Final = 120.0
-"""How long after the fault recoveries are waited for: a backoff, and an open circuit breaker."""
+"""How long to wait for recoveries after the fault. It allows for a backoff and an open circuit breaker."""
 _NO_NEWS: Final = (NoticeKind.DIGEST, NoticeKind.TEST, NoticeKind.AUDIT)
 
 
@@ -53,7 +53,7 @@ class BuiltinPlan(Struct, frozen=True, kw_only=True):
 
 
 class Progress(Struct, frozen=True, kw_only=True):
-    """A run of a built-in experiment as far as it has come. `is_gone`: the fault has ended."""
+    """The progress of a built-in experiment. `is_gone` means that the fault has ended."""
 
     events: tuple[RunEvent, ...]
     checks: tuple[RunCheck, ...]
@@ -116,7 +116,7 @@ def _default_target(name: str, snap: Snapshot) -> str:
         return next(iter(_routed(snap) or read_by_people(snap.settings)), "")
     alerter = snap.state.lease.holder
     others = [peer for peer in snap.state.members if peer != alerter]
-    # Not the peer that is asked, if possible: the caller may reach no other.
+    # Avoid the peer that handles the request, because the caller may reach no other.
     return min(others, key=snap.settings.me.__eq__, default=alerter) if name == KILL_PEER else alerter
 
 
@@ -166,7 +166,7 @@ def progress(run: Run, snap: Snapshot) -> Progress:
 
 
 def stopped_by(run: Run, snap: Snapshot) -> str:
-    """What ends the run without a result, or "". It stays so once the alert has been delivered."""
+    """What aborts the run, or "". The answer does not change when the real alert has been delivered."""
     if run.started_wall < snap.state.founded_wall <= snap.now.wall:
         return "a restore or rescue of the cluster"
     fault = own_fault(run, snap.settings)
@@ -229,7 +229,7 @@ class _Seen:
         return not is_open and all(one.stage.finished for one in (*items, *self.in_flight()))
 
     def events(self) -> Iterator[RunEvent]:
-        """The fault and each delivery."""
+        """Yield the events of the fault and of each delivery."""
         fault = self._fault
         if self._snap.now.wall >= fault.from_wall:
             yield RunEvent(at_s=0.0, kind="fault", text=f"{fault.target} {_done(fault)}")
@@ -245,7 +245,7 @@ class _Seen:
             yield self._event(item, "delivered", f"message of {fault.target} delivered by {sender_of(item)}")
 
     def checks(self) -> Iterator[RunCheck]:
-        """Every expectation; one that is not met yet has not held."""
+        """Check every expectation. One that is not met yet counts as failed."""
         fault, settings = self._fault, self._snap.settings
         for subject in self._subjects:
             yield self._once(subject, NoticeKind.FIRING, f"{_title(subject)}: one alert")
@@ -281,7 +281,7 @@ class _Seen:
         return [items.get(one.digest, one) for one in found]
 
     def in_flight(self) -> list[Notification]:
-        """What the peer had claimed, and not settled, when the fault began."""
+        """The messages that the peer had claimed, and not settled, when the fault began."""
         fault = self._fault
         return [
             one
@@ -320,7 +320,7 @@ class _Seen:
         return not incident.is_open and not (is_wanted and snap.settings.alerting.resolved)
 
     def _within(self, items: list[Notification], limit_s: float, expected: str) -> RunCheck:
-        """By the fastest channel, because the delays of providers are not guaranteed."""
+        """Check the delivery time of the fastest channel, because providers' delays are not guaranteed."""
         first_wall = min((one.settled_wall for one in _delivered(items)), default=None)
         if first_wall is None:
             return RunCheck(expected=expected, held=False, observed="not delivered")
@@ -351,12 +351,12 @@ def _delivered(items: list[Notification]) -> list[Notification]:
 
 
 def sender_of(item: Notification) -> str:
-    """The peer that delivered it."""
+    """The peer that delivered the item."""
     return next((one.peer for one in item.attempts if one.outcome is Outcome.ACCEPTED), item.sender)
 
 
 def _was_taken_over(item: Notification, peer: str) -> bool:
-    """True if the claim before the last was never settled, or late by `peer`."""
+    """True if the claim before the last was never settled, or was settled late by `peer`."""
     before = [one for one in item.attempts if one.number == item.attempt - 1]
     return item.attempt > 1 and all(one.peer == peer for one in before)
 

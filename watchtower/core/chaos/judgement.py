@@ -18,7 +18,10 @@ from watchtower.core.settings import Settings
 
 
 class Judgement(Struct, frozen=True, kw_only=True):
-    """`fell`: what went down against the hypothesis. `proves`: the parts whose mitigation worked."""
+    """The result of a run.
+
+    `fell` names what went down against the hypothesis. `proves` names the parts whose mitigation worked.
+    """
 
     held: bool
     summary: str
@@ -29,7 +32,7 @@ class Judgement(Struct, frozen=True, kw_only=True):
 
     @property
     def outcome(self) -> RunOutcome:
-        """As the run records it."""
+        """The outcome to record for the run."""
         if not self.held:
             return RunOutcome.FAILED
         return RunOutcome.HELD if self.is_conclusive else RunOutcome.INCONCLUSIVE
@@ -58,12 +61,12 @@ class Judge:
         self._down: set[str] = set()
         self._has_effect = False
         self.was_noticed = False
-        """Whether a probe has seen the fault, if only after the restore."""
+        """Whether a probe has seen the fault, even if only after the restore."""
 
     def see(self, at_s: float, snapshot: ClusterSnapshot) -> None:
-        """Take a snapshot from while the fault is in place."""
+        """Process a snapshot that was taken while the fault was in place."""
         self._at_s = at_s
-        # From the first snapshot: a slow action must not use up the time that the probes need.
+        # Count from the first snapshot, so that a slow action does not use up the time for probing.
         self._until_s = min(self._until_s, at_s + self._experiment.duration_s)
         self._record(at_s, snapshot)
         watched = (*self._dependents, *self._experiment.named)
@@ -81,7 +84,7 @@ class Judge:
                     self._refuted[one] = (level, at_s)
 
     def see_restored(self, at_s: float, snapshot: ClusterSnapshot) -> None:
-        """Take a snapshot from after the restore. A late verdict or alert still counts."""
+        """Process a snapshot that was taken after the restore. A late status or alert still counts."""
         self._record(at_s, snapshot)
         for one in self._statuses:
             has_fallen = snapshot.level(one.service) is Level.DOWN and Level.DOWN not in one.levels
@@ -155,7 +158,10 @@ class Judge:
         return Judgement(held=False, summary=summary, fell=fell, checks=checks)
 
     def _due_s(self, expected: LevelExpectation, level: Level) -> float:
-        """From when `level` refutes it. Without a time, a service may never be worse than expected."""
+        """The time from which `level` refutes the expectation.
+
+        If it has no time limit, the service may never be worse than expected.
+        """
         is_worse = Level.UP in expected.levels or level is Level.DOWN
         return expected.within_s or (0.0 if is_worse else self._until_s)
 
@@ -169,7 +175,10 @@ class Judge:
         return None if self._refuted else RunCheck(expected=expected.text, held=False, observed="not seen")
 
     def _alert_check(self, expected: AlertExpectation) -> RunCheck | None:
-        """One alert to two channels is one alert; the same one accepted twice by a channel is two."""
+        """Count the delivered alerts.
+
+        An alert to two channels counts once; one that a channel accepted twice counts twice.
+        """
         copies, first_s = Counter[int](), dict[int, float]()
         for one, at_s in self._delivered.values():
             channel = oncall.channel_of(

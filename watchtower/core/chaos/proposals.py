@@ -16,7 +16,7 @@ from watchtower.core.versions import CHAOS_HASHES_SINCE
 
 
 def start(run: Run, snap: Snapshot) -> StartRun:
-    """Begin the run now."""
+    """The command that starts the run now."""
     hashes = (
         keyed(run.hashes[0], snap.settings) if run.hashes and snap.state.gate >= CHAOS_HASHES_SINCE else UNSET
     )
@@ -24,13 +24,13 @@ def start(run: Run, snap: Snapshot) -> StartRun:
 
 
 def update(run_id: str, progress: RunUpdate, snap: Snapshot) -> UpdateRun:
-    """Record its progress."""
+    """The command that records the run's progress."""
     progress = in_version(masked_progress(cleaned(progress)), snap.state.gate)
     return UpdateRun(id=run_id, update=progress, at_wall=snap.now.wall)
 
 
 def set_restored(run_id: str, restored: Restored, detail: str, snap: Snapshot) -> SetRestored:
-    """Record what has become of its fault."""
+    """The command that records whether the run's fault was restored."""
     return SetRestored(
         id=run_id,
         is_restored=restored.is_done,

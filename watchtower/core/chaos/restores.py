@@ -1,8 +1,8 @@
 """Whether an experiment of a configuration is the one that a run has started, and whether its fault is gone.
 
 The runner hashes its steps, and the peer that records the run keys those hashes with each of its secrets. So
-the runner needs no secret of the cluster, a run outlasts a round of a rotation, and a backup gives no way to
-guess a password in an action.
+the runner needs no secret of the cluster, a run survives one step of a secret rotation, and a backup gives no
+way to guess a password in an action.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Match(StrEnum):
 
 
 def hashes_of(experiment: Experiment, run_id: str) -> StepHashes:
-    """Without a key. Runs outlast an upgrade, so what is hashed must stay the same in every release."""
+    """The unkeyed hashes of the steps. Runs survive upgrades, so every release must hash the same data."""
 
     def of(*steps: Action | None) -> str:
         content = (run_id, experiment.on.text, *map(_content, steps))
@@ -75,24 +75,24 @@ def matching_experiment(run: Run, settings: Settings) -> Experiment | None:
     experiment = settings.chaos.get(run.experiment)
     if experiment is None:
         return None
-    if isinstance(experiment.action, AwsAction):  # its text leaves nothing out
+    if isinstance(experiment.action, AwsAction):  # its text describes it completely
         return experiment if (experiment.action.text, experiment.on.text) == (run.action, run.on) else None
     return experiment if compare(run, hashes_of(experiment, run.id), settings) is Match.SAME else None
 
 
 def has_no_guardian(run: Run) -> bool:
-    """True if the fault stays until somebody calls its restore: that of an HTTP call or of Route 53."""
+    """True if the fault stays until somebody restores it, as for an HTTP call or a Route 53 action."""
     return run.action.partition(" ")[0] in ("GET", "POST", "PUT", "PATCH", "DELETE", "route53")
 
 
 def not_up(run: Run, snap: Snapshot) -> list[str]:
-    """Those of the run's services that are not known to be up."""
+    """The run's services that are not known to be up."""
     held = snap.view.held_verdicts
     return [name for name in run.services if name not in held or held[name].verdict.level is not Level.UP]
 
 
 def was_seen_to_end(run: Run, snap: Snapshot) -> bool:
-    """True if the probes have seen the fault come and go. A service that was up all along shows nothing."""
+    """True if the probes have seen the fault come and go. A service that was up all along proves nothing."""
     return not not_up(run, snap) and any(
         one.service in run.services and one.opened_wall >= run.started_wall
         for one in snap.state.incidents.values()

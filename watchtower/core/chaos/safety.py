@@ -110,7 +110,7 @@ def _by_time(experiment: Experiment, now: ClusterSnapshot) -> Iterator[Refusal]:
 
 
 def refusals_by_file(experiment: Experiment, settings: Settings) -> Iterator[Refusal]:
-    """The refusals that only a change of the file can end."""
+    """The refusals that only a change of the configuration can remove."""
     if experiment.at_most:
         loss = predict(experiment, settings)
         if excess := _excess(experiment.at_most, loss.down, tuple(loss.degraded)):
@@ -125,7 +125,7 @@ def refusals_by_file(experiment: Experiment, settings: Settings) -> Iterator[Ref
 def abort_reason(
     experiment: Experiment, settings: Settings, before: ClusterSnapshot, now: ClusterSnapshot
 ) -> str:
-    """Why the fault must end without a judgement, or "". What was wrong `before` has been forced."""
+    """Why the run must be aborted, or "". Problems that existed `before` were overridden by `--force`."""
     if not now.has_quorum:
         return "the cluster has lost its quorum"
     if missing := [name for name in now.missing_peers if name not in before.missing_peers]:
@@ -149,7 +149,7 @@ def abort_reason(
 def _held_back(
     experiment: Experiment, settings: Settings, before: ClusterSnapshot, now: ClusterSnapshot
 ) -> str:
-    """The fault may be what keeps a real alert from its channel, as when it has stopped the mail relay."""
+    """The reason to abort if the fault may be blocking a real alert, as when it stops the mail relay."""
     stuck = {one.id: one.channel for one in now.notifications if one.failures and not one.stage.finished}
     known = {one.channel for one in before.notifications if one.failures and one.id in stuck}
     failing = set(stuck.values()) - known

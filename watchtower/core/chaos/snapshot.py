@@ -17,10 +17,11 @@ _RECENT_S: Final = 60.0
 
 
 class ClusterSnapshot(Struct, frozen=True, kw_only=True):
-    """`at_wall` is by the clock of the peer. `levels` are the verdicts, with peers as `peer/b`.
+    """The state of the cluster at `at_wall`, by the peer's clock.
 
-    `lost`: why redundancy is lost. `runs`: the latest one. `gate`: the command version in force.
-    `incidents`, `notifications`, `swaps`: those that are open or recent, and all since the active run began.
+    `levels` are the statuses, with peers named like `peer/b`. `lost`: why redundancy is lost. `runs`: the
+    latest one. `gate`: the command version in force. `incidents`, `notifications`, `swaps`: those that are
+    open or recent, and all since the active run began.
     """
 
     at_wall: float
@@ -38,11 +39,11 @@ class ClusterSnapshot(Struct, frozen=True, kw_only=True):
     gate: int = 0
 
     def level(self, service: str) -> Level:
-        """Unknown for a service that the peers do not monitor."""
+        """The status of a service; unknown if the peers do not monitor it."""
         return self.levels.get(service, Level.UNKNOWN)
 
     def services_at(self, level: Level) -> list[str]:
-        """The services with this verdict."""
+        """The services with this status."""
         return [name for name, one in self.levels.items() if one is level and is_service(name)]
 
 

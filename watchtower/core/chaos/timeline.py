@@ -14,7 +14,7 @@ from watchtower.core.model import Level, NoticeKind, Notification, Stage
 from watchtower.core.records.chaos import EXPERIMENT_PREFIX, RESTORE_PREFIX, RunEvent
 
 FIRST_PEER: Final = "first_peer"
-"""Known only once the incident has opened, so after events that are later."""
+"""This event is known only once the incident has opened, so it may be reported after later events."""
 _OWN: Final = (EXPERIMENT_PREFIX, RESTORE_PREFIX)
 
 
@@ -47,7 +47,7 @@ class Timeline:
                 yield self._delivery(item, sent)
 
     def _changes(self, snapshot: ClusterSnapshot) -> Iterator[RunEvent]:
-        """By the verdicts, because a quick restore may come before the incident has opened."""
+        """Yield the changes of status. Incidents would miss a fault that is restored before one opens."""
         latest = {one.service: one for one in sorted(snapshot.incidents, key=lambda one: one.number)}
         for name, level in snapshot.levels.items():
             if level is self._last.levels.get(name, Level.UP) or name.startswith(_OWN):

@@ -1,6 +1,6 @@
 """The dependency graph of `needs:`: the root causes of a failure, and its impact.
 
-A subject is failing if it has an open incident and its verdict is not `unknown`.
+A subject is failing if it has an open incident and its status is not `unknown`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ from watchtower.core.view import HeldVerdict
 AFFECTED_SHOWN_MAX: Final = 50
 PROBES_PER_S: Final = 200
 PROBES_MAX: Final = 2_000
-"""When a service changes, so many related ones are probed at that rate. Others wait for their turn."""
+"""When a service changes, up to PROBES_MAX related services are probed at PROBES_PER_S.
+
+The others wait for their turn.
+"""
 _MILD: Final = (Level.DEGRADED, Level.PARTIAL)
 
 
@@ -69,7 +72,7 @@ class Causes:
 
 
 def sole_causes(graph: Graph, failing: Mapping[str, Level], names: AbstractSet[str]) -> Causes:
-    """The causes among `names`, as if nothing failed but they and what they explain."""
+    """The causes among `names`, as if only they and the services that they explain were failing."""
     explained = {name: failing[name] for name in names}
     so_far = Causes(graph, explained)
     for name in sorted(failing.keys() - names if names else (), key=lambda one: graph.depths.get(one, 0)):
@@ -81,7 +84,7 @@ def sole_causes(graph: Graph, failing: Mapping[str, Level], names: AbstractSet[s
 def failing(
     incidents: Iterable[Incident], held_verdicts: Mapping[str, HeldVerdict] | None = None
 ) -> dict[str, Level]:
-    """The level of each subject with an open incident, except unknown ones. Flapping counts as down."""
+    """The status of each subject with an open incident, except unknown ones. Flapping counts as down."""
     levels = {
         one.service: Level.DOWN if one.is_flapping else one.level for one in incidents if not one.closed_wall
     }
@@ -113,7 +116,7 @@ def dependents_of(settings: Settings, *names: str) -> tuple[str, ...]:
 
 
 class Affected(Struct, frozen=True, kw_only=True):
-    """A dependent of a failed service, at `distance` 1 if direct. `degraded`: as in its Need."""
+    """A dependent of a failed service, at `distance` 1 if direct. `degraded` is from its Need."""
 
     service: str
     title: str
@@ -133,14 +136,14 @@ class AffectedServices(Struct, frozen=True, kw_only=True):
 def impact(state: State, settings: Settings, subject: str) -> AffectedServices:
     """The services affected by the loss of `subject`, given what is failing already.
 
-    A need with enough members left is met. A service that runs on (`degraded:`) affects others only if it
-    fails.
+    A need with enough members left is met. A service that keeps running (`degraded:`) affects others only if
+    it fails.
     """
     graph = settings.graph
     if subject not in graph.dependents:
         return AffectedServices()
     bad, gone, found = failing(state.incidents.values()), {subject: 0}, dict[str, Affected]()
-    # Dependencies first, so that each service is visited once.
+    # Sort dependencies first, so that each service is visited once.
     for name in sorted(dependents_of(settings, subject), key=lambda one: graph.depths[one]):
         need = _lacking(graph.needs[name], gone, bad)
         if need is None:

@@ -21,7 +21,7 @@ from watchtower.core.settings import Service, Settings
 
 PAIRS_MAX: Final = 10_000
 PAIR_STEPS_MAX: Final = 20_000_000
-"""Most parts and needs that the search for pairs visits. Unlike a time limit, it is the same on every run."""
+"""The limit of steps in the search for pairs. Unlike a time limit, it gives the same result every time."""
 
 _ALWAYS: Final = -1
 """The mask of what is down in every scenario. No other mask is negative."""
@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 
 class Loss(Struct, frozen=True):
-    """What a failure takes along, in the order of the map. `degraded` says how each part runs on."""
+    """The parts that a failure affects, in map order. `degraded` says how each part keeps running."""
 
     down: tuple[str, ...] = ()
     degraded: dict[str, str] = {}
@@ -46,20 +46,24 @@ class Pair(Struct, frozen=True):
 
 
 class Pairs(Struct, frozen=True):
-    """Unless `is_complete`, the search stopped at `limit` pairs or, with fewer found, at PAIR_STEPS_MAX."""
+    """The result of a search for pairs.
+
+    Unless `is_complete`, it stopped at `limit` pairs or, if it found fewer, at PAIR_STEPS_MAX.
+    """
 
     found: tuple[Pair, ...] = ()
     is_complete: bool = True
     limit: int = PAIRS_MAX
     error: str = ""
-    """Why the process of the search gave no result at all."""
+    """Why the search process returned no result."""
 
 
 class DependencyMap:
     """Parts that need one another; cycles are allowed.
 
     `causes` are the zones, providers, accounts and people, with the parts that name each. A cause can fail
-    like a part. `dependents` are the direct ones. `failed` is always what is down already.
+    like a part. `dependents` has only direct dependents. In all methods, `failed` names the parts that are
+    down already.
     """
 
     def __init__(self, parts: Iterable[Part]) -> None:
@@ -114,7 +118,7 @@ class DependencyMap:
         return _Lazy(taken, lambda mask: tuple(_selected(self._needed, mask)))
 
     def pairs(self, limit: int = PAIRS_MAX, steps: int = PAIR_STEPS_MAX) -> Pairs:
-        """The pairs of parts that do more harm together. Can take seconds: see audit/pairs.py."""
+        """The pairs of parts that do more harm together. This can take seconds: see audit/pairs.py."""
         needed = [name for name in self._needed if name in self.parts]
         single = self._masks(_one_bit_each(needed), ())
         # Two failures add up only in a group, so each of the two must take down a member of one.
@@ -140,7 +144,7 @@ class DependencyMap:
         return Pairs(tuple(found), limit=limit)
 
     def circular_failovers(self) -> tuple[tuple[str, str, str], ...]:
-        """(part, needed, cause): its failover needs something that is lost just when it has to fail over.
+        """The (part, needed, cause) triples in which a failover needs something that fails along with it.
 
         The cause is the part itself, or one of its several zones, providers or accounts.
         """
@@ -191,7 +195,7 @@ class DependencyMap:
         return {name: mask for name in self.parts if (mask := masks[name] & ~own.get(name, 0)) > 0}
 
     def _degraded(self, masks: Mapping[str, int]) -> list[tuple[tuple[str, str], int]]:
-        """(part, behaviour), with the scenarios in which that need becomes unmet while the part stays up."""
+        """Each (part, behaviour) with the scenarios in which the need is unmet but the part stays up."""
         return [
             ((name, need.degraded), mask)
             for name, need in self._soft

@@ -59,12 +59,12 @@ class Risk:
 
     @cached_property
     def threats(self) -> tuple[Threat, ...]:
-        """The one that takes down most comes first."""
+        """The current threats, starting with the one that would take down the most services."""
         found = (one for one in (*map(self.threat_of, self.lost), *self._last_members()) if one.down)
         return tuple(sorted(found, key=lambda one: (-len(one.down), -len(one.degraded), one.part)))
 
     def threat_of(self, name: str) -> Threat:
-        """What depends on a part without redundancy. A service is the first of `down` itself."""
+        """What depends on a part without redundancy. If the part is a service, it comes first in `down`."""
         loss = self._losses.get(name, Loss())
         return Threat(
             part=name,
@@ -93,7 +93,7 @@ class Risk:
         return (*own, *(one for one in self._at_risk.get(name, ()) if not self.is_redundant(one)))
 
     def is_redundant(self, name: str) -> bool:
-        """Whether the configuration gives it replicas or a standby, and no incident says otherwise."""
+        """Whether the configuration gives the part replicas or a standby, and no incident says otherwise."""
         part, service = self.graph.parts.get(name), self._services.get(name)
         if part is None or name in self.lost or name in self._failed:
             return False
@@ -101,7 +101,7 @@ class Risk:
         return part.replicas > 0 or part.kind == "route53" or redundancy.is_watched(conditions, ("failover",))
 
     def without(self, name: str) -> Loss:
-        """What is lost with `name`, also if it is down already, given what else is down."""
+        """What is lost with `name`, even if it is down already, given what else is down."""
         alone = self.graph.without([name])
         gone = {name, *alone.down}
         more = self.graph.without([name], (one for one in self._failed if one not in gone))
@@ -131,7 +131,7 @@ class Risk:
         return frozenset((*self._failed, *self.graph.without(self._failed).down))
 
     def _last_members(self) -> Iterator[Threat]:
-        """What takes down more than it would with every group complete."""
+        """Yield the parts whose failure would now take down more than if every group were complete."""
         if not self._missing_members:
             return
         usual = self.graph.single_failures()
@@ -163,7 +163,7 @@ _latest: dict[tuple[object, ...], Risk] = {}
 
 
 def risk_of(state: State, settings: Settings) -> Risk:
-    """The risk by the open incidents, muted or not. It is the same on every peer."""
+    """The risk according to the open incidents, muted or not. It is the same on every peer."""
     key = (map_of(settings), *_troubles(state))
     known = _latest.get(key)
     if known is None:
@@ -214,7 +214,7 @@ def _troubles(state: State) -> tuple[tuple[str, ...], tuple[str, ...]]:
 
 
 def _current_finding(state: State, incident: Incident) -> str:
-    """By the votes, since an incident that goes on for another reason keeps its evidence."""
+    """The finding of the current votes. An incident that continues for another reason keeps old evidence."""
     votes = (row.votes.get(incident.service) for _, row in sorted(state.peers.items()) if row.boot_id)
     failing = tuple(one for one in votes if one and one.opinion in (Opinion.DOWN, Opinion.DEGRADED))
     return finding_of(failing or incident.evidence)

@@ -1,4 +1,4 @@
-"""What `watchtower doctor` gathers: the outcomes of tests, and what each peer says of itself.
+"""What `watchtower doctor` gathers: the outcomes of tests, and what each peer reports about itself.
 
 Peers of different releases exchange these, so a new field needs a default, and kinds are plain strings.
 """
@@ -14,7 +14,7 @@ SEALED_PATH: Final = "/peer/doctor"
 API_PATH: Final = "/api/v1/cluster/doctor"
 SEALED: Final = "application/octet-stream"
 HIDDEN_NAME: Final = "the host of a channel, proxy or watchdog"
-"""Such a name can be a secret."""
+"""Shown in place of a host name that can be a secret."""
 
 Seconds = Annotated[float, Meta(ge=-1e12, le=1e12)]
 
@@ -31,7 +31,7 @@ class Kind(StrEnum):
 
 
 class Why(StrEnum):
-    """The troubles that the rules tell apart. Any other is a phrase that is only shown."""
+    """The problems that the rules distinguish. Any other text is only displayed."""
 
     REFUSED = "connection refused"
     TIMEOUT = "timeout"
@@ -46,10 +46,10 @@ class Why(StrEnum):
 
 
 class Tried(Struct, frozen=True):
-    """The result of one test. `ok` is None if it says too little to fail `watchtower check`.
+    """The result of one test. `ok` is None if it is too inconclusive to fail `watchtower check`.
 
-    `subject`: the peer, name or channel. `trouble`: what went wrong, or "". `source`: the own address that a
-    connection to `address` comes from.
+    `subject`: the peer, name or channel. `trouble`: what went wrong, or "". `source`: the local address that
+    a connection to `address` comes from.
     """
 
     what: str
@@ -64,7 +64,7 @@ class Tried(Struct, frozen=True):
 
 
 class PeerReport(Struct, frozen=True, kw_only=True):
-    """What a peer says of itself. Unless it `is_examined`, this is only what it shows to any reader.
+    """A peer's report about itself. Unless `is_examined`, it has only what any reader may see.
 
     `warnings`: about its configuration and folders. `rejections`: by channel, why it rejects all messages.
     """
@@ -93,7 +93,7 @@ class PeerReport(Struct, frozen=True, kw_only=True):
 
 
 class Visit(Struct, frozen=True, kw_only=True):
-    """What came of asking a peer over HTTP. `trouble`: why there is no report, or no examined one.
+    """The result of querying a peer over HTTP. `trouble` is why the report is missing or incomplete.
 
     `offset_s`: its wall clock minus that of the caller, give or take `error_s`.
     """
@@ -121,5 +121,5 @@ class Examiner(Protocol):
         ...
 
     async def answer(self, token: bytes) -> bytes:
-        """The sealed reply to a sealed question; empty unless that was made with the cluster secret."""
+        """The sealed reply to a request; empty unless the request was sealed with the cluster secret."""
         ...

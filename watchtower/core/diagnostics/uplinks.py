@@ -1,4 +1,4 @@
-"""What a peer reports about its ways out."""
+"""What a peer reports about its nameservers and proxies."""
 
 from __future__ import annotations
 

@@ -28,11 +28,11 @@ INCIDENTS_MAX: Final = 30_000
 NOISE_MAX: Final = 20_000
 """Noise has its own limit, so it displaces nothing but noise."""
 UNIT_BYTES: Final = 2_048
-"""An incident counts once for each of these that it begins, so the limits also bound the memory."""
+"""An incident counts once for every started unit of this size, so the limits also bound the memory."""
 DAILY_MAX: Final = 50
-"""Of one service or alert name in a day, all but so many of the longest are noise."""
+"""Only this many of the longest incidents count for one service or alert name in a day. The rest is noise."""
 TOMBSTONES_MAX: Final = 50_000
-"""The latest. They are not saved, because peers exchange everything after a restart."""
+"""The latest tombstones are kept. They are not saved, because peers exchange everything after a restart."""
 NOTIFICATIONS_AT_EACH_END: Final = 10
 PAGE_BYTES: Final = 384 * 1_024
 _NUMBER_MAX: Final = 10**15
@@ -47,7 +47,7 @@ class Record(Struct, frozen=True, omit_defaults=True, tag="record"):
 
 
 class Tombstone(Struct, frozen=True, order=True, gc=False, tag="tombstone"):
-    """An incident that was dropped at a limit. A copy with a later end or more notes is not meant."""
+    """Marks an incident as dropped at a limit. It does not affect a copy with a later end or more notes."""
 
     number: int
     closed_wall: float
@@ -58,7 +58,7 @@ Change = Record | Tombstone
 
 
 class _Row(Struct, frozen=True, kw_only=True, gc=False):
-    """What is searched, and the encoded record: as objects it would slow every garbage collection."""
+    """The searchable fields and the encoded record. Decoded records would slow every garbage collection."""
 
     number: int
     service: str
@@ -100,7 +100,7 @@ class Selection(Struct, frozen=True, kw_only=True):
     until_wall: float = math.inf
 
     def matches(self, one: Incident | _Row) -> bool:
-        """What is left empty matches all."""
+        """True if the incident is selected. An empty criterion matches everything."""
         return (
             (not self.services or one.service in self.services)
             and (not self.severities or one.severity in self.severities)
@@ -110,7 +110,7 @@ class Selection(Struct, frozen=True, kw_only=True):
 
 
 class _Rank(NamedTuple):
-    """The highest is dropped first. `filled`: the units of its day up to and with this incident."""
+    """The order of eviction, highest first. `filled` counts the day's units up to and including this one."""
 
     lacks_notes: bool
     filled: int
@@ -126,22 +126,22 @@ class Archive:
         self.units = 0
         self._horizon = 0
         self._rows: dict[int, _Row] = {}
-        """In the order of their versions."""
+        """The rows in the order of their versions."""
         self._tombstones: OrderedDict[int, tuple[int, Tombstone]] = OrderedDict()
-        """With their versions, and in that order."""
+        """The tombstones with their versions, in that order."""
         self._by_day: dict[int, dict[int, _Row]] = {}
         self._by_root: dict[int, dict[int, _Row]] = {}
         self._ranks: dict[int, tuple[list[_Rank], list[_Rank]]] = {}
-        """Of the days that have not changed since they were `_ranked`."""
+        """Caches `_ranked` for the days that have not changed since."""
 
     # Reading
 
     def numbers(self) -> list[int]:
-        """Of all incidents."""
+        """The numbers of all archived incidents."""
         return list(self._rows)
 
     def get(self, number: int) -> Record | None:
-        """None if it is not kept."""
+        """The record of an incident, or None if it is not archived."""
         row = self._rows.get(number)
         return row.record if row else None
 
@@ -151,24 +151,24 @@ class Archive:
         return record.incident if record else state.incidents.get(number)
 
     def closed_wall(self, number: int) -> float:
-        """0.0 if it is not kept."""
+        """When the incident was closed, or 0.0 if it is not archived."""
         row = self._rows.get(number)
         return row.closed_wall if row else 0.0
 
     def select(self, selection: Selection) -> list[int]:
-        """The numbers of those that match."""
+        """The numbers of the matching incidents."""
         return [row.number for row in self._rows.values() if selection.matches(row)]
 
     def grouped_under(self, root: int) -> list[int]:
-        """The numbers of those that ended with this cause."""
+        """The numbers of the incidents that were grouped under `root` when they ended."""
         return list(self._by_root.get(root, ()))
 
     def subjects(self) -> Iterator[str]:
-        """That of each incident."""
+        """The subject of each archived incident."""
         return (row.service for row in self._rows.values())
 
     def page(self, cursor: Cursor) -> tuple[list[Change], Cursor]:
-        """About PAGE_BYTES of the changes that the reader may lack, and its next cursor."""
+        """About PAGE_BYTES of the changes that the reader may be missing, and its next cursor."""
         seen = cursor.after[-1] if cursor.after else cursor.since
         changes, size_bytes = list[Change](), 0
         for version, change in self._changes_after(seen) if seen < self.version else ():
@@ -187,7 +187,10 @@ class Archive:
     # Writing
 
     def take(self, items: ForArchive) -> None:
-        """Add what an entry of the log has left. A note on an unknown incident comes with that later."""
+        """Add what a log entry has passed to the archive.
+
+        A note on an unknown incident is skipped, as it arrives later with that incident.
+        """
         for item in items:
             if isinstance(item, AddNote):
                 if known := self.get(item.incident):
@@ -199,7 +202,7 @@ class Archive:
                 self.merge([Record(item)])
 
     def merge(self, changes: Iterable[Change]) -> None:
-        """Take those of the ledger, another peer or a file. The version stays if nothing is new."""
+        """Merge changes from the ledger, another peer or a file. The version stays if nothing is new."""
         for change in changes:
             if isinstance(change, Tombstone):
                 self._drop(change)
@@ -233,11 +236,14 @@ class Archive:
                 self._put(both)
             return
         self._put(_merged(record))
-        if number in self._tombstones:  # with a new version, because the sender has missed it
+        if number in self._tombstones:  # the sender missed the tombstone, so publish it again
             self._drop(self._tombstones[number][1])
 
     def _drop(self, tombstone: Tombstone) -> None:
-        """Only a peer that had the incident passes its tombstone on, so none goes round for ever."""
+        """Apply a tombstone.
+
+        Only a peer that had the incident passes it on, so it cannot circulate forever.
+        """
         row = self._rows.get(tombstone.number)
         if row is not None and row.tombstone <= tombstone:
             self._remove(row)
@@ -278,7 +284,10 @@ class Archive:
 
 
 def changed_records(before: State, after: State, archive: Archive) -> Iterator[Record]:
-    """What two states add to `archive`, which has taken what the entries between them have left."""
+    """The records to archive after a change of state.
+
+    `archive` must already have taken the `for_archive` items of the entries in between.
+    """
     ended = [n for n in written(before.incidents, after.incidents) if after.incidents[n].closed_wall]
     if before.incidents is not after.incidents:
         ended += [n for n, one in before.incidents.items() if n not in after.incidents and one.is_open]
@@ -300,7 +309,10 @@ def changed_records(before: State, after: State, archive: Archive) -> Iterator[R
 
 
 def _merged(*records: Record) -> Record:
-    """Of one number. After a restore that may be two incidents, or two ends of one; the later counts."""
+    """Merge records with the same number.
+
+    After a restore these may be two incidents, or one incident with two ends. The later one wins.
+    """
     latest = max((one.incident for one in records), key=attrgetter("opened_wall", "closed_wall"))
     same = [one for one in records if one.incident.opened_wall == latest.opened_wall]
     notes = sorted(
@@ -318,7 +330,7 @@ def _merged(*records: Record) -> Record:
 
 
 def _progress(item: Notification) -> tuple[bool, bool, float, bytes]:
-    """Larger for the later copy of a notification. The bytes only make all peers choose the same."""
+    """A sort key that is larger for the later copy. The bytes break ties in the same way on all peers."""
     is_delivered, is_final = item.stage is Stage.DELIVERED, item.stage is not Stage.DIGESTED
     return is_delivered, is_final, item.settled_wall, msgspec.json.encode(item)
 
@@ -340,10 +352,10 @@ def _ranked(day: int, rows: dict[int, _Row]) -> tuple[list[_Rank], list[_Rank]]:
 
 
 def _is_alert(row: _Row) -> bool:
-    """Services come before alerts, of whose names there can be any number."""
+    """True for a Prometheus alert. Services rank first, because there can be any number of alert names."""
     return is_posted(row.service)
 
 
 def _source(row: _Row) -> str:
-    """All alerts of one name are one source, whatever their other labels."""
+    """The service, or the alert's name regardless of its other labels."""
     return row.service[: row.service.find("/", len(ALERT_PREFIX))] if _is_alert(row) else row.service

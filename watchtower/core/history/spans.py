@@ -17,16 +17,16 @@ from msgspec import Meta, Struct
 
 DAY_S: Final = 86_400
 KEPT_S: Final = 92 * DAY_S
-"""Of watched time, not by the clock: one that jumps years ahead must not delete anything."""
+"""This counts monitored time, so that a clock that jumps years ahead deletes nothing."""
 SPANS_MAX: Final = 2_000_000
-"""24 bytes each. Beyond this the oldest days are dropped."""
+"""A span takes 24 bytes. Beyond this the oldest days are dropped."""
 PAGE_SPANS: Final = 2_000
 CLUSTER: Final = ""
 """The name in the layers that are not about one service."""
 
 Second = Annotated[int, Meta(ge=0, le=2**40)]
 Span = tuple[Second, Second]
-"""Unix seconds from the first up to, but without, the second."""
+"""A range of Unix seconds that includes its start and excludes its end."""
 
 
 class Layer(IntEnum):
@@ -112,7 +112,7 @@ class Spans:
         flat = self._layers[layer].get(name)
         if flat is None or end <= start or flat[-2] <= start:
             return []
-        if len(flat) == 3:  # by far the most common, and asked for every service of a page
+        if len(flat) == 3:  # the most common case, queried for every service on a page
             return [(max(flat[0], start), min(flat[1], end))] if flat[0] < end else []
         view = memoryview(flat)
         found = _pairs(flat[3 * bisect_right(view[1::3], start) : 3 * bisect_left(view[::3], end)])
@@ -127,7 +127,7 @@ class Spans:
         return takewhile(lambda name: named[name][-1] > since, reversed(named))
 
     def page(self, cursor: Cursor, limit: int = PAGE_SPANS) -> tuple[list[SpanRow], Cursor]:
-        """At most `limit` spans that the reader may lack, and its next cursor."""
+        """At most `limit` spans that the reader may be missing, and its next cursor."""
         until = cursor.until if cursor.after else self.version
         after = cursor.after or (-1, "", 0)
         rows: list[SpanRow] = []
@@ -155,7 +155,7 @@ class Spans:
                 break
             left_s -= end - start
         if watched and self.count > spans_max:
-            # Of all layers: during a refill the watched time of the past has not arrived yet.
+            # Search all layers, because during a refill the WATCHED spans have not arrived yet.
             oldest = min(flat[0] for named in self._layers.values() for flat in named.values())
             horizon = max(horizon, min(oldest + DAY_S, watched[-1][1]))
         if horizon > self.horizon:

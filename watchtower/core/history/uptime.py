@@ -1,4 +1,4 @@
-"""Uptime by the verdicts of the cluster: bars, percentages, outages and error budgets, read from spans.
+"""Uptime according to the cluster: bars, percentages, outages and error budgets, read from spans.
 
 Degraded and partial count as available. Maintenance, unknown and time without data count neither way.
 """
@@ -22,7 +22,7 @@ from watchtower.core.settings import Service, Slo
 DAYS_MAX: Final = 90
 WINDOW_MAX_S: Final = DAYS_MAX * DAY_S
 BRIDGED_S: Final = 300
-"""An outage that continues after its service was paused for so long is still the same one."""
+"""An outage that continues after its service was paused for at most this long is still the same outage."""
 _VOTE_S: Final = 5
 """Time for a vote to reach the history."""
 _HOUR_S: Final = 3_600
@@ -75,7 +75,7 @@ class Period(Struct, frozen=True, gc=False, cache_hash=True):
 
     @property
     def status(self) -> Status:
-        """The worst that happened in it. Unknown only if there is nothing else to show."""
+        """The worst status in the period. It is unknown only if there is nothing else to show."""
         seconds = self.down_s, self.degraded_s, self.partial_s, self.maintenance_s, self.up_s, self.unknown_s
         for status, lasted_s in zip(_WORST_FIRST, seconds, strict=True):
             if lasted_s:
@@ -89,14 +89,14 @@ class Period(Struct, frozen=True, gc=False, cache_hash=True):
 
     @property
     def ratio(self) -> float | None:
-        """The share that was not down; None while too little is counted to stand for the whole period."""
+        """The share that was not down; None while too little is counted to represent the whole period."""
         length_s, counted_s = self.to_wall - self.from_wall, self.counted_s
         needed_s = min(length_s / 2, _HOUR_S if length_s < 2 * DAY_S else DAY_S)
         return (counted_s - self.down_s) / counted_s if counted_s and counted_s >= needed_s else None
 
     @property
     def percent(self) -> str:
-        """`99.98 %`, or `-`. Rounded down, so `100 %` means that it was never down."""
+        """The uptime like `99.98 %`, or `-`. It is rounded down, so `100 %` means that it was never down."""
         if self.ratio is None:
             return "-"
         hundredths = (self.counted_s - self.down_s) * 10_000 // self.counted_s
@@ -115,7 +115,8 @@ class Outage(Struct, frozen=True):
 class MergedOutage(Outage, frozen=True):
     """Failures without a recovery between them, with the worst of their statuses.
 
-    `unrecovered`: the services that have not been up since. Without any, all had been by `recovered_wall`.
+    `unrecovered`: the services that have not been up since. If there are none, all had recovered by
+    `recovered_wall`.
     """
 
     recovered_wall: int
@@ -139,7 +140,7 @@ class _Axis(Struct):
     watched: list[Span]
     by_names: dict[Names, tuple[Period, ...]] = {}
     untroubled: dict[tuple[Span, ...], tuple[list[Span], tuple[Period, ...]]] = {}
-    """By when a service was configured: when it was watched too, and its bars if it was always up."""
+    """For each set of configured spans: their monitored part, and the bars if the service was always up."""
 
 
 class Uptime:
@@ -156,7 +157,7 @@ class Uptime:
         self.as_of_wall = int(as_of_wall)
         self.timezone = timezone
         self.former_names = {} if former_names is None else former_names
-        """What was recorded under these counts for the service that has them."""
+        """The former names of each service. Their history counts as that of the service."""
         self._axes: dict[tuple[str, int, int], _Axis] = {}
         self._cached = 0
 
@@ -197,7 +198,7 @@ class Uptime:
     def merged_outages(
         self, services: Iterable[Service], window_s: float, limit: int
     ) -> tuple[MergedOutage, ...]:
-        """As `outages`, but those that adjoin are one, as are those between which a service was never up."""
+        """Like `outages`, but merged where they adjoin or where a service was never up in between."""
         axis = self._window_axis(window_s)
         parts = (one for service in services for one in self._failures(service, axis))
         runs, until = list[list[MergedOutage]](), -1
@@ -209,7 +210,7 @@ class Uptime:
         return tuple(map(_merged, reversed(runs[-limit:])))
 
     def _failures(self, service: Service, axis: _Axis) -> Iterator[MergedOutage]:
-        """The failing spans of one service. Each reaches to the next, if that continues it."""
+        """The failing spans of one service. Each extends to the next one if that is the same outage."""
         name = service.name
         recorded = ((LAYERS[status], one) for status in _FAILING for one in self._recorded_as(name))
         if not any(self._spans.within(layer, one, axis.edges[0]) for layer, one in recorded):

@@ -1,1 +1,1 @@
-"""What each command of the log does to the replicated state. No policy; start at state_machine.py."""
+"""What each command of the log does to the replicated state. Start at state_machine.py."""

@@ -1,6 +1,7 @@
 """Packs the commands of a pass into log entries, and those into rounds that are submitted together.
 
-A batch shares the copies and searches of the ledger, a round the trip to the leader and its sync.
+The commands of a batch share the cost of copying and searching the ledger. The entries of a round share the
+trip to the leader and its disk sync.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ BATCH_BYTES_MAX: Final = ENTRY_BYTES_MAX - 2_048
 """Leaves room for the fields of the entry."""
 ROUND_ENTRIES_MAX: Final = 20
 ROUND_BYTES_MAX: Final = 2 * ENTRY_BYTES_MAX
-"""A renewal of the lease waits behind a round, also on a narrow link."""
+"""A renewal of the lease waits behind a round, which must therefore be short even on a slow link."""
 _C = TypeVar("_C", bound=Command)
 
 
@@ -29,7 +30,7 @@ def rounds(commands: Iterable[Command], gate: int) -> Iterator[list[Command]]:
 
 
 def _batched(commands: Iterable[Command]) -> Iterator[Command]:
-    # Transitions stay among themselves: what a batch of them cancels is cancelled at its end.
+    # Transitions get their own batches, because obsolete notifications are cancelled only after a batch.
     for _, alike in groupby(commands, lambda one: (isinstance(one, Batched), isinstance(one, Transition))):
         for some in _packed(alike, BATCH_BYTES_MAX):
             members = tuple(one for one in some if isinstance(one, Batched))

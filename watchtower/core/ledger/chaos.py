@@ -24,7 +24,7 @@ from watchtower.core.records.revisions import pending
 from watchtower.core.versions import CHAOS_HASHES_SINCE, CHAOS_SINCE
 
 RECENT_KEPT: Final = 30
-"""Of older runs only each experiment's latest and its latest result are kept, without their timelines."""
+"""Beyond this many runs, only each experiment's latest run and latest result are kept, without timelines."""
 RUNS_MAX: Final = 500
 TEXT_MAX: Final = 400
 ITEMS_MAX: Final = 100
@@ -113,7 +113,7 @@ def abort(state: State, command: c.AbortRun) -> Applied:
 
 
 def interrupt(state: State, command: c.InterruptRun) -> Applied:
-    """End a run whose runner is silent, unless it has written since the alerter looked."""
+    """End a run whose runner has stopped reporting, unless it has written since the alerter decided."""
     run = find(state, command.id)
     if run is None or run.outcome is not RunOutcome.RUNNING or run.rev != command.rev:
         return state, refuse("the run has changed")

@@ -15,7 +15,7 @@ from watchtower.core.versions import BATCHES_SINCE
 
 
 def apply(state: State, entry: Entry, command: c.Batch | c.Batched) -> Applied:
-    """A batch is refused only if all of it is, with the last reason."""
+    """Apply a decision or a batch. A batch is refused, with the last reason, only if all of it is."""
     if isinstance(command, c.Batch) and state.gate < BATCHES_SINCE:
         return state, refuse(f"command version {BATCHES_SINCE} is not in force")
     commands = command.commands if isinstance(command, c.Batch) else (command,)
@@ -34,7 +34,7 @@ def apply(state: State, entry: Entry, command: c.Batch | c.Batched) -> Applied:
 
 
 def _apply_one(transaction: Transaction, entry: Entry, command: c.Batched) -> str:
-    """Returns the refusal, or "", as do the functions below."""
+    """Apply one decision. Like the functions below, this returns the refusal, or ""."""
     if isinstance(command, c.Open | c.Shift | c.Close):
         is_open = not isinstance(command, c.Open)
         refusal = _transition_refusal(transaction.state, entry, command, is_open=is_open)
@@ -68,7 +68,7 @@ def _transition_refusal(state: State, entry: Entry, command: c.Transition, *, is
 
 
 def transition(transaction: Transaction, command: c.Open | c.Shift | c.Close) -> str:
-    """Open, change or close an incident, whoever has decided that."""
+    """Open, change or close an incident, without checking the proposer."""
     incident = transaction.state.open_incident(command.service)
     if isinstance(command, c.Open):
         incidents.opened(transaction, command)

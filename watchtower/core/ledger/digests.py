@@ -25,7 +25,7 @@ def coalesce(state: State, command: c.Coalesce) -> Applied:
     draft, known = command.draft, state.notifications.get(command.draft.id)
     members = [state.notifications[name] for name in command.members if name in state.notifications]
     if state.gate >= PARTIAL_DIGESTS_SINCE:
-        # A fast channel claims its next message before this is applied, every time.
+        # Skip lanes that have begun: a fast channel always claims its next message before this is applied.
         begun = {item.lane for item in members if not is_waiting(item)}
         members = [item for item in members if item.lane not in begun]
     refusal = _refusal(state, command, known, members)
@@ -86,7 +86,7 @@ def _in_order(state: State, members: list[Notification]) -> bool:
 
 
 def lanes(state: State, digest: Notification) -> set[str]:
-    """The lanes of its members."""
+    """The lanes of the digest's members."""
     return {member.lane for member in worth_sending(state, digest)}
 
 
@@ -98,7 +98,7 @@ def can_split(state: State, item: Notification) -> bool:
 
 
 def is_part(digest: Notification) -> bool:
-    """True if it comes from a split. What joined it could overtake a digest that was made in between."""
+    """True if the digest comes from a split. Nothing may join it, as that could overtake a newer digest."""
     return digest.notice.reason == SPLIT
 
 

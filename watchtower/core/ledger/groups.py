@@ -1,6 +1,6 @@
 """Groups in the ledger: a flush queues the notifications that were held for one, and records its time.
 
-A notification is dated anew by its flush, so a wait that was asked for never counts as a late delivery.
+A flush resets the creation time of a notification, so a configured wait never counts as a late delivery.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from watchtower.core.model import NoticeKind, Notification, Stage, State, zero_i
 
 
 def row_of(item: Notification) -> str:
-    """The key in `State.groups` of its group on its channel."""
+    """The key in `State.groups` of the item's group on its channel."""
     return _row(item.notice.group or "", item.channel)
 
 
@@ -29,7 +29,10 @@ def flushed_wall(state: State, group: str, channel: str, now_wall: float) -> flo
 
 
 def flush(transaction: Transaction, command: Flush) -> str:
-    """Queue the members that are still held, in the digest if they are several; or say why not."""
+    """Queue the members that are still held, in the digest if there are several.
+
+    Return the refusal, or "".
+    """
     state, draft, at_wall = transaction.state, command.digest, command.at_wall
     known = filter(None, map(state.notifications.get, dict.fromkeys(command.members)))
     members = [item for item in known if item.is_held and outbox.is_waiting(item)]

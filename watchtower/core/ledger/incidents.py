@@ -37,10 +37,10 @@ TIMELINE_KEPT: Final = 50
 TURNS_KEPT: Final = 60
 ALTERNATIONS: Final = 3
 ALTERNATIONS_WITHIN_S: Final = 6 * 3_600.0
-"""An incident that changes to the same finding so often within this time alternates."""
+"""An incident alternates if it changes to the same finding ALTERNATIONS times within this time."""
 NOTE_CHARS_MAX: Final = 1_000
 ALL_NOTES_CHARS_MAX: Final = 500_000
-"""Of all incidents in the ledger: the state is hashed, so it must stay small."""
+"""The limit for all incidents in the ledger together. The state is hashed, so it must stay small."""
 SEEN_UP_ALONE: Final = "one peer reported it as recovered while there was no quorum"
 _MUTED: Final = "not told: "
 _UNMUTED: Final = "told from now on"
@@ -73,7 +73,7 @@ MOVES: Final[dict[tuple[Level | None, Level], Move]] = {
 
 
 def move(current: Level | None, verdict: Level) -> Move | None:
-    """The transition that `verdict` causes from level `current` (None: no open incident)."""
+    """The transition that `verdict` causes from status `current` (None: no open incident)."""
     return MOVES.get((current, verdict))
 
 
@@ -106,7 +106,7 @@ def opened(transaction: Transaction, command: Open) -> None:
 
 
 def shifted(transaction: Transaction, incident: Incident, command: Shift) -> None:
-    """Change the level or the finding of an open incident."""
+    """Change the status or the finding of an open incident."""
     state = transaction.state
     is_worse = move(incident.level, command.level) is Move.WORSENED
     finding = finding_of(command.evidence)
@@ -122,7 +122,7 @@ def shifted(transaction: Transaction, incident: Incident, command: Shift) -> Non
     if state.gate >= WORST_LEVEL_SINCE:
         changed = _with_worst(changed, worst_of(incident))
     changed = noted(changed, command.at_wall, command.reason, finding if is_other else "")
-    # An acknowledgement does not cover a worse level, or a new problem at the same level.
+    # An acknowledgement does not cover a worse status, or a new problem at the same status.
     if is_worse or (is_other and incident.level is command.level and alternated_wall(changed) is None):
         changed = replace(changed, ack=None)
     if (incident.level is Level.UP) is not (command.level is Level.UP):
@@ -139,7 +139,10 @@ def worst_of(incident: Incident) -> Worst:
 
 
 def _with_worst(incident: Incident, before: Worst) -> Incident:
-    """Severity is compared separately: a partial outage that no peer sees up outranks a degradation."""
+    """Update the incident's `worst`.
+
+    Severity is compared separately: a partial outage that no peer sees up outranks a degradation.
+    """
     incident = replace(incident, worst=UNSET)
     current = worst_of(incident)
     worst = max(current, before, key=lambda one: _MILDEST_FIRST.index(one.level))
@@ -163,7 +166,7 @@ def muted(incident: Incident, command: Mute) -> Incident:
 
 
 def was_muted(incident: Incident, at_wall: float) -> bool:
-    """Whether it was muted at that time, by its timeline."""
+    """Whether the incident was muted at that time, according to its timeline."""
     lines = (step.reason for step in reversed(incident.timeline) if step.at_wall <= at_wall)
     return next((one for one in lines if one.startswith((_MUTED, _UNMUTED))), _UNMUTED) != _UNMUTED
 
@@ -174,7 +177,10 @@ def with_muting(incident: Incident, why: Muted | None, at_wall: float) -> Incide
 
 
 def _grouped(before: Grouped | None, why: Muted | None, at_wall: float) -> Grouped | None:
-    """The time limit for grouping runs from the first time, unless a wrong clock put that in the future."""
+    """Update the record of grouping.
+
+    Its time limit runs from the first grouping, unless a wrong clock put that in the future.
+    """
     if before is not None and before.paused_wall:
         before = replace(before, paused_s=paused_s(before, at_wall), paused_wall=UNSET)
     if why is None or not (why.why is MuteReason.SUPPRESSED or why.is_paused):
@@ -187,7 +193,7 @@ def _grouped(before: Grouped | None, why: Muted | None, at_wall: float) -> Group
 
 
 def paused_s(grouped: Grouped, at_wall: float) -> float:
-    """How long the limit of grouping has paused until then."""
+    """How long the time limit for grouping has been paused, up to `at_wall`."""
     return (grouped.paused_s or 0.0) + (
         max(0.0, at_wall - grouped.paused_wall) if grouped.paused_wall else 0.0
     )
@@ -200,10 +206,10 @@ def noted(incident: Incident, at_wall: float, reason: str, finding: str = "") ->
 
 
 def retracted(state: State, incident: Incident, ended_wall: float, at_wall: float) -> Incident:
-    """The incident after a peer without a quorum has reported its end, at `ended_wall`.
+    """The incident after a peer without a majority has reported its recovery, at `ended_wall`.
 
     If it still fails, that is a new outage to whoever acknowledged it before that report. A later
-    acknowledgement was given to a majority that has seen the outage go on.
+    acknowledgement was given to a majority that has seen the outage continue.
     """
     ack = incident.ack
     # An acknowledgement that seems later than the command shows that the peer's clock is behind.
@@ -212,7 +218,7 @@ def retracted(state: State, incident: Incident, ended_wall: float, at_wall: floa
 
 
 def is_acknowledged_through_retraction(incident: Incident) -> bool:
-    """True if its acknowledgement has outlasted a retraction."""
+    """True if the incident's acknowledgement has survived a retraction."""
     ack = incident.ack
     return ack is not None and any(
         step.reason == SEEN_UP_ALONE and step.at_wall >= ack.at_wall for step in incident.timeline

@@ -1,7 +1,7 @@
 """The outbox: notifications in the ledger, from enqueueing through claim to settlement.
 
 Lanes keep order per service and channel. A claim is a compare-and-set on the attempt. A failure counts only
-from the current claim, `accepted` from any. A possible delivery is never forgotten. A digest stands for its
+from the current claim, `accepted` from any. A possible delivery is never forgotten. A digest carries its
 members, which are unfinished until it is finished. See docs/internals/alerting.md for the reasons.
 """
 
@@ -45,7 +45,7 @@ from watchtower.core.versions import (
 
 UNFINISHED_MAX: Final = 2_000
 RESERVED: Final = 50
-"""Places that each channel has even in a full outbox, so that the backlog of another cannot shut it out."""
+"""Each channel has this many places even in a full outbox, so that another's backlog cannot block it."""
 REPEATED: Final = frozenset((NoticeKind.REMINDER, NoticeKind.WORSENED, NoticeKind.CHANGED))
 _WITHDRAWN: Final = frozenset((Stage.CANCELLED, Stage.SUPERSEDED))
 _NEVER_SHED: Final = (NoticeKind.RESOLVED, NoticeKind.DIGEST, NoticeKind.TEST, NoticeKind.POST)
@@ -65,11 +65,11 @@ DIGEST_SUBJECT: Final = "*"
 MISSED_KEPT_S: Final = 86_400.0
 """How long an alert that ended unsent may wait for a summary to be made."""
 TESTS_MAX: Final = 200
-"""Test messages that may be queued at a time."""
+"""The limit of queued test messages."""
 
 
 def enqueue(state: State, incident: int, service: str, drafts: Iterable[Draft], at_wall: float) -> State:
-    """As `add`, in a transaction of its own."""
+    """Like `add`, in a transaction of its own."""
     transaction = Transaction(state)
     add(transaction, incident, service, drafts, at_wall)
     return transaction.state
@@ -80,7 +80,8 @@ def add(
 ) -> None:
     """Add the drafts as pending notifications, skipping known ids. A full outbox sheds and counts them.
 
-    Never shed are recoveries (at most one per lane), digests (which make room), tests and posts (limited).
+    Recoveries (at most one per lane), digests (which make room), and tests and posts (which have their own
+    limits) are never shed.
     """
     for draft in drafts:
         state = transaction.state
@@ -108,7 +109,7 @@ def add(
 
 
 def _waits_for_group(draft: Draft) -> bool:
-    """The digest of a group and the copy for a fallback have waited already."""
+    """True if the draft is held for its group. Digests and fallback copies have waited already."""
     return bool(draft.notice.group) and draft.kind is not NoticeKind.DIGEST and not draft.notice.instead_of
 
 
@@ -195,7 +196,10 @@ def _with_channel(state: State, name: str, command: c.Settle) -> State:
 
 
 def _accepted(item: Notification, *, is_current: bool) -> Notification:
-    """A delivery counts from any attempt, but another current claim keeps the lane until it ends."""
+    """Record a delivery, which counts from any attempt.
+
+    Another current claim keeps the lane until it ends.
+    """
     if item.stage is Stage.CLAIMED and not is_current:
         return replace(item, arrival=Arrival.PROOF)
     if item.stage in (Stage.PENDING, Stage.CLAIMED, Stage.UNCERTAIN, Stage.SUPERSEDED):
@@ -255,7 +259,7 @@ def drop(transaction: Transaction, command: c.Drop) -> str:
 
 
 def lane_of(service: str, channel: str) -> str:
-    """Items of one lane are delivered in order."""
+    """The lane of a service on a channel. Items of one lane are delivered in order."""
     return f"{service} {channel}"
 
 
@@ -278,7 +282,7 @@ def lane_heads(state: State) -> dict[str, int]:
 
 
 def head_of_lane(state: State, item: Notification) -> bool:
-    """As `is_next`, for a single item."""
+    """Like `is_next`, for a single item."""
     return is_next(state, item, lane_heads(state))
 
 
@@ -302,12 +306,12 @@ def is_unfinished(state: State, item: Notification) -> bool:
 
 
 def unfinished(state: State) -> list[Notification]:
-    """All for which `is_unfinished` holds."""
+    """All unfinished notifications, including the members of unfinished digests."""
     return with_members(state, [item for item in state.notifications.values() if item.stage in UNFINISHED])
 
 
 def with_members(state: State, messages: list[Notification]) -> list[Notification]:
-    """The messages, followed by what those that are digests carry."""
+    """The messages, followed by the members of the digests among them."""
     digests, digested = {one.id for one in messages if one.kind is NoticeKind.DIGEST}, Stage.DIGESTED
     items = state.notifications.values() if digests else ()
     return messages + [item for item in items if item.digest in digests and item.stage is digested]
@@ -329,7 +333,7 @@ def is_full(queued: Counter[str], channel: str, gate: int) -> bool:
 def notified_channels(state: State, items: Iterable[Notification]) -> tuple[str, ...]:
     """The channels that may have been notified of the incident that has these notifications.
 
-    Sorted by `order`, because a restored snapshot does not keep the order of a dictionary.
+    They are sorted by `order`, because a restored snapshot does not keep the order of a dictionary.
     """
     left = (item for item in items if has_left(state, item))
     return tuple(dict.fromkeys(item.channel for item in sorted(left, key=lambda item: item.order)))
@@ -341,7 +345,7 @@ def announces(state: State, item: Notification) -> bool:
 
 
 def is_withdrawn(state: State, item: Notification) -> bool:
-    """True if it was cancelled unsent, superseded without a confirmed delivery, or retracted."""
+    """True if the item was cancelled unsent, superseded without a confirmed delivery, or retracted."""
     return message_of(state, item).stage in _WITHDRAWN or bool(item.is_retracted)
 
 
@@ -354,14 +358,14 @@ def has_left(state: State, item: Notification) -> bool:
 
 
 def may_have_opened(state: State, item: Notification) -> bool:
-    """True for an alert that an on-call service may have got, even if it was retracted since."""
+    """True for an alert that an on-call service may have received, even if it was retracted since."""
     message = message_of(state, item)
     is_unsent = message.stage in (Stage.PENDING, Stage.DEAD) and message.arrival is Arrival.NO
     return item.kind.is_alert and not is_unsent and message.stage is not Stage.CANCELLED
 
 
 def openers(state: State) -> Iterator[Notification]:
-    """The alerts that decide the key of a page, in order: for each, all up to the first that stands."""
+    """The alerts that determine the key of each page, in order, up to the first that is not retracted."""
     opened: set[tuple[int, str]] = set()
     for item in sorted(state.notifications.values(), key=lambda item: item.order):
         place = item.incident, item.channel
@@ -371,41 +375,41 @@ def openers(state: State) -> Iterator[Notification]:
 
 
 def can_retract(state: State, item: Notification) -> bool:
-    """True unless it is retracted already, or being sent."""
+    """True unless the item is retracted already, or being sent."""
     return not item.is_retracted and message_of(state, item).stage is not Stage.CLAIMED
 
 
 def has_arrived(state: State, item: Notification) -> bool:
-    """True if its delivery is confirmed."""
+    """True if the item's delivery is confirmed."""
     message = message_of(state, item)
     return message.stage is Stage.DELIVERED or message.arrival is Arrival.PROOF
 
 
 def is_waiting(item: Notification) -> bool:
-    """True if it is unclaimed and has certainly not been delivered."""
+    """True if the item is unclaimed and has certainly not been delivered."""
     return item.stage is Stage.PENDING and item.arrival is Arrival.NO
 
 
 def waits_since_wall(item: Notification, now_wall: float) -> float:
-    """When it was queued; if a wrong clock put that in the future, the first known attempt."""
+    """When the item was queued; if a wrong clock put that in the future, the first known attempt."""
     if item.created_wall <= now_wall:
         return item.created_wall
     return min((one.at_wall for one in item.attempts if one.at_wall <= now_wall), default=now_wall)
 
 
 def has_failed(state: State, item: Notification) -> bool:
-    """True if an attempt failed for it, or for a member before that joined the digest."""
+    """True if an attempt failed for the item, or for a member before that joined the digest."""
     notified = (state.notifications[name] for name in item.members if name in state.notifications)
     return item.failures > 0 or any(member.failures > 0 for member in notified)
 
 
 def never_left(state: State, item: Notification) -> bool:
-    """True if it, or its digest, is waiting and can still be withdrawn."""
+    """True if the item, or its digest, is waiting and can still be withdrawn."""
     return is_waiting(message_of(state, item))
 
 
 def is_open(state: State, item: Notification) -> bool:
-    """True while its incident is open."""
+    """True while the item's incident is open."""
     incident = state.incidents.get(item.incident)
     return incident is not None and incident.is_open
 
@@ -422,7 +426,7 @@ def fallback_deliveries(state: State) -> dict[TransitionKey, str]:
 
 
 def sent_by_fallback(state: State, items: Iterable[Notification]) -> list[str]:
-    """The fallback channel of each item that one has delivered."""
+    """The fallback channels that have delivered the items, one for each delivered item."""
     delivered = fallback_deliveries(state)
     keys = (transition_key(item, item.channel) for item in items)
     return [delivered[key] for key in keys if key in delivered]
@@ -453,7 +457,7 @@ def ended_unsent(state: State) -> list[Notification]:
 
 
 def unmentioned(state: State) -> list[Notification]:
-    """Those of `ended_unsent` whose summary is still to be made or sent, the newest UNFINISHED_MAX."""
+    """The newest UNFINISHED_MAX alerts of `ended_unsent` whose summary is still to be made or sent."""
     unsent = ended_unsent(state) if state.gate >= STORMS_SINCE else []
     if not unsent:
         return []
@@ -476,7 +480,7 @@ def unmentioned(state: State) -> list[Notification]:
 
 
 def is_summarized(state: State, summary: Draft) -> bool:
-    """True if a summary that this one was to replace has left meanwhile."""
+    """True if a summary that this one was to replace was sent meanwhile."""
     return state.gate >= STORMS_SINCE and any(
         item.channel == summary.channel
         and not is_withdrawn(state, item)
@@ -493,8 +497,8 @@ def summaries_of(state: State) -> list[Notification]:
 def replaced(state: State, items: Iterable[Notification]) -> set[str]:
     """The ids of those reminders and worsenings that later ones on the same channel have replaced.
 
-    Not among them are the latest (it determines what is due next), the latest that was sent (who was
-    notified), and the first of each severity (escalation and reminders are timed from it).
+    This excludes the latest (it determines what is due next), the latest that was sent (who was notified),
+    and the first of each severity (escalation and reminders are timed from it).
     """
     latest: dict[tuple[int, str, NoticeKind, bool], Notification] = {}
     begun: set[tuple[int, str, Severity]] = set()
@@ -576,7 +580,8 @@ def digest_page(digest_id: str) -> str:
 def worth_sending(state: State, digest: Notification) -> tuple[Notification, ...]:
     """The members that a digest lists now: all but pruned and retracted ones.
 
-    Once it has left, also alerts of closed incidents stay: they count as sent, and get a recovery.
+    Once the digest may have been sent, it also keeps the alerts of closed incidents: they count as sent, and
+    get a recovery.
     """
     known = (state.notifications.get(name) for name in digest.members)
     return tuple(item for item in known if item and item.stage is Stage.DIGESTED and not item.is_retracted)

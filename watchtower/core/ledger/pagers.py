@@ -87,7 +87,8 @@ def _sharing(state: State, key: str) -> list[Notification]:
     messages = [item for item in state.notifications.values() if item.notice.page == key]
     items = outbox.with_members(state, messages)
     if is_of_group(key):
-        # One that is joining may never arrive, and then gets no recovery. The flush waits for its outcome.
+        # An alert that is still being sent may never arrive, and then gets no recovery. The flush waits for
+        # its outcome.
         items = [item for item in items if not outbox.is_unfinished(state, item)]
     return [item for item in items if outbox.is_open(state, item) and shared_key(state, item) == key]
 

@@ -39,7 +39,7 @@ HEARTBEATS_MAX_AT_FIRST: Final = 5_000
 PATHS_MAX: Final = 100
 BLIND_GAP_S: Final = 30.0
 MISDATED_S: Final = 60.0
-"""A ping that is less far ahead is soon overtaken."""
+"""A ping that is less than this far in the future is harmless, because the time soon catches up."""
 
 
 # Guards
@@ -97,7 +97,10 @@ def join(state: State, entry: Entry, command: c.Join) -> Applied:
 
 
 def _after_restart(state: State, at_wall: float) -> State:
-    """If no peer has reported just before one joins, a ping may have found none to keep it: a gap."""
+    """Record a gap in receiving pings if no peer reported just before this join.
+
+    A ping may then have found no peer to keep it.
+    """
     last_wall = max((max(row.reported_wall, row.joined_wall) for row in state.peers.values()), default=0.0)
     # A longer gap shows in the alerter's next report, whose clock has been checked.
     if state.gate < LATE_PINGS_SINCE or not STILL_S < at_wall - last_wall <= BLIND_GAP_S:
@@ -243,7 +246,7 @@ def resized(state: State, command: c.Resize) -> State:
         resized_wall=command.at_wall,
         session_base=max(state.session_base, removed),
         peers=peers,
-        rev_base=state.rev_base + 1,  # the voters have changed, and with them the quorum
+        rev_base=state.rev_base + 1,  # the voters have changed, and with them the majority
     )
 
 
@@ -259,7 +262,7 @@ def resize_refusal(state: State, command: c.Resize) -> str:
 
 
 def voters(state: State, named: tuple[str, ...]) -> tuple[str, ...]:
-    """The `named` peers that are members. Dead or unhealthy ones count, so the quorum never shrinks."""
+    """The `named` peers that are members. Dead or unhealthy ones count, so the majority never shrinks."""
     return tuple(name for name in named if name in state.members) or named
 
 
@@ -324,8 +327,8 @@ def ping(state: State, _entry: Entry, command: c.Ping) -> Applied:
 def _is_misdated(state: State, last: Heartbeat, command: c.Ping) -> bool:
     """True if a clock that was ahead has dated the last success, which would hide all pings until then.
 
-    The new ping may be the wrong one instead, so the reports of a majority must bear out its time. A late
-    ping proves nothing: it is old by right, and so are the reports just after a loss of the quorum.
+    The new ping may be the wrong one instead, so the reports of a majority must confirm its time. A late ping
+    proves nothing: it is expected to be old, and so are the reports just after a loss of the majority.
     """
     is_new = command.signal is Signal.SUCCESS and not command.is_late
     if state.gate < MISDATED_PINGS_SINCE or not is_new or last.at_wall <= command.at_wall + MISDATED_S:

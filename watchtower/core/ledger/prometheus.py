@@ -23,7 +23,7 @@ FULL: Final = f"the limit is {ALERTS_MAX} firing alerts of {ALL_ALERTS_BYTES_MAX
 
 
 def put(state: State, command: PutAlerts) -> Applied:
-    """Store what is new. The answer's reason is FULL if some found no room; known ones always do."""
+    """Store what is new. The answer's reason is FULL if some alerts did not fit; known ones always fit."""
     if state.gate < PROMETHEUS_SINCE:
         return state, refuse(NOT_YET)
     known, with_texts = state.alerts or {}, state.gate >= ORIGINAL_LABELS_SINCE
@@ -49,7 +49,7 @@ def put(state: State, command: PutAlerts) -> Applied:
 
 
 def _with_short_texts(alerts: dict[str, Alert]) -> dict[str, Alert]:
-    """Long annotations give way, so that they cost no other alert its place."""
+    """Shorten long annotations, so that they do not displace other alerts."""
     return alerts | {
         name: replace(one, annotations=shortened(one.annotations, SHORT_MAX))
         for name, one in alerts.items()
@@ -58,7 +58,7 @@ def _with_short_texts(alerts: dict[str, Alert]) -> dict[str, Alert]:
 
 
 def _with_latest_texts(state: State, subjects: Iterable[str]) -> State:
-    """An open incident has the latest texts of its alert, and the times of the copy that opened it."""
+    """Copy the latest texts of alerts to their open incidents, which keep their original times."""
     changed = {}
     for subject in subjects if state.gate >= ORIGINAL_LABELS_SINCE else ():
         incident, latest = state.open_incident(subject), (state.alerts or {})[subject]
@@ -92,7 +92,7 @@ def _put_at_limit(state: State, news: dict[str, Alert]) -> Applied:
 
 
 def _size_bytes(alerts: dict[str, Alert]) -> int:
-    """The sum of their sizes: that of their list, without its brackets and commas."""
+    """The total size of the alerts, which is that of their JSON list without brackets and commas."""
     return len(msgspec.json.encode(list(alerts.values()))) - 1 - max(1, len(alerts))
 
 

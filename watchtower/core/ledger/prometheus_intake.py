@@ -22,14 +22,17 @@ _CLEANED_NAME_MAX: Final = 200
 
 
 class Reception:
-    """Takes the alerts of one request. The first of `keys` hashes; all of them recognize a hash."""
+    """Prepares the alerts of one request for storage.
+
+    New hashes use the first of `keys`, and existing hashes are recognized under any of them.
+    """
 
     def __init__(self, state: State, keys: Sequence[bytes]) -> None:
         self._known, self._keys = state.alerts or {}, keys
         self._gate = max(state.gate, version_of_all(state))  # a new cluster is about to raise it
 
     def stored(self, sent: Alert) -> tuple[str, Alert]:
-        """Its subject and what is stored, which is over ALERT_BYTES_MAX only if cutting does not help."""
+        """The alert's subject and stored form. It exceeds ALERT_BYTES_MAX only if cutting does not help."""
         names = sorted(sent.annotations)[:LABELS_MAX]
         annotations = {name: passwords.masked(sent.annotations[name]) for name in names}
         labels = {name: passwords.masked(value) for name, value in sorted(sent.labels.items())}
@@ -49,12 +52,12 @@ class Reception:
         return unkeyed if not changed or unkeyed in self._known else self._keyed_subject(alert, hashes), alert
 
     def _keyed_subject(self, alert: Alert, hashes: list[dict[str, str]]) -> str:
-        """An alert keeps its subject when the secret changes, even if the old one is gone at once."""
+        """The subject of a masked alert. It survives a change of the secret, even if the old one is gone."""
         alike = self._masked.get(fingerprint(alert.labels), {})
         own = [_joined(one) for one in hashes]
         if subject := next(filter(None, map(alike.get, own)), ""):
             return subject
-        # Those of a key that is gone come first.
+        # Alerts that were hashed with a removed key come first.
         first = next(iter(alike), "")
         if first and not any(passwords.differ(first, one) for one in own):
             alike[own[0]] = alike.pop(first)
@@ -80,7 +83,10 @@ def _joined(hashes: Mapping[str, str]) -> str:
 
 
 def _in_subject(text: str) -> str:
-    """Every release must choose the same subject, and earlier ones take `api:1@sha256:…` for credentials."""
+    """Clean a label for use in a subject.
+
+    Every release must choose the same subject, and earlier ones mistake `api:1@sha256:…` for credentials.
+    """
     return redact(clean(text, SHORT_MAX).replace("@sha", "@\0sha")).replace("\0", "")
 
 
@@ -89,7 +95,7 @@ def _cleaned(texts: Mapping[str, str]) -> dict[str, str]:
 
 
 def _fitted(alert: Alert) -> Alert:
-    """The longest annotations are cut first."""
+    """Cut the alert's annotations, the longest first, until it fits."""
     limit = ALERT_BYTES_MAX
     while alert.size_bytes > ALERT_BYTES_MAX and alert.annotations:
         limit = limit * 3 // 4

@@ -1,7 +1,7 @@
 """Cancels the notifications that have become obsolete, and forgets old notifications and incidents.
 
-This follows settlements and every entry that closes incidents. So the loops over whole tables only test
-a field, and the rules are applied to what those find.
+This runs after settlements and after every entry that closes incidents. So the loops over whole tables only
+test a field, and the rules are applied to what those find.
 """
 
 from __future__ import annotations
@@ -29,7 +29,11 @@ DELIVERIES_PER_PRUNING: Final = 16
 
 
 def can_wait(state: State) -> bool:
-    """True after most deliveries from a large outbox, but not the last. Many channels make many a second."""
+    """True if pruning may be skipped after this delivery.
+
+    With many channels there are many deliveries a second, so a large outbox is pruned only after some of
+    them, and after the last.
+    """
     if state.gate < LAZY_PRUNING_SINCE or len(state.notifications) < LARGE:
         return False
     sent = sum(row.hour_sent for row in state.channels.values())
@@ -63,7 +67,7 @@ def _obsolete(state: State) -> list[Notification]:
 
 
 def _is_obsolete(state: State, item: Notification, notified: set[tuple[int, str]]) -> bool:
-    """True for an alert that is retracted or of a closed incident, and a recovery whose alert never left."""
+    """True for a retracted alert, an alert of a closed incident, and the recovery of an unsent alert."""
     if item.kind is NoticeKind.RESOLVED:
         # A recovery on a fallback belongs to the alert on the original channel.
         return item.attempt == 0 and (item.incident, item.notice.instead_of or item.channel) not in notified
@@ -89,7 +93,7 @@ def _pruned(state: State) -> State:
     drop = {item.id for item in finished[:old] if item.incident not in kept} - set(ceilings.values())
     # A digest is kept as long as any of its members.
     drop -= {item.digest for item in state.notifications.values() if item.id not in drop}
-    if state.gate >= STORMS_SINCE:  # and so is a summary, or they would be summarized again
+    if state.gate >= STORMS_SINCE:  # so is a summary, or its members would be summarized again
         summaries = (item for item in general if item.kind is NoticeKind.MISSED and not item.dropped)
         drop -= {item.id for item in summaries if (state.notifications.keys() & item.members) - drop}
     return groups.without_old(_without(state, drop)) if drop else state
@@ -110,10 +114,10 @@ def _awaited(state: State) -> set[int]:
 
 
 def _outdated(state: State) -> set[str]:
-    """What is `replaced`, except for two kinds.
+    """The ids of the `replaced` notifications that can be deleted.
 
-    The key of a page is read from what has opened it. A fallback copy stays as long as its original, which
-    would otherwise be copied again.
+    A notification that opened a page stays, because the page's key is read from it. A fallback copy stays as
+    long as its original, which would otherwise be copied again.
     """
     items = [one for one in state.notifications.values() if one.kind in outbox.REPEATED]
     outdated = outbox.replaced(

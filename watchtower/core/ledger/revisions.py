@@ -28,7 +28,7 @@ from watchtower.core.versions import REVISION_DETAILS_SINCE, REVISIONS_SINCE
 
 APPLIED_KEPT: Final = 50
 REFUSED_KEPT: Final = 10
-"""Counted separately, so that failed attempts do not displace what can be rolled back to."""
+"""Refused revisions have their own limit, so that they do not displace the targets of a rollback."""
 _ID_MAX: Final = 128
 _REFUSAL_MAX: Final = 2_000
 _MOVED_ON: Final = "the revision has moved on"
@@ -102,7 +102,7 @@ def accept(state: State, command: c.AcceptRevision) -> Applied:
 
 
 def notify_newcomers(state: State, command: c.NotifyNewcomers) -> Applied:
-    """Queue their notices, once."""
+    """Queue the notice of a revision for its new channels, once."""
     for revision, handovers in with_newcomers(state.revisions):
         if revision.number == command.number:
             told = replace(revision, handovers=replace(handovers, newcomers=()))
@@ -206,7 +206,7 @@ def _put(state: State, revision: Revision) -> State:
 
 
 def _decided(state: State, revision: Revision, stage: RevisionStage, at_wall: float) -> State:
-    """End the pending revision, and drop the oldest with the same end beyond the limit."""
+    """End the pending revision, and drop the oldest revisions with the same outcome beyond the limit."""
     answers = {name: replace(one, notify=()) for name, one in revision.answers.items()}
     revision = replace(revision, stage=stage, decided_wall=at_wall, answers=answers)
     history = _put(state, revision).revisions or ()

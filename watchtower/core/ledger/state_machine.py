@@ -143,7 +143,7 @@ def set_silence(state: State, command: c.SetSilence) -> Applied:
 
 
 def _with_room(silences: dict[str, Silence], now_wall: float) -> dict[str, Silence]:
-    """Without the silence that expired first, if any has."""
+    """The silences without the one that expired first, if any has expired."""
     oldest = min(silences.values(), key=lambda one: (one.ends_wall, one.id))
     if oldest.ends_wall > now_wall:
         return silences
@@ -208,9 +208,9 @@ def acknowledge(state: State, command: c.Acknowledge) -> Applied:
 
 
 def retract(state: State, command: c.Retract) -> Applied:
-    """The alerts no longer count: their incidents get no recovery there, and a new alert if they still fail.
+    """Retract alerts: their channels get no recovery, and a new alert if the incident continues.
 
-    What is being sent may arrive last, and stays.
+    An alert that is being sent may arrive after the recovery, so it is not retracted.
     """
     if state.gate < RETRACTIONS_SINCE:
         return state, refuse(f"command version {RETRACTIONS_SINCE} is not in force")

@@ -25,7 +25,7 @@ from watchtower.core.versions import POST_EDITS_SINCE, POSTS_SINCE, STATUSPAGE_R
 PAGE_POSTS_MAX: Final = 100
 POSTS_MAX: Final = 300
 WAITING_MAX: Final = 200
-"""Undelivered notifications of posts, so that they cannot displace alerts from the outbox."""
+"""The limit of undelivered notifications of posts, so that they cannot displace alerts from the outbox."""
 
 
 def add_post(state: State, command: c.AddPost) -> Applied:

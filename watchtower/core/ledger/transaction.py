@@ -16,12 +16,15 @@ from watchtower.core.model import UNFINISHED, Incident, NoticeKind, Notification
 
 
 class Transaction:
-    """`closing`: the incidents that it may close, whose notifications it then finds in one search."""
+    """A series of writes to the state.
+
+    `closing` are the incidents that it may close. Their notifications are found in a single search.
+    """
 
     def __init__(self, state: State, closing: AbstractSet[int] = frozenset()) -> None:
         self.state = self._before = state
         self.sharing: dict[str, list[Notification]] = {}
-        """By key, the alerts that pages.py has found to share a page. No batched command adds one."""
+        """Caches the alerts that share each page, for pagers.py. No batched command adds such an alert."""
         self._queued: Counter[str] | None = None
         self._ids: dict[int, list[str]] = {number: [] for number in closing}
         for item in state.notifications.values() if closing else ():
@@ -36,7 +39,7 @@ class Transaction:
         return self._queued
 
     def notifications_of(self, incident: int) -> list[Notification]:
-        """Those of an incident that is closing."""
+        """The notifications of an incident in `closing`."""
         return [self.state.notifications[key] for key in self._ids[incident]]
 
     def put_incident(self, incident: Incident) -> None:
@@ -65,5 +68,5 @@ class Transaction:
 
 
 def queue_lengths(queued: Iterable[Notification]) -> Counter[str]:
-    """How many there are for each channel. Tests do not count, so that they cannot displace alerts."""
+    """The queue length of each channel. Tests do not count, so that they cannot displace alerts."""
     return Counter(item.channel for item in queued if item.kind is not NoticeKind.TEST)

@@ -23,7 +23,7 @@ from watchtower.core.formatting import lifetime, plural, span
 from watchtower.core.probing.patterns import find, searches
 
 SHOWN_MAX: Final = 60
-"""Most characters of a found value that a failure text repeats."""
+"""The maximum length of an actual value in a failure message."""
 _SPACE_AND_CONTROL: Final = re.compile(r"\s+")
 _LIKE_OTHERS: Final = re.compile(r"-?[0-9.]+|true|false")
 _TIMINGS: Final = {
@@ -62,9 +62,9 @@ _UNEXPECTED: Final = {
 Value = str | int | float | bool | tuple[str | int | float | bool, ...]
 _Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 SEARCHED_MAX: Final = 1_048_576
-"""Characters that a regular expression searches; the caller also limits its time."""
+"""How many characters a regular expression searches; the caller also limits its time."""
 PATTERN_MAX: Final = 200
-"""Longest regular expression."""
+"""The maximum length of a regular expression."""
 _SECONDS_BEFORE: Final = 1e11
 """Larger Unix times are in milliseconds, still larger ones in micro- or nanoseconds."""
 _OFFSET: Final = re.compile(r"(?<=\d) ?([+-]\d\d:?\d\d)(?: [+-]?\w+)?(?: M=\S+)?$", re.ASCII)
@@ -74,7 +74,7 @@ _ENDS: Final = re.compile(r"(?<!\\)\$|\\Z|\(\?[=!]")
 """What makes a pattern depend on what follows."""
 _SEGMENT: Final = re.compile(r"\[\"([^\"]+)\"\]|\[([0-9]{1,6})\]|\.?([^.\[\]]+)")
 _SERVICE_PARAMETER: Final = re.compile(r"(?:alpn|port|ipv[46]hint|mandatory|ech|dohpath|key\d+)=")
-"""Of HTTPS and SVCB records (RFC 9460). Its key and each of its values are parts of the record."""
+"""A parameter of HTTPS and SVCB records (RFC 9460). Its key and each value are parts of the record."""
 _TRUE: Final = ("true", "t", "1", "yes", "on")
 _FALSE: Final = ("false", "f", "0", "no", "off")
 _EQUALITY_OPS: Final = ("==", "in")
@@ -151,14 +151,14 @@ def judge(condition: Condition, facts: Mapping[str, object]) -> Unmet | None:
         is_needless = clause.op == "exists" and isinstance(actual, _Absent)
         failed.setdefault(why or text, []).extend([] if is_needless else [wanted])
         if clause.field in _REDUNDANCY and len(condition.clauses) == 1 and is_certain:
-            # Without parentheses, because a subject line puts it into some.
+            # Use no parentheses, because a subject line puts this text in parentheses.
             note = facts.get(f"{clause.field}.note")
             return Unmet(f"{text}, {wanted}" + f"; {note}" * bool(note))
     return Unmet(" and ".join(map(_failure_text, failed, failed.values())), is_certain)
 
 
 def _clause_holds(clause: Clause, actual: object, facts: Mapping[str, object]) -> tuple[bool | None, str]:
-    """Whether it holds; None with the reason when that cannot be known."""
+    """Whether the clause holds; None with a reason if that cannot be known."""
     is_json = clause.field.startswith("json")
     unclear = facts.get("json.unclear" if is_json else f"{clause.field}.unclear")
     if unclear:
@@ -175,7 +175,7 @@ def _clause_holds(clause: Clause, actual: object, facts: Mapping[str, object]) -
 def _holds_for_repeated(
     clause: Clause, actual: Repeated, facts: Mapping[str, object]
 ) -> tuple[bool | None, str]:
-    """A comparison needs one value that fits; with `not` or `!=`, none may."""
+    """Evaluate a repeated header. One value must match; with `not` or `!=`, none may."""
     positive = replace(clause, negated=False, op="==" if clause.op == "!=" else clause.op)
     # A pattern stays within one value, or it would take the attributes of one cookie for those of another.
     is_literal = positive.op in ("==", "in", "contains")
@@ -223,7 +223,7 @@ def parse_time(value: object) -> float | None:
     """Parse an ISO 8601-like time, an HTTP date or a Unix time into Unix seconds."""
     number = _number(value)
     if number is not None:
-        units = (1, 1e3, 1e6, 1e9)  # beyond the last one it is infinite, or in no calendar
+        units = (1, 1e3, 1e6, 1e9)  # larger values are infinite or not valid dates
         return next((number / unit for unit in units if abs(number) < _SECONDS_BEFORE * unit), None)
     if not isinstance(value, str) or len(value) > SHOWN_MAX:
         return None
@@ -290,7 +290,7 @@ def _compare(clause: Clause, actual: object) -> bool:
 
 
 def _is_equal(field: str, actual: object, wanted: object, literal: str) -> bool:
-    """JSON strings compare as text; a header or query result may also be a number or a boolean."""
+    """Test equality. JSON strings compare as text; a header or query result may be a number or boolean."""
     is_typed = field.startswith("json")
     if field == "ip" and isinstance(actual, str):
         return _normalized(actual.partition("%")[0]) == _normalized(wanted)
@@ -319,7 +319,7 @@ def _equals(actual: object, wanted: object) -> bool:
 
 
 def _is_one_of(clause: Clause, actual: object) -> bool:
-    """Whether it equals one of several, as `==` would have it."""
+    """Whether `actual` equals one of the clause's values, by the rules of `==`."""
     wanted = _many(clause.value)
     if isinstance(actual, tuple):
         return bool(actual) and _are_among(actual, wanted)
@@ -369,7 +369,7 @@ def _matches(actual: object, wanted: object) -> bool:
 
 
 def is_found(patterns: Sequence[re.Pattern[str]], text: str, start: int = 0) -> bool:
-    """Whether they match one after the other. A trailing newline is ignored, so that `^OK$` matches."""
+    """Whether the patterns match in sequence. A trailing newline is ignored, so that `^OK$` matches."""
     at = start
     for pattern in patterns:
         if (match := find(pattern, text, at)) is None:
@@ -498,16 +498,17 @@ def _actual_text(clause: Clause, actual: object, facts: Mapping[str, object]) ->
 
 
 def _failure_text(found: str, wanted: list[str]) -> str:
-    """`status 503 (expected 200 or 204)`."""
+    """Format a failure like `status 503 (expected 200 or 204)`."""
     first, *others = wanted or [""]
     alternatives = " or ".join([first, *(one.removeprefix("expected ") for one in others)])
     return f"{found} ({alternatives})" if alternatives else found
 
 
 def found(field: str, actual: object, wanted: object = None, note: str = "") -> str:
-    """`answered in 2.31 s`, `status 500`, `json.db is "down"`; a time that is just over `wanted` in full.
+    """Describe the actual value, like `answered in 2.31 s`, `status 500` or `json.db is "down"`.
 
-    `note` says whose certificate it is, or what belongs to a status.
+    A time that is just over `wanted` is shown in full precision. `note` says whose certificate it is, or adds
+    detail to a status.
     """
     if field in _TIMINGS and isinstance(actual, (int, float)):
         took = span(actual)
@@ -534,7 +535,7 @@ def _zone_time(field: str, seconds: float, note: str) -> str:
 
 
 def expected(field: str, op: str, wanted: object, *, negated: bool) -> str:
-    """`limit 300 ms`, `minimum 21 days`, `expected 200`, `expected without Fatal error`."""
+    """Describe the expected value, like `limit 300 ms`, `minimum 21 days` or `expected 200`."""
     if field == "replicas" and op == ">" and isinstance(wanted, (int, float)):
         op, wanted = ">=", wanted // 1 + 1  # avoids "0 replicas, minimum 0"
     value = _wanted(field, op, wanted)

@@ -1,4 +1,4 @@
-"""What the text of a regular expression shows about its matches. Where it is in doubt, it claims nothing."""
+"""Static analysis of regular expressions. When in doubt, it gives the conservative answer."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _Tokens = list[re.Match[str]]
 
 @lru_cache(maxsize=1_024)
 def searches(text: str) -> tuple[re.Pattern[str], ...]:
-    """The patterns that are found one after the other exactly where `text` is found, but faster."""
+    """Faster patterns that match in sequence exactly if the expression `text` matches."""
     return tuple(_in_order(_simplified(text)))
 
 
@@ -66,7 +66,7 @@ def _simplified(text: str) -> re.Pattern[str]:
 
 
 def _in_order(pattern: re.Pattern[str]) -> list[re.Pattern[str]]:
-    """`a` and `b` for `(?s)a.*b`, which is found if they are, one after the other. Otherwise the pattern."""
+    """Split a pattern like `(?s)a.*b` into `a` and `b`, to be found in sequence. Others stay whole."""
     tokens, *others = _branches(pattern)
     if others or not pattern.flags & re.DOTALL or _OPAQUE.search(pattern.pattern):
         return [pattern]
@@ -119,7 +119,7 @@ def _branches(pattern: re.Pattern[str]) -> list[_Tokens]:
 
 
 def _is_plain(token: re.Match[str]) -> bool:
-    """One character, or an anchor."""
+    """True for a single character or an anchor."""
     return not token["repeat"] and token[0][0] != "("
 
 

@@ -1,7 +1,7 @@
-"""The verdict table of a name that several sides can serve: what one probe of it means, and what to do.
+"""The decision table for a name that several sides can serve: what a probe of it means, and what to do.
 
-A probe is judged with the `Memory` that the one before left, because a failover takes time: the same answers
-are normal for a minute and an outage after five.
+A probe is evaluated with the `Memory` of earlier probes, because a failover takes time: the same answers are
+normal for a minute and an outage after five.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ FAILED_BACK: Final = "failed back: "
 PROPAGATION_S: Final = 60.0
 """Route 53 spreads a change to all its nameservers within this time."""
 METRICS_LAG_S: Final = 240.0
-"""CloudWatch's delay and our polling: for so long its values may describe a failure that has ended."""
+"""With CloudWatch's delay and our polling, its values may show a failure for this long after it ended."""
 _REASON_MAX: Final = 60
 
 
@@ -82,7 +82,7 @@ class SideResult(Struct, frozen=True, kw_only=True):
     is_served: bool = False
     is_healthy: bool | None = None
     fallbacks: tuple[int, ...] | None = None
-    """As in `Side`."""
+    """The same as `Side.fallbacks`."""
 
     @property
     def is_down(self) -> bool:
@@ -115,7 +115,7 @@ class Memory(Struct, frozen=True, kw_only=True):
 
 
 class Seen(Struct, frozen=True, kw_only=True):
-    """One probe. `other` stands for answers that belong to no side, `provider` is `Route 53` or `DNS`.
+    """One probe. `other` covers answers that belong to no side, `provider` is `Route 53` or `DNS`.
 
     `within_s` is the time that a failover may take.
     """
@@ -140,7 +140,7 @@ class Seen(Struct, frozen=True, kw_only=True):
 
 
 class FailoverJudgement(Struct, frozen=True):
-    """A row of the table, worded. `finding` is a Finding, and after a colon the sides that it is about."""
+    """A row of the table with its message. `finding` is a Finding, optionally with a colon and its sides."""
 
     opinion: Opinion
     finding: str
@@ -153,7 +153,7 @@ def advice(finding: str) -> str:
 
 
 def judge(seen: Seen, before: Memory | None) -> tuple[FailoverJudgement, Memory]:
-    """Judge a probe. Without `before` nobody knows how long things have been so, and no grace applies."""
+    """Evaluate a probe. Without `before`, the age of a failure is unknown and no grace period applies."""
     memory = _remember(seen, before)
     return _outage(seen, memory) or _warning(seen, memory) or _fine(seen, memory), memory
 
@@ -236,7 +236,7 @@ def _warning(seen: Seen, memory: Memory) -> FailoverJudgement | None:
 
 
 def _of_pair(seen: Seen, memory: Memory) -> FailoverJudgement | None:
-    """While the nameservers disagree, the side that they last agreed on counts as serving."""
+    """The warning for a pair. While the nameservers disagree, the side they last agreed on is serving."""
     primary, standby = seen.sides
     if memory.serving == SECONDARY:
         after = f" after {rounded_duration(memory.took_s)}" if memory.took_s is not None else ""

@@ -65,7 +65,7 @@ class _Progress:
         self.is_certain = True
 
     def advance(self, window: str) -> bool:
-        """Search a window after which the text goes on. True if all is found."""
+        """Search a window that is not the last. Return True if all patterns have been found."""
         for pattern in self._patterns:
             match = find(pattern, window, self.start)
             is_exact = not (may_span(pattern, window[-OVERLAP:]) and may_begin(pattern, window))

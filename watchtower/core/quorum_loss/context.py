@@ -1,4 +1,4 @@
-"""What one step of quorum_loss.py knows, and what follows from that for a service or a posted alert."""
+"""The inputs of one step of sender.py, and what they imply for a service or a Prometheus alert."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from watchtower.core.versions import RETRACTIONS_SINCE
 
 
 def with_posted(own: OwnVotes, verdicts: Mapping[str, Verdict]) -> OwnVotes:
-    """The votes, with every posted alert that fires as down and the others as up."""
+    """Add the Prometheus alerts to this peer's votes: firing alerts as down, the others as up."""
     firing = {
         name: Vote(opinion=Opinion.DOWN, text=one.reason, since_wall=one.since_wall)
         for name, one in verdicts.items()
@@ -42,7 +42,10 @@ def with_posted(own: OwnVotes, verdicts: Mapping[str, Verdict]) -> OwnVotes:
 
 
 class Situation(Struct, frozen=True, kw_only=True):
-    """`first` is the primary channel, `elsewhere` as in Outgoing. All parts include the kept alerts."""
+    """The inputs of one step. All of them include the buffered Prometheus alerts.
+
+    `primary` is the primary channel. `elsewhere` names the other peers that have a majority.
+    """
 
     context: Context
     status: ClusterStatus
@@ -53,11 +56,11 @@ class Situation(Struct, frozen=True, kw_only=True):
     first: str
     elsewhere: tuple[str, ...]
     keys: dict[tuple[str, str], str] = {}
-    """The results of `group`."""
+    """Caches the results of `group`."""
 
     @property
     def settings(self) -> Settings:
-        """Those of the context."""
+        """This peer's configuration."""
         return self.context.settings
 
     @property
@@ -67,30 +70,30 @@ class Situation(Struct, frozen=True, kw_only=True):
 
     @property
     def is_back(self) -> bool:
-        """True once the quorum is stable."""
+        """True once the majority has returned and is stable."""
         return self.standing.is_back(self.boot)
 
     def is_sender(self, *, of_posted: bool = False) -> bool:
-        """True if new messages are this peer's to send."""
+        """True if it is this peer's turn to send new messages."""
         after_s = self.settings.cluster.without_quorum.after_s
         return self.standing.is_sender(self.boot, after_s, of_posted=of_posted)
 
     @property
     def is_left_alone(self) -> bool:
-        """True if alerts are wanted without a quorum, and no peer within reach has one."""
+        """True if the policy is to alert without a majority, and no reachable peer has one."""
         return self.settings.cluster.without_quorum.policy == "alert" and not self.elsewhere
 
     @property
     def reported(self) -> list[bool]:
-        """What this peer reports, as values of `is_posted`: services, posted alerts, both or none."""
+        """The kinds of subject that this peer reports: False for services, True for Prometheus alerts."""
         return [kind for kind in (False, True) if self.is_left_alone and self.is_sender(of_posted=kind)]
 
     def lasts(self, subject: str) -> bool:
-        """True while an alert about it may still be sent from here."""
+        """True while this peer may still send an alert about the subject."""
         return not self.is_back and (subject == CLUSTER_SUBJECT or subject in self.own.down)
 
     def is_agreed_up(self, subject: str) -> bool:
-        """By the verdict of the majority, unless that lacks a resend."""
+        """True if the majority sees the subject up, unless a buffered resend says that it still fires."""
         if subject == CLUSTER_SUBJECT or (is_posted(subject) and subject in self.own.down):
             return False
         held = self.context.view.held_verdicts.get(subject)
@@ -99,7 +102,10 @@ class Situation(Struct, frozen=True, kw_only=True):
         return held.level is held.verdict.level is Level.UP
 
     def is_resolved(self, subject: str) -> bool:
-        """By the verdict once the quorum is stable; without a quorum by what this peer sees."""
+        """True if the subject has recovered or was removed.
+
+        A stable majority decides this. Without a majority, this peer's own probes do.
+        """
         if subject == CLUSTER_SUBJECT:
             return self.is_back
         if self.status.has_quorum:
@@ -111,7 +117,7 @@ class Situation(Struct, frozen=True, kw_only=True):
         return (is_up or is_removed) and not self.elsewhere
 
     def wants_end(self, subject: str, channel: str) -> bool:
-        """False if the channel is not told when the subject ends."""
+        """True if the channel is to be notified when the subject recovers."""
         incident = self.incident(subject)
         at_wall = incident.since_wall
         notice = Notice(
@@ -120,7 +126,7 @@ class Situation(Struct, frozen=True, kw_only=True):
         return self.settings.alerting.resolved and routing.wants_end(self.context, incident, channel, notice)
 
     def incident(self, subject: str, *, has_ended: bool = False) -> Incident:
-        """Its outage in the form that routes, groups and messages take."""
+        """The subject's outage as an Incident, the form that routes, groups and messages expect."""
         alert, vote = (self.context.state.alerts or {}).get(subject), self.own.down.get(subject)
         level, now_wall = alert_level(alert) if alert else Level.DOWN, self.context.now.wall
         is_expired = is_posted(subject) and not (alert and alert.is_resolved)
@@ -144,7 +150,7 @@ class Situation(Struct, frozen=True, kw_only=True):
         return [one.service for one in filter(None, map(opened, self.own.down)) if one.muted is None]
 
     def group(self, subject: str, channel: str) -> str:
-        """The key of its group on the channel, or ""."""
+        """The key of the subject's group on the channel, or ""."""
         if self.settings.grouping_routes and (subject, channel) not in self.keys:
             self.keys[subject, channel] = groups.of(self.context, self.incident(subject), channel)
         return self.keys.get((subject, channel), "")
@@ -154,7 +160,7 @@ class Situation(Struct, frozen=True, kw_only=True):
         return channel in self.settings.channels and self.settings.channels[channel].is_alertmanager
 
     def described(self, message: Outgoing) -> Outgoing:
-        """The message with its incidents, the rest of their group, and why there is no quorum."""
+        """Add to the message its incidents, the rest of their group, and why there is no majority."""
         channel, skipped = message.alerts[0].channel, {CLUSTER_SUBJECT, *message.goes_on}
         subjects = dict.fromkeys(one for one in message.subjects if one not in skipped)
         keys = {self.group(one, channel) for one in subjects}
@@ -176,11 +182,11 @@ class Situation(Struct, frozen=True, kw_only=True):
         )
 
     def has_critical(self, subjects: Iterable[str]) -> bool:
-        """True if the outage of one of them is critical."""
+        """True if the outage of any of the subjects is critical."""
         return any(severity_now(self.context, one, Level.DOWN) is Severity.CRITICAL for one in subjects)
 
     def seen(self, subjects: Iterable[str]) -> dict[str, Vote]:
-        """The evidence for those that fail."""
+        """This peer's votes on those subjects that are failing."""
         votes = {one: self.own.down[one] for one in subjects if one in self.own.down}
         return {
             one: replace(vote, text=f"flapping; {vote.text}") if self.incidents.is_flapping(one) else vote
@@ -188,7 +194,10 @@ class Situation(Struct, frozen=True, kw_only=True):
         }
 
     def ended_in_ledger(self, me: str, new_id: Callable[[], str]) -> Iterator[UnconfirmedAlert]:
-        """Records that take over the end of the ledger's alerts whose subjects `me` has seen recover."""
+        """Yield records for the ledger's alerts whose subjects `me` has seen recover.
+
+        With these records, this peer takes over sending the recoveries.
+        """
         state, settings, reported = self.context.state, self.settings, self.reported
         if state.gate < RETRACTIONS_SINCE or not reported:
             return

@@ -1,7 +1,7 @@
-"""When groups and dead man's switches get their messages while there is no quorum.
+"""When groups and dead man's switches get their messages while there is no majority.
 
-The keys and times are those of alerting/groups.py. They go on from the last known ledger, and from what any
-peer has sent since.
+The keys and times are those of alerting/groups.py. They continue from the last known ledger, and from what
+any peer has sent since.
 """
 
 from __future__ import annotations
@@ -19,25 +19,28 @@ from watchtower.core.status import UnconfirmedAlert
 
 APART_MAX: Final = 10
 APART_WITHIN_S: Final = 60.0
-"""People get no more messages about single groups in this time. Further groups share a message."""
+"""A channel that people read gets at most SEPARATE_MAX messages about single groups in this time.
+
+Further groups share a message.
+"""
 
 _Row = tuple[str, str]
 """A channel and the key of a group."""
 
 
 class LocalGroups:
-    """Call `begin` in every step."""
+    """The timers of groups and dead man's switches on this peer. Call `begin` in every step."""
 
     def __init__(self) -> None:
         self._flushed_wall: dict[_Row, float] = {}
         self._asked: set[_Row] = set()
         self._known_wall: dict[_Row, float] = {}
-        """The groups of which a channel knows a member, with their latest alert without a quorum."""
+        """The groups that a channel was alerted of, with the time of their latest unconfirmed alert."""
         self._sent_boot: dict[str, tuple[float, ...]] = {}
         self._fed_boot: dict[tuple[str, str], float] = {}
 
     def begin(self, now: Situation, alerts: Iterable[UnconfirmedAlert]) -> None:
-        """Find the groups that go on, and forget the others."""
+        """Find the groups that are still active, and forget the others."""
         known: dict[_Row, float] = {}
         if now.settings.grouping_routes and now.reported:
             members = [(channel, items[0].service, 0.0) for channel, _, items in now.ledger.unended()]
@@ -55,7 +58,10 @@ class LocalGroups:
     def messages(
         self, now: Situation, channel: str, subjects: Iterable[str], *, may_wait: bool
     ) -> dict[str, list[str]]:
-        """The changed subjects that are due, message by message. Under "" are those of no single group."""
+        """Split the changed subjects that are due into messages, by group key.
+
+        The key "" holds the subjects that do not get a message for their own group.
+        """
         found: dict[str, list[str]] = {}
         for subject in subjects:
             key = now.group(subject, channel) or (subject if now.is_alertmanager(channel) else "")
@@ -91,7 +97,7 @@ class LocalGroups:
         return [one for one in subjects if changed[one] <= sent_wall]
 
     def unfed(self, now: Situation) -> Iterator[tuple[str, str]]:
-        """Each dead man's switch whose `repeat` has passed, with what feeds it.
+        """Yield each dead man's switch whose `repeat` has passed, with the subject that feeds it.
 
         Every peer feeds it: a second request does no harm, and a chosen sender might not reach it.
         """
@@ -103,7 +109,7 @@ class LocalGroups:
         for subject in now.unmuted():
             incident = now.incident(subject)
             if is_posted(subject) and not (incident.alert and context.now.wall < incident.alert.expires_wall):
-                continue  # a resend that is only awaited is no sign of life
+                continue  # an overdue resend does not prove that Prometheus is alive
             for call in routing.of(context, incident).calls:
                 if settings.is_switch(call.channel) and not call.after_s:
                     sent_wall = zero_if_future(now.ledger.sent_wall(subject, call.channel), context.now.wall)

@@ -1,7 +1,7 @@
-"""Incidents without a quorum: those of the last known ledger, continued on what this peer alone sees.
+"""The incidents of the last known ledger, updated from this peer's probes while there is no majority.
 
 They go through the alerter's own rules for transitions, muting, dependencies, routing and escalation, on a
-private copy of the state. A cause that this peer does not see failing is unknown, and so explains nothing.
+private copy of the state. A dependency that this peer does not see failing is never taken as a cause.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from watchtower.core.view import HeldVerdict
 
 
 def is_outage(subject: str, level: Level) -> bool:
-    """True for what is sent without a quorum: a service that is down, and an alert of any severity."""
+    """True if it is reported without a majority: a service that is down, or an alert of any severity."""
     return level is Level.DOWN or (level is Level.DEGRADED and is_posted(subject))
 
 
@@ -52,7 +52,7 @@ class Due(Struct, frozen=True):
 
 
 class LocalIncidents:
-    """Call `advance` about once a second while there is no quorum."""
+    """This peer's private incidents. Call `advance` about once a second while there is no majority."""
 
     def __init__(self) -> None:
         self._origin: Mapping[int, Incident] | None = None
@@ -64,11 +64,11 @@ class LocalIncidents:
         self._changed_wall: dict[str, float] = {}
 
     def opened(self, subject: str) -> Incident | None:
-        """Its open incident."""
+        """The subject's open incident, if any."""
         return self._state.open_incident(subject)
 
     def changed_wall(self, subject: str) -> float:
-        """When its incident last opened, closed, or was muted or unmuted."""
+        """When the subject's incident last opened, closed, or was muted or unmuted."""
         origin = (self._origin or {}).get(self._state.service(subject).incident)
         return self._changed_wall.get(subject, origin.closed_wall or origin.opened_wall if origin else 0.0)
 
@@ -77,19 +77,22 @@ class LocalIncidents:
         return self._state.service(service).open
 
     def is_flapping(self, service: str) -> bool:
-        """True if its incident stays open at any level."""
+        """True if the service has an open incident that is flapping."""
         incident = self._state.open_incident(service)
         return incident is not None and incident.is_flapping
 
     def has_seen_failing(self, incident: Incident, state: State, me: str) -> bool:
-        """False if only other peers have seen the incident: that it looks up from here is no news."""
+        """True if this peer has seen the failure itself.
+
+        Otherwise its successful probes prove no recovery.
+        """
         votes: list[Vote | Evidence] = [state.row(me).vote(incident.service)]
         votes += (one for one in incident.evidence if one.peer == me)
         is_voted = any(one.suspect or one.opinion in (Opinion.DOWN, Opinion.DEGRADED) for one in votes)
         return is_voted or is_posted(incident.service) or incident.service in self._seen_down
 
     def advance(self, context: Context, own: OwnVotes) -> None:
-        """Open, change, close and mute incidents. A ledger that has moved on replaces them."""
+        """Open, change, close and mute incidents. Start afresh if the ledger's incidents have changed."""
         if context.state.incidents is not self._origin:
             self._origin, self._state, self._due_boot = context.state.incidents, context.state, {}
         self._seen_down.update(one for one in own.down if not is_posted(one))
@@ -112,7 +115,7 @@ class LocalIncidents:
         return {one.service for one in self._state.incidents.values() if one.is_open and one.muted is None}
 
     def _forget_alerts(self, state: State) -> None:
-        """Unlike services, posted alerts come and go without end."""
+        """Drop the rows of Prometheus alerts that are gone. Unlike services, their number is unbounded."""
         rows, known = self._state.services, state.alerts or {}
         kept = {name: row for name, row in rows.items() if row.open or name in known or not is_posted(name)}
         if len(kept) < len(rows):
@@ -120,9 +123,10 @@ class LocalIncidents:
             self._changed_wall = {name: wall for name, wall in self._changed_wall.items() if name in kept}
 
     def due(self, own: OwnVotes, alerted_wall: Mapping[str, float]) -> Iterator[Due]:
-        """What is down, not muted and due, the most severe first: a long message names only the first.
+        """Yield the steps that are due for outages that are not muted.
 
-        `alerted_wall`: by service, its first alert without a quorum.
+        The most severe come first, because a long message names only the first few. `alerted_wall` has the
+        time of each service's first unconfirmed alert.
         """
         context = self._context
         if context is None:
@@ -144,7 +148,7 @@ class LocalIncidents:
                 yield Due(incident, call.channel, step)
 
     def _own(self, context: Context) -> Context:
-        """The context with this peer's incidents and verdicts, the latter as complete as they will get."""
+        """The context with this peer's incidents and statuses. No rule waits for further votes in it."""
         mine = self._state
         state = replace(
             context.state, incidents=mine.incidents, services=mine.services, last_incident=mine.last_incident
@@ -154,7 +158,7 @@ class LocalIncidents:
         return Context(state, context.settings, view, context.now)
 
     def _verdicts(self, context: Context, own: OwnVotes) -> dict[str, HeldVerdict]:
-        """The own votes as verdicts. They are confirmed by repeated probes, so they stand at once."""
+        """This peer's votes as Verdicts. Repeated probes have confirmed them, so they count at once."""
         opened = {one.service for one in self._state.incidents.values() if one.is_open}
         needed = context.settings.graph.dependents
         levels = {name: alert_level(one) for name, one in (context.state.alerts or {}).items()}
@@ -193,7 +197,10 @@ def _applied(state: State, commands: Iterable[Command]) -> State:
 
 
 class Announced:
-    """What the ledger has told each channel, except alerts whose end a peer has taken over (`replaced`)."""
+    """An index of the notifications that the ledger has sent to each channel.
+
+    It omits the alerts in `replaced`, whose recovery a peer has taken over.
+    """
 
     def __init__(self, state: State, replaced: AbstractSet[str]) -> None:
         self._state = state
@@ -205,11 +212,11 @@ class Announced:
         for item in state.notifications.values():
             if item.kind is NoticeKind.RESOLVED and not outbox.is_withdrawn(state, item):
                 self._ends.setdefault((item.service, item.channel), []).append(item)
-            # An earlier incident of the cluster is not about this loss of quorum.
+            # An earlier incident of the cluster is not about this loss of the majority.
             elif item.kind.is_alert and item.service != CLUSTER_SUBJECT and item.id not in replaced:
                 self._note_alert(item)
         self.incidents = {number for number, _ in self._steps}
-        """Those that were announced as down anywhere."""
+        """The numbers of the incidents that were announced as down on any channel."""
 
     def _note_alert(self, item: Notification) -> None:
         state = self._state
@@ -228,11 +235,11 @@ class Announced:
                 self._steps[key] = max(step, self._steps.get(key, 0))
 
     def covers(self, due: Due) -> bool:
-        """True if the channel, or its fallback, has got this step."""
+        """True if the channel, or its fallback, has received this step."""
         return self._steps.get((due.incident.number, due.channel), -1) >= due.step
 
     def sent_wall(self, subject: str, channel: str) -> float:
-        """When the latest alert of its latest incident was made that the channel has got, or 0.0."""
+        """The creation time of the last alert that the channel received for the latest incident, or 0.0."""
         items = self._left.get((self._state.service(subject).incident, channel), ())
         return max((one.created_wall for one in items if outbox.has_arrived(self._state, one)), default=0.0)
 
@@ -248,7 +255,7 @@ class Announced:
         )
 
     def has_page(self, service: str, alert: UnconfirmedAlert) -> bool:
-        """True if the open incident of `service` has the page of `alert`."""
+        """True if the open incident of `service` uses the page that `alert` opened."""
         return self._pages.opened(self._state.service(service).incident, alert.taken_by) == alert.thread
 
     @cached_property

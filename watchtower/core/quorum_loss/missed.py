@@ -1,6 +1,7 @@
-"""Outages without a quorum whose alert has not been sent: those that wait, and those that ended meanwhile.
+"""Outages that occurred without a majority and whose alert has not been sent.
 
-The ended ones go into a summary. Both are saved, as nobody else knows of them.
+An outage that ends before its alert is sent goes into a summary. All are saved to disk, because no other peer
+knows of them.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ Period = tuple[float, float]
 
 
 class UnsentOutages:
-    """Outages wait by service and channel. Ended ones are kept by the channel of their summary."""
+    """The unsent outages: ongoing ones by service and channel, ended ones by their summary's channel."""
 
     def __init__(self, saved: Iterable[Unsent] = ()) -> None:
         self._waiting: dict[tuple[str, str], Period] = {}
@@ -27,14 +28,14 @@ class UnsentOutages:
             else:
                 self._waiting[one.service, one.channel] = one.since_wall, one.until_wall
         self._doubted = {one.service for one in self.saved}
-        """Those that the process before a restart, another peer or the majority may have reported."""
+        """The services that an earlier process, another peer or the majority may have reported."""
 
     def __bool__(self) -> bool:
         return bool(self._waiting or self._ended)
 
     @property
     def saved(self) -> tuple[Unsent, ...]:
-        """What a restart needs."""
+        """The outages to save for a restart."""
         waiting = (Unsent(*pair, *period, has_ended=False) for pair, period in self._waiting.items())
         ended = (
             Unsent(service, channel, *period, has_ended=True)
@@ -45,7 +46,7 @@ class UnsentOutages:
 
     @property
     def waiting(self) -> tuple[tuple[str, str, float], ...]:
-        """The service, the channel and the beginning of each outage that waits."""
+        """The service, channel and start time of each outage that is waiting for its alert."""
         return tuple((*pair, since_wall) for pair, (since_wall, _) in self._waiting.items())
 
     @property
@@ -54,15 +55,15 @@ class UnsentOutages:
         return tuple(self._ended)
 
     def wait(self, service: str, channel: str, period: Period) -> None:
-        """Record an outage whose alert is due on `channel`, unless one waits already."""
+        """Record an outage whose alert is due on `channel`, unless it is already waiting."""
         self._waiting.setdefault((service, channel), period)
 
     def prolong(self, service: str, channel: str, until_wall: float) -> None:
-        """Record that an outage that waits has been seen again."""
+        """Record that a waiting outage has been seen again."""
         self._waiting[service, channel] = self._waiting[service, channel][0], until_wall
 
     def forget(self, service: str, channel: str) -> None:
-        """Drop an outage that waited and needs no summary."""
+        """Drop a waiting outage that needs no summary."""
         del self._waiting[service, channel]
 
     def end(self, service: str, channel: str, target: str, *, is_doubted: bool) -> None:
@@ -91,7 +92,7 @@ class UnsentOutages:
                 yield channel, dict(periods), is_doubted
 
     def summarized(self, channel: str, periods: Mapping[str, Period], boot: float) -> None:
-        """Forget what the accepted summary has listed, but not what has ended while it was sent."""
+        """Forget the outages that an accepted summary listed. Keep those that ended while it was sent."""
         self._summary_boot[channel] = boot
         left = {one: span for one, span in self._ended.pop(channel, {}).items() if periods.get(one) != span}
         self._ended |= {channel: left} if left else {}

@@ -15,9 +15,10 @@ PRESENT_S: Final = 12.0
 
 
 class Reply(Struct, frozen=True, kw_only=True):
-    """What another peer has answered, and when; `knows` are the ids of its alerts that have not ended.
+    """Another peer's answer and its time. `knows` has the ids of its unresolved alerts.
 
-    Only the end of these is left to it: it stops asking once all have ended, and misses a later repeat.
+    Only the recoveries of these alerts are left to that peer. It stops polling once all its alerts are
+    resolved, so it would miss a later repeat.
     """
 
     boot: float
@@ -26,7 +27,7 @@ class Reply(Struct, frozen=True, kw_only=True):
 
 
 class PeerAnswers:
-    """The latest answer of each peer. They are asked together, in rounds."""
+    """The latest answer of each peer. All peers are polled together, in rounds."""
 
     def __init__(self) -> None:
         self.asked_boot = -math.inf
@@ -46,7 +47,7 @@ class PeerAnswers:
         self.answered_boot = self.asked_boot
 
     def note_slow(self, peer: str, answer: PeerState | None, took_s: float, boot: float) -> bool:
-        """Record the end of a longer wait. False if it brought no answer, or a round has a newer one."""
+        """Record the result of a slow request. Return False if it has no answer, or an outdated one."""
         self.slow_s.pop(peer, None)
         if answer is None or (peer in self._replies and self._replies[peer].boot > boot - took_s):
             return False
@@ -59,7 +60,7 @@ class PeerAnswers:
         self._replies[peer] = Reply(boot=boot, answer=answer, knows=ids)
 
     def dropped(self, alerts: Iterable[UnconfirmedAlert], answered: Iterable[str]) -> frozenset[str]:
-        """Once a round: the ids of the alerts that their senders have dropped as undelivered.
+        """The ids of the alerts that their senders have dropped as undelivered. Call this once a round.
 
         This takes two answers without it: the first may predate an alert that was learned from a third peer.
         """
@@ -72,17 +73,17 @@ class PeerAnswers:
         return before & self._absent
 
     def present(self, boot: float) -> dict[str, Reply]:
-        """The answers that are still valid. A slow one is until the next wait ends."""
+        """The answers that are still valid. A slow answer is valid until the next slow request ends."""
         replies = self._replies.items()
         return {peer: one for peer, one in replies if peer in self.slow_s or boot - one.boot <= PRESENT_S}
 
     def with_quorum(self, boot: float, since_boot: float) -> tuple[str, ...]:
-        """The peers that have answered since `since_boot` that they have a quorum."""
+        """The peers that have answered since `since_boot` that they have a majority."""
         replies = self.present(boot).items()
         return tuple(
             sorted(peer for peer, one in replies if one.answer.has_quorum and one.boot >= since_boot)
         )
 
     def is_current(self, peer: str) -> bool:
-        """True if it has answered in the latest completed round, or its latest request late."""
+        """True if the peer answered in the latest completed round, or answered its latest request late."""
         return peer in self.slow_s or self._replies[peer].boot >= self.answered_boot

@@ -1,4 +1,4 @@
-"""The messages that the channels lack while there is no quorum: its loss, then the outages, step by step."""
+"""The messages still to send without a majority: the notice of its loss, then outages and escalations."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
 
 
 class Wanted(Struct, frozen=True, kw_only=True):
-    """A message that a channel lacks. `is_forwarded`: another channel has got it as a last resort."""
+    """A message that a channel still needs.
+
+    `is_forwarded` means that another channel has received it as a last resort.
+    """
 
     content: Content
     channel: str
@@ -30,13 +33,16 @@ class Wanted(Struct, frozen=True, kw_only=True):
     is_forwarded: bool = False
     has_posted: bool = False
     is_apart: bool = False
-    """It is about a single group, and has its own limit."""
+    """True if the message is about a single group. Such messages have their own rate limit."""
 
 
 def wanted(
     now: Situation, alerts: Iterable[UnconfirmedAlert], unsent: UnsentOutages, groups: LocalGroups
 ) -> Iterator[Wanted]:
-    """What is missing after these `alerts`. Each outage is noted in `unsent`, in case it ends first."""
+    """Yield the messages that `alerts` do not cover yet.
+
+    Each outage is also recorded in `unsent`, in case it ends before its alert is sent.
+    """
     standing = now.standing
     if not (now.is_sender() or now.reported):
         return
@@ -78,7 +84,7 @@ def wanted(
 
 
 def without_unsent(now: Situation, message: Outgoing, alerts: Iterable[UnconfirmedAlert]) -> Outgoing:
-    """The rest of a group is only what the channel has been sent, because nothing else gets an end."""
+    """Limit the rest of the group to alerts that the channel was sent, as only they get a recovery."""
     channel = message.alerts[0].channel
     if not message.rest or message.content is Content.FEED:
         return message
@@ -93,7 +99,10 @@ def without_unsent(now: Situation, message: Outgoing, alerts: Iterable[Unconfirm
 
 
 def with_news(now: Situation, end: Outgoing, lacking: Iterable[Wanted]) -> Outgoing:
-    """In Alertmanager's JSON an end has all that fires in its group, so new alerts need no second message."""
+    """Add the new alerts of its group to a recovery in Alertmanager's JSON.
+
+    That format lists everything that fires in the group, so the new alerts need no second message.
+    """
     channel = end.channels[0]
     if not (end.group and now.is_alertmanager(channel)):
         return end
@@ -104,7 +113,10 @@ def with_news(now: Situation, end: Outgoing, lacking: Iterable[Wanted]) -> Outgo
 
 
 def would_be_missed(now: Situation, due: Due) -> bool:
-    """In a group the summary stands for an end, and nobody wants to know what ends within the wait."""
+    """True if the outage belongs in a summary, should it end before its alert is sent.
+
+    In a group, the summary takes the place of a recovery, and outages shorter than `group_wait` are ignored.
+    """
     subject = due.incident.service
     route = route_of(now.group(subject, due.channel), now.settings)
     if route and 0 <= now.context.now.wall - now.incidents.changed_wall(subject) < route.group_wait_s:
@@ -113,7 +125,10 @@ def would_be_missed(now: Situation, due: Due) -> bool:
 
 
 def _due(now: Situation, sent: Sent) -> Iterator[Due]:
-    """The primary channel also gets all that is down and was not announced before the loss."""
+    """Yield the steps that are due on each channel.
+
+    The primary channel also gets every outage that was not announced before the majority was lost.
+    """
     reported = now.reported
     for due in now.incidents.due(now.own, sent.first_wall) if reported else ():
         incident = due.incident

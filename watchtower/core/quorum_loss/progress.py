@@ -1,8 +1,8 @@
 """Whether the majority makes progress, as one peer sees it (docs/internals/cluster.md#progress).
 
 A leader and links prove little: slow disks, or a path that drops large packets, leave both in place while
-nothing is written. A peer has a quorum only while the reports of a majority are applied, an alerter renews
-the lease, and its own writes are confirmed in time. Otherwise the rules of quorum_loss.py apply.
+nothing is written. A peer has a majority only while the reports of a majority are applied, an alerter renews
+the lease, and its own writes are confirmed in time. Otherwise the rules of sender.py apply.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from watchtower.core.verdicts.quorum import FRESH_S
 from watchtower.core.view import REPORT_EVERY_S, View
 
 BACK_S: Final = 10.0
-"""A shorter return of the quorum is ignored."""
+"""A shorter return of the majority is ignored."""
 PAUSED_S: Final = 5.0
 """A longer gap between steps means that the process was suspended."""
 TAKEOVERS: Final = 2.0
@@ -29,7 +29,7 @@ TAKEOVERS: Final = 2.0
 REPEATED: Final = 3
 """An election explains one or two lost writes, or losses of the leader, in a row."""
 LEAVING_S: Final = 10.0
-"""Messages count as leaving for this long after a delivery."""
+"""The outbox counts as draining for this long after a delivery."""
 _REPORT: Final = "Report"
 
 
@@ -41,16 +41,16 @@ class _Failures(Struct):
     count: int = 0
 
     def outlast(self, timing: Timing) -> bool:
-        """True if a failover does not explain them."""
+        """True if the failures have lasted too long for a failover to explain them."""
         return self.count >= REPEATED and self.last_boot - self.first_boot >= timing.takeover_s
 
 
 class MajorityProgress:
-    """Call `observe` several times a second, and `note_write` for each write.
+    """Detects stalls. Call `observe` several times a second, and `note_write` for each write.
 
-    `stall` is why there is no progress, or None. If only this peer makes none, `alerter` is the one that the
-    log shows at work; else "". `refusal` is why this peer must not hold the lease now, or "": renewals can
-    pass where decisions do not, and the others must see that nobody alerts.
+    `stall` is why there is no progress, or None. If only this peer is stalled, `alerter` names the peer that
+    the log shows alerting; otherwise it is "". `refusal` is why this peer must not hold the lease now, or "":
+    renewals can succeed where larger writes fail, and the other peers must see that nobody is alerting.
     """
 
     def __init__(self) -> None:
@@ -60,7 +60,7 @@ class MajorityProgress:
         self._members: tuple[str, ...] = ()
         self._accepted_wall: float | None = None
         self._epoch, self._epoch_boot = 0, -math.inf
-        # By kind, because small writes can pass where large ones do not.
+        # Failures are counted by kind, because small writes can succeed where large ones fail.
         self._failures: dict[str, _Failures] = {}
         self._working_boot, self._worked_boot = math.inf, -math.inf
         self._losses, self._lost_s = 0, 0.0
@@ -72,19 +72,19 @@ class MajorityProgress:
             failures = self._failures.setdefault(kind, _Failures(boot, boot))
             failures.last_boot, failures.count = boot, failures.count + 1
         elif self._failures.pop(kind, None) and kind == _REPORT:
-            # The others have failed for the same reason, and may not be tried again.
+            # The other kinds failed for the same reason, and might never be retried.
             self._failures.clear()
 
     def observe(self, state: State, view: View, timing: Timing, boot: float, *, can_write: bool) -> None:
-        """Judge the progress at `boot`. `can_write` is that of ClusterStatus."""
+        """Evaluate the progress at `boot`. `can_write` comes from ClusterStatus."""
         passed_s, self._observed_boot = boot - self._observed_boot, boot
         if state.members and not self._members:
-            self._failures.clear()  # those of founding, which is not tried again
+            self._failures.clear()  # they are from founding the cluster, which is not retried
         if (passed_s > PAUSED_S and self.stall is None) or state.members != self._members:
-            # It has not seen what happened meanwhile, and a new member needs time to report.
+            # This peer has not seen what happened meanwhile, and a new member needs time to report.
             self._watched_boot, self._members = boot, state.members
         if not state.members:
-            # After a lost disk it may follow a leader whose entries never arrive.
+            # After losing its disk, a peer may follow a leader whose entries never arrive.
             self.stall = self._failing_writes(timing, boot)
             return
         self._note_deliveries(state, boot)
@@ -106,7 +106,7 @@ class MajorityProgress:
         self.refusal = own.reason if own and (has_just_failed or failing is None) else ""
 
     def _forget_failures(self, epoch: int, timing: Timing, *, is_held: bool) -> bool:
-        """Forget those that say nothing any more. True if lasting ones have continued until just now.
+        """Forget outdated failures. Return True if persistent failures have continued until just now.
 
         Failed decisions are not repeated without the lease, so they count until an alerter keeps it.
         """
@@ -143,7 +143,7 @@ class MajorityProgress:
         return Stall(reason=f"no reports arrive from {missing}", for_s=longest_s - REPORT_EVERY_S)
 
     def _unsteady(self, boot: float, passed_s: float, *, is_working: bool) -> Stall | None:
-        """After repeated losses, a return counts only once it has lasted."""
+        """Report a stall after repeated losses of the majority, until it has been back for BACK_S."""
         if is_working:
             self._working_boot, self._worked_boot = min(self._working_boot, boot), boot
             if boot - self._working_boot >= BACK_S:

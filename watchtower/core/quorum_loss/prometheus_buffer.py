@@ -1,7 +1,7 @@
-"""Posted alerts that could not be written to the log.
+"""Prometheus alerts that could not be written to the log.
 
-A peer keeps them beside the ledger's, shares them with the peers that it reaches, and writes them when the
-quorum is back. Meanwhile they stand in for its probes: see quorum_loss.py.
+A peer buffers them, shares them with the peers that it can reach, and writes them when the majority is back.
+Meanwhile sender.py treats them like this peer's own probe results.
 """
 
 from __future__ import annotations
@@ -19,16 +19,17 @@ from watchtower.core.records.prometheus import AHEAD_S, LATE_S, Alert, merged
 from watchtower.core.verdicts.prometheus import judged, lifetime_s
 
 ENDED_KEPT_S: Final = 900.0
-"""An end is kept for this long, so that the older copy of a peer that was away does not fire again."""
+"""A resolved alert is kept for this long, so that a returning peer's older copy does not fire again."""
 KEPT_MAX: Final = 2 * ALERTS_MAX
-"""With those that have ended."""
+"""The size of the buffer, including resolved alerts."""
 _MOMENT_S: Final = 0.001
 
 
 class KeptAlerts:
-    """`kept` is by subject, and is replaced when it changes. It has the limits of the ledger.
+    """The buffered alerts, under the same limits as the ledger's.
 
-    `is_settled`: there is a quorum, and nothing is left to write.
+    `kept` holds them by subject, and is replaced on every change. `is_settled` means that there is a majority
+    and nothing is left to write.
     """
 
     def __init__(self) -> None:
@@ -40,23 +41,26 @@ class KeptAlerts:
         self._listening_boot = self._stepped_boot = -math.inf
 
     def receive(self, sent: Mapping[str, Alert], state: State, now_wall: float) -> bool:
-        """Keep the news of one request. False if some found no room."""
+        """Buffer the new and changed alerts of one request. Return False if some did not fit."""
         known, news = overlaid(self.kept, state, now_wall), {}
         for name, alert in sent.items():
             if name not in known and alert.ends_wall <= alert.received_wall:
-                # Its beginning may have been posted to another peer.
+                # The firing alert may have been posted to another peer.
                 news[name] = replace(alert, resolved_wall=alert.ends_wall)
             elif update := merged(known.get(name), alert):
                 news[name] = update
         return self._keep(news, state, now_wall)
 
     def learn(self, alerts: Mapping[str, Alert], state: State, now_wall: float) -> None:
-        """Keep the news among those of another peer, or of the process before a restart."""
+        """Buffer the newer copies among the alerts of another peer, or those saved before a restart."""
         news = {name: one for name, one in alerts.items() if _is_newer(one, self.kept.get(name), now_wall)}
         self._keep(news, state, now_wall)
 
     def _keep(self, news: Mapping[str, Alert], state: State, now_wall: float) -> bool:
-        """Known alerts always find room, at the limit with their old text. Ended ones make room."""
+        """Store the alerts, evicting ended ones if necessary. Return False if a firing alert did not fit.
+
+        An update of a known alert is always stored; at the size limit it keeps its old text.
+        """
         if not news:
             return True
         kept, sizes, stored, is_whole = dict(self.kept), self._sizes_bytes, state.alerts or {}, True
@@ -88,13 +92,13 @@ class KeptAlerts:
         return is_whole
 
     def listen(self, boot: float) -> None:
-        """Call in every step: a peer that did not run has missed the resends."""
+        """Track since when this peer could receive resends. Call this in every step."""
         if boot - self._stepped_boot > PAUSED_S:
             self._listening_boot = boot
         self._stepped_boot = boot
 
     def verdicts(self, state: State, now: Instant) -> dict[str, Verdict]:
-        """The verdicts on all alerts. Like the cluster, this peer waits for a resend after an absence."""
+        """The status of every alert. Like the cluster, this peer waits for a resend after an absence."""
         since_wall = max(now.wall - (now.boot - self._listening_boot), min(state.watch.since_wall, now.wall))
         found = {}
         for name, alert in overlaid(self.kept, state, now.wall).items():
@@ -104,7 +108,7 @@ class KeptAlerts:
         return found
 
     def note_expired(self, verdicts: Mapping[str, Verdict], state: State, now_wall: float) -> None:
-        """Leave what has expired no lifetime, which a restart or the majority would grant it again."""
+        """Set the lifetime of expired alerts to zero, so that a restart or the majority cannot renew it."""
         news = {}
         for name, alert in overlaid(self.kept, state, now_wall).items():
             is_open = name in self.kept or state.service(name).open
@@ -114,7 +118,7 @@ class KeptAlerts:
         self._keep(news, state, now_wall)
 
     def unwritten(self, state: State, now_wall: float) -> dict[str, Alert]:
-        """What the ledger lacks, and has not refused."""
+        """The buffered alerts that the ledger neither has nor has refused."""
         stored = state.alerts or {}
         news = {
             name: one
@@ -129,11 +133,11 @@ class KeptAlerts:
         return news
 
     def note_offered(self, alerts: Mapping[str, Alert]) -> None:
-        """Record that the ledger has answered the write of these."""
+        """Record that the ledger has accepted or refused these alerts."""
         self._offered |= alerts
 
     def tidy(self, needed: Iterable[str], state: State, now_wall: float, *, is_back: bool) -> None:
-        """Drop what is outdated. The `needed` ones still get a message, even if the ledger drops them."""
+        """Drop outdated alerts. Keep the `needed` ones for their messages, even if the ledger drops them."""
         self._needed, stored = frozenset(needed), state.alerts or {}
         self.learn({name: stored[name] for name in sorted(self._needed) if name in stored}, state, now_wall)
         unwritten = self.unwritten(state, now_wall) if is_back else stored
@@ -154,7 +158,7 @@ class KeptAlerts:
 
 
 def overlaid(kept: Mapping[str, Alert], state: State, now_wall: float) -> dict[str, Alert]:
-    """All alerts, each as the ledger has it or as it is kept, whichever is newer."""
+    """All alerts, each from the ledger or from the buffer, whichever copy is newer."""
     stored = state.alerts or {}
     return stored | {
         name: one
@@ -164,7 +168,10 @@ def overlaid(kept: Mapping[str, Alert], state: State, now_wall: float) -> dict[s
 
 
 def _is_newer(alert: Alert, known: Alert | None, now_wall: float) -> bool:
-    """Of two copies that fire the longer counts. One from a clock that was ahead counts least."""
+    """True if `alert` should replace `known`.
+
+    Of two firing copies, the one that ends later wins. A copy dated by a clock that was ahead always loses.
+    """
     if alert.received_wall > now_wall + (LATE_S if known is None else AHEAD_S):
         return False
     if known is None or known.received_wall > now_wall + AHEAD_S:

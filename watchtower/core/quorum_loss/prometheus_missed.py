@@ -1,7 +1,7 @@
-"""Posted alerts that begin and end after a loss of the quorum, before any peer may send.
+"""Prometheus alerts that begin and end after the majority is lost, but before any peer may send.
 
-Every peer notes them, as it may become the sender. That one hands them to its summary (unsent_outages.py).
-If the quorum returns first, the first by name of those that had none does so.
+Every peer records them, because any peer may become the sender. The sender adds them to its summary
+(missed.py). If the majority returns first, the first peer by name among those that had lost it does so.
 """
 
 from __future__ import annotations
@@ -19,21 +19,21 @@ from watchtower.core.status import UnconfirmedAlert, Unsent
 
 
 class BriefAlerts:
-    """Call `follow` in every step."""
+    """The alerts that were due while no peer could send. Call `follow` in every step."""
 
     def __init__(self) -> None:
         self._periods: dict[tuple[str, str], Period] = {}
         self._is_first = False
         self.saved: tuple[Unsent, ...] = ()
-        """Those that have ended. After a restart this peer summarizes them, as a possible repeat."""
+        """The alerts that have ended. After a restart this peer summarizes them as a possible repeat."""
 
     @property
     def subjects(self) -> list[str]:
-        """Those that may still need a summary."""
+        """The subjects that may still need a summary."""
         return [subject for subject, _ in self._periods]
 
     def follow(self, now: Situation, alerts: Iterable[UnconfirmedAlert], unsent: UnsentOutages) -> None:
-        """Note what is due and in none of these `alerts`, or hand what has ended to `unsent`."""
+        """Record the due alerts that `alerts` do not cover, or pass the ended ones on to `unsent`."""
         cluster = now.settings.cluster
         if now.status.has_quorum and not now.is_back:
             return  # the ledger may still lag
@@ -58,7 +58,7 @@ class BriefAlerts:
 
 def _unannounced(now: Situation) -> Iterator[tuple[tuple[str, str], Period]]:
     context, standing = now.context, now.standing
-    # What a peer knows from before an absence, others may have sent and ended since.
+    # Other peers may have sent and resolved the alerts that this peer knew before an absence.
     since_wall = context.now.wall - standing.without_s - PAUSED_S if standing.is_behind else 0.0
     for incident in filter(None, map(now.incidents.opened, filter(is_posted, now.unmuted()))):
         alert = (context.state.alerts or {})[incident.service]

@@ -1,6 +1,7 @@
-"""Where a recovery that one peer has sent may be a channel's last word about a service.
+"""Recoveries sent without a majority that may be a channel's latest message about a service.
 
-It may have overtaken an alert of the ledger that this peer did not know of, which must then be sent again.
+Such a recovery may have arrived after an alert from the ledger that this peer did not know of. That alert
+must then be sent again.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ from watchtower.core.status import Content, Outgoing, Recovery
 from watchtower.core.versions import RETRACTIONS_SINCE
 
 JUMP_S: Final = 1.0
-"""A greater change of the wall clock against the boot clock, between two steps, is no drift."""
+"""If the wall clock moves more than this against the boot clock in one step, it was set."""
 
 
 class LastWords:
-    """`recovered_wall` has the time of each such recovery, by service and channel."""
+    """The recoveries that this peer has sent. `recovered_wall` has their times by service and channel."""
 
     def __init__(self, saved: Iterable[Recovery]) -> None:
         self.recovered_wall = {(one.service, one.channel): one.at_wall for one in saved}
@@ -30,12 +31,12 @@ class LastWords:
 
     @property
     def saved(self) -> tuple[Recovery, ...]:
-        """What a restart needs."""
+        """The recoveries to save for a restart."""
         known = (self.recovered_wall, *self._recovering.values())
         return tuple(Recovery(*pair, at_wall) for some in known for pair, at_wall in some.items())
 
     def follow_clock(self, now: Instant) -> None:
-        """Date the recoveries anew when the wall clock jumps, as when the majority corrects it."""
+        """Shift the times of the recoveries when the wall clock jumps, as when the majority corrects it."""
         before, self._stepped = self._stepped or now, now
         jump_s = (now.wall - before.wall) - (now.boot - before.boot)
         if abs(jump_s) > JUMP_S:
@@ -48,7 +49,7 @@ class LastWords:
             self._recovering.setdefault(message.channels[0], {}).update(ends)
 
     def sent(self, message: Outgoing, taken_by: list[str], perhaps: list[str], now: Instant) -> None:
-        """Record which channels have got the message, and which may have."""
+        """Record which channels have received the message, and which may have."""
         self._recovering.pop(message.channels[0], None)
         if message.content is Content.RESOLVED:
             self.recovered_wall |= dict.fromkeys(_pairs(message, taken_by + perhaps), now.wall)
@@ -59,7 +60,7 @@ class LastWords:
     def crossed(
         self, state: State, known: AbstractSet[str], *, is_final: bool
     ) -> dict[tuple[str, float], list[str]]:
-        """As `retraction.crossed`. After the final comparison the recoveries are forgotten."""
+        """Apply `retraction.crossed` to the recoveries, and forget them after the final comparison."""
         found = retraction.crossed(state, self.recovered_wall, known)
         # The ledger's next alert follows the recovery, even if a clock that was ahead says otherwise.
         for pair in retraction.done(state, known):

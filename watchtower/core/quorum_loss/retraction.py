@@ -1,6 +1,6 @@
-"""Which alerts of the ledger a peer without a quorum has ended, and the command that tells the ledger.
+"""Retraction of the ledger's alerts whose recovery a peer has sent without a majority.
 
-The peer's own `Alert` names them in `replaces`, from its recovery until the ledger has retracted them.
+The peer lists them in `UnconfirmedAlert.replaces` from the recovery until the ledger has retracted them.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from watchtower.core.status import UnconfirmedAlert
 from watchtower.core.versions import RETRACTIONS_SINCE
 
 RETRACTED_MAX: Final = 500
-"""Ids in one command, so that it fits into an entry."""
+"""The limit of ids in one command, so that it fits into an entry."""
 CROSSES_S: Final = 5.0
-"""A message that was settled so shortly before an end may have arrived after it."""
+"""A message that was settled this shortly before a recovery may have arrived after it."""
 
 
 def replaced(alerts: Iterable[UnconfirmedAlert]) -> set[str]:
-    """The ids of the ledger's alerts whose end these have taken over."""
+    """The ids of the ledger's alerts whose recovery these records have taken over."""
     return {id_ for alert in alerts for id_ in alert.replaces}
 
 
@@ -42,14 +42,14 @@ def command(state: State, alerts: Iterable[UnconfirmedAlert], now: Instant) -> R
     """The next retraction, if any is pending."""
     by_id = pending(state, alerts)
     ids = tuple(by_id)[:RETRACTED_MAX]
-    # In the order of their ends, so that each incident is left with its latest.
+    # Sort by the time of recovery, so that the latest time wins for each incident.
     items = filter(None, map(state.notifications.get, sorted(ids, key=by_id.__getitem__)))
     ended_wall = {item.incident: by_id[item.id] for item in items}
     return Retract(ids=ids, at_wall=now.wall, ended_wall=tuple(ended_wall.items())) if ids else None
 
 
 def pending(state: State, alerts: Iterable[UnconfirmedAlert]) -> dict[str, float]:
-    """The ids to retract now, each with the time of its end. What is being sent is decided afterwards."""
+    """The ids to retract now, each with the time of its recovery. Alerts in flight are left for later."""
     return {
         id_: alert.at_wall
         for alert in alerts
@@ -59,7 +59,7 @@ def pending(state: State, alerts: Iterable[UnconfirmedAlert]) -> dict[str, float
 
 
 def remaining(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert:
-    """Without the ids that the ledger has retracted, no longer has, or has sent after their end."""
+    """The alert without the ids that the ledger has retracted, pruned, or sent after their recovery."""
     if state.gate < RETRACTIONS_SINCE:
         return replace(alert, replaces=())
     items = filter(None, map(state.notifications.get, alert.replaces))
@@ -69,12 +69,12 @@ def remaining(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert:
 
 
 def ended_again(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert | None:
-    """A second end for the alerts that are or will be retracted, if the ledger may have sent any of them.
+    """A second recovery for the alerts that are or will be retracted, if the ledger may have sent any.
 
-    Two clocks cannot prove that the first end arrived last, and after the retraction the ledger sends none.
-    A first end that seems to be still due may have arrived already, from another peer or without an answer.
-    The id is not the one that a receiver has seen. It is the same on peers that name the same services, as
-    merging two records keeps only those in both.
+    Two clocks cannot prove that the first recovery arrived last, and after the retraction the ledger sends
+    none. A first recovery that still seems due may have arrived already, from another peer or without a
+    response. The second one has an id that no receiver has seen. The id is equal only on peers that name the
+    same services, because merging two records keeps only the services that are in both.
     """
     left = set(remaining(state, alert).replaces)
     known = filter(None, map(state.notifications.get, alert.replaces))
@@ -82,7 +82,7 @@ def ended_again(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert | Non
     arrivals = (outbox.message_of(state, item).arrival for item in items)
     if not alert.may_cross or all(arrival is Arrival.NO for arrival in arrivals):
         return None
-    # All of them, so that one message is enough when the others are delivered later.
+    # Name all subjects, so that one message is enough when the other alerts are delivered later.
     subjects = tuple(dict.fromkeys(item.service for item in items))
     named = hashlib.sha256("\x1f".join(sorted(subjects)).encode()).hexdigest()[:8]
     again = replace(
@@ -92,7 +92,7 @@ def ended_again(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert | Non
 
 
 def is_listed_again(state: State, alert: UnconfirmedAlert) -> bool:
-    """True if a message about their group may have followed the end, and named the alerts as firing."""
+    """True if a message about their group may have followed the recovery, and listed the alerts as firing."""
     keys = {state.notifications[id_].notice.group for id_ in alert.replaces if id_ in state.notifications}
     return any(
         item.stage is Stage.CLAIMED or item.settled_wall > alert.at_wall - CROSSES_S
@@ -111,7 +111,7 @@ def being_sent(state: State) -> set[tuple[str, str]]:
 
 
 def done(state: State, ids: Iterable[str]) -> set[tuple[str, str]]:
-    """The service and channel of those that the ledger has retracted."""
+    """The service and channel of the alerts in `ids` that the ledger has retracted."""
     items = filter(None, map(state.notifications.get, ids))
     return {(item.service, item.channel) for item in items if item.is_retracted}
 

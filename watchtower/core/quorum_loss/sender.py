@@ -1,17 +1,19 @@
-"""Alerting without a quorum: which peer sends, and what it has sent.
+"""Alerting without a majority: what to send, and what has been sent.
 
-Nothing can be written to the log then, so one peer reports its own probe results, marked as unconfirmed. Who
-must be notified of what follows from the usual rules (local_incidents.py). `step` compares that with the
-alerts sent so far and returns the missing messages: loss of quorum, outages, recoveries, missed outages.
-One peer sends (standing.py); all that reach it over HTTP know its alerts, so that another can continue.
+Nothing can be written to the log without a majority, so one peer reports its own probe results, marked as
+unconfirmed. The usual rules decide who is notified of what (incidents.py). `step` compares that with the
+alerts sent so far and returns the missing messages: the loss of the majority, outages, recoveries and missed
+outages. One peer sends (turns.py). All peers that reach it over HTTP learn its alerts, so that another can
+continue.
 
-When the quorum returns, the ledger takes over what is still down (`notified` prevents duplicates), learns
-which of its own alerts were ended from here (retraction.py), and the other recoveries are sent from here.
+When the majority returns, the ledger takes over what is still down (`notified` prevents duplicates) and
+learns which of its own alerts were resolved from here (retraction.py). The remaining recoveries are sent from
+here. An alert and a recovery "cross" if they come from different peers and may arrive in either order.
 
-Posted alerts (kept_alerts.py) go the same way as services, in messages of their own.
+Prometheus alerts (prometheus_buffer.py) are handled like services, in separate messages.
 
 Peers that cannot reach each other each report the same outage. An isolated peer reports what it cannot reach,
-though others may see it up.
+although other peers may see it up.
 """
 
 from __future__ import annotations
@@ -53,14 +55,14 @@ from watchtower.core.status import (
 )
 
 PROBED_S: Final = 10.0
-"""Time to probe again after an isolated peer's notice was delivered: its network may just have returned."""
+"""An isolated peer probes for this long after its notice was delivered: its network may just be back."""
 REJUDGED_S: Final = 2.0
 """After a long loss, the ledger has this long to close what has ended, before older alerts are sent."""
 NEWS_EVERY_S: Final = 60.0
 NEWS_BURST: Final = 3
 """After this many messages on a channel, new outages are grouped into one a minute.
 
-Messages with a critical outage are counted apart, so that a storm of warnings does not hold them back.
+Messages with a critical outage are counted separately, so that a storm of warnings does not hold them back.
 """
 RETRY_S: Final = (5.0, 10.0, 20.0, 40.0, 60.0)
 ENDED_KEPT: Final = 200
@@ -68,7 +70,7 @@ ENDED_KEPT: Final = 200
 
 
 class QuorumLoss:
-    """The alerts sent without a quorum, and what peer `me` knows of the other peers.
+    """The alerts sent without a majority, and what peer `me` knows of the other peers.
 
     `new_id` returns a random identifier. `alerts`, `recoveries` and `unsent` were saved `away_s` ago.
     """
@@ -95,12 +97,12 @@ class QuorumLoss:
         self._standing = Standing(me, away_s)
         self._has_outdated_alerts = False
         self._noticed_boot = -math.inf
-        # by a message's first channel: alerts in flight, both rate limits, failed attempts
+        # These are keyed by a message's first channel: alerts in flight, rate limits, failed attempts.
         self._sending: dict[str, tuple[str, ...]] = {}
         self._limit_boot: dict[tuple[str, bool], float] = {}
         self._retries: dict[str, tuple[int, float]] = {}
         self._forwarded: set[tuple[str, str]] = set()
-        """Recoveries, by alert and subject, that another channel has got while their own one failed."""
+        """The recoveries, by alert and subject, that went to another channel because their own failed."""
         self._last_words = LastWords(recoveries)
         self._unsent = UnsentOutages(unsent)
         self._brief = BriefAlerts()
@@ -112,24 +114,24 @@ class QuorumLoss:
 
     @property
     def recoveries(self) -> tuple[Recovery, ...]:
-        """Last words from here that may be recoveries, until the ledger is compared with them. Saved too."""
+        """The sent recoveries that are yet to be compared with the ledger. They are saved to disk."""
         return self._last_words.saved
 
     @property
     def unsent(self) -> tuple[Unsent, ...]:
-        """The outages that wait for their alert or for a summary. Saved too."""
+        """The outages that wait for their alert or for a summary. They are saved to disk."""
         return self._unsent.saved + self._brief.saved
 
     @property
     def is_current(self) -> bool:
-        """True while there are open alerts without a quorum, and no absence has put them in doubt."""
+        """True if there are open alerts without a majority, and no absence may have outdated them."""
         return not (self._has_quorum or self._standing.is_behind) and any(
             alert.subjects for alert in self.alerts
         )
 
     @property
     def is_idle(self) -> bool:
-        """True while there is a quorum and nothing is left to do from its loss."""
+        """True while there is a majority and nothing is left to do from its loss."""
         is_left = any(alert.subjects or alert.replaces for alert in self.alerts) or self._brief.subjects
         return self._has_quorum and not (
             self._standing.is_asking or is_left or self._unsent or not self.posted.is_settled
@@ -139,7 +141,8 @@ class QuorumLoss:
     def notified(self) -> Notified | None:
         """The alerts that the ledger need not send again.
 
-        None until the other peers have been asked, and the ledger knows which of its alerts have ended.
+        This is None until the other peers have been polled, and the ledger knows which of its alerts have
+        ended.
         """
         is_early = self._has_outdated_alerts or not self._standing.is_informed
         if is_early or retraction.pending(self._state, self._alerts.values()):
@@ -153,14 +156,17 @@ class QuorumLoss:
         }
 
     def retraction(self, now: Instant) -> Retract | None:
-        """The command that tells the ledger which of its alerts were ended from here, while it must."""
-        # The ends of posted alerts go first, or the ledger would send those alerts again.
+        """The pending command, if any, that retracts the ledger's alerts which this peer has resolved."""
+        # Resolved Prometheus alerts are written first, or the ledger would send those alerts again.
         if not self._has_quorum or self.posted.unwritten(self._state, now.wall):
             return None
         return retraction.command(self._state, self._alerts.values(), now)
 
     def unwritten(self, state: State, now: Instant) -> dict[str, PostedAlert]:
-        """The kept alerts to write now. Another peer may have their ends, so the others are asked first."""
+        """The buffered alerts to write now.
+
+        The other peers are polled first, as they may have newer copies.
+        """
         is_ready = self._has_quorum and not self._standing.must_ask
         return self.posted.unwritten(state, now.wall) if is_ready else {}
 
@@ -170,7 +176,7 @@ class QuorumLoss:
 
     @property
     def is_notice_undelivered(self) -> bool:
-        """As in Standing."""
+        """True while no channel accepts the notice of the loss, and no other peer is known to notify."""
         return self._standing.is_notice_undelivered
 
     @property
@@ -184,7 +190,7 @@ class QuorumLoss:
         return replace(self._standing.answer(), alerts=self.alerts, kept=self.posted.kept)
 
     def asks(self, now: Instant) -> bool:
-        """True if the other peers are to be asked now; `on_answers` must follow before the next call."""
+        """Begin a round of polling if one is due. If this returns True, `on_answers` must follow."""
         return not self.is_idle and self._standing.asks(now)
 
     def on_answers(self, answers: Mapping[str, PeerState], now: Instant) -> None:
@@ -196,7 +202,7 @@ class QuorumLoss:
             del self._alerts[id_]
 
     def on_slow_answer(self, peer: str, answer: PeerState | None, took_s: float, now: Instant) -> None:
-        """Record the end of a longer wait for a peer that has not answered in its round."""
+        """Record the result of a slow request to a peer that did not answer within its round."""
         if self._standing.others.note_slow(peer, answer, took_s, now.boot) and answer:
             self._learn(answer, now)
 
@@ -210,7 +216,7 @@ class QuorumLoss:
                 self._merge(known, alert)
 
     def _merge(self, known: UnconfirmedAlert, other: UnconfirmedAlert) -> None:
-        """Two peers may have delivered one alert to different channels. Each of these needs a recovery."""
+        """Merge two records of one alert. If it went to two channels, each of them needs a recovery."""
         if known.taken_by and other.taken_by not in ("", known.taken_by):
             self._alerts[known.id], second = sorted((known, other), key=lambda one: one.taken_by)
             other = unconfirmed.copy_for(second, second.taken_by)
@@ -222,7 +228,7 @@ class QuorumLoss:
     # One step
 
     def step(self, context: Context, status: ClusterStatus, own: OwnVotes) -> tuple[Outgoing, ...]:
-        """The messages that are missing now. For each of them `sent` must follow."""
+        """Return the messages to send now. The caller must call `sent` for each of them."""
         self._pagers = frozenset(name for name, one in context.settings.channels.items() if one.is_pager)
         self._last_words.follow_clock(context.now)
         self._standing.observe(context, status, own, self._alerts)
@@ -248,7 +254,7 @@ class QuorumLoss:
         context, own = self._with_posted(context, own)
         first = unconfirmed.primary_channel(context)
         if not (first and status.had_quorum):
-            return ()  # no channel, or a new cluster that never had a quorum
+            return ()  # no channel, or a new cluster that never had a majority
         if not self._has_quorum:
             self._incidents.advance(context, own)
         now = Situation(
@@ -265,7 +271,7 @@ class QuorumLoss:
         self._brief.follow(now, self._alerts.values(), self._unsent)
         self._note_missed(now)
         self._alerts |= {one.id: one for one in now.ended_in_ledger(self._me, self._new_id)}
-        # After _note_missed, for which an alert that has just been accepted must still count.
+        # This must follow _note_missed, for which an alert that has just been accepted must still count.
         delivered = (one for one in self._alerts.values() if one.taken_by)
         self._alerts |= {one.id: self._in_doubt(now, one) for one in delivered}
         self._groups.begin(now, self._alerts.values())
@@ -306,12 +312,12 @@ class QuorumLoss:
     def sent(
         self, message: Outgoing, taken_by: str, now: Instant, maybe_delivered: tuple[str, ...] = ()
     ) -> None:
-        """Record which channel accepted the message ("" if none), and which may have got it too."""
+        """Record which channel accepted the message ("" if none), and which may have received it too."""
         first = message.channels[0]
         self._sending.pop(first, None)
         self._last_words.sent(message, self._read(taken_by), self._read(*maybe_delivered), now)
         if message.content is Content.RESOLVED and taken_by not in ("", first):
-            # The channel that has the alert still needs its end.
+            # The channel that has the alert still needs its recovery.
             self._forwarded |= {(alert.id, one) for alert in message.alerts for one in message.subjects}
             taken_by = ""
         if taken_by:
@@ -336,7 +342,7 @@ class QuorumLoss:
             self._alerts[alert.id] = alert
 
     def _read(self, *channels: str) -> list[str]:
-        """Those that have a last word. On a pager, a message concerns only its own page."""
+        """The channels on which the order of messages matters. On a pager, each page is independent."""
         return [name for name in channels if name and name not in self._pagers]
 
     def _note_accepted(self, message: Outgoing, now: Instant) -> None:
@@ -365,7 +371,7 @@ class QuorumLoss:
             self._alerts[id_] = replace(alert, taken_by=channel, may_cross=False, has_posted=True)
 
     def _note_copies(self, alert: UnconfirmedAlert, channels: tuple[str, ...]) -> None:
-        """Record a copy for each channel that may have got the alert, so that it gets the recovery."""
+        """Record a copy for each channel that may have received the alert, so that it gets the recovery."""
         for channel in channels:
             copy = unconfirmed.copy_for(alert, channel)
             if channel != alert.taken_by:
@@ -374,7 +380,8 @@ class QuorumLoss:
     def _note_crossed(self, boot: float) -> None:
         """Retract the ledger's alerts of open incidents that a recovery from here has followed.
 
-        This peer did not know of them then. It looks until the quorum is stable, as its ledger may lag.
+        This peer did not know of them then. It keeps checking until the majority is stable, as its ledger may
+        lag.
         """
         if not (self._has_quorum and self._last_words.recovered_wall):
             return
@@ -394,7 +401,7 @@ class QuorumLoss:
             )
 
     def _note_outdated(self, context: Context) -> None:
-        """An alert that was queued just before a long loss may be about an outage that has ended since."""
+        """Check for alerts that were queued just before a long loss. Their outages may have ended since."""
         long_s, now = context.settings.cluster.without_quorum.after_s / 2, context.now
         is_just_back = (
             0 <= now.boot - self._standing.back_boot < REJUDGED_S and self._standing.without_s >= long_s
@@ -415,7 +422,7 @@ class QuorumLoss:
             if not (alert.id in in_flight or alert.taken_by or is_left_to_sender):
                 self._note_copies(alert, alert.maybe_delivered)
                 del self._alerts[alert.id]
-        for alert in tuple(self._alerts.values()):  # also the new copies, whose channels may decline ends
+        for alert in tuple(self._alerts.values()):  # including new copies, which may need no recovery
             if alert.taken_by and alert.id not in in_flight:
                 self._alerts[alert.id] = unconfirmed.without(alert, self._settled(now, alert))
         ended = [alert.id for alert in self._alerts.values() if not (alert.subjects or alert.replaces)]
@@ -425,13 +432,14 @@ class QuorumLoss:
         self._forwarded = {pair for pair in self._forwarded if pair[0] in unended}
 
     def _in_doubt(self, now: Situation, alert: UnconfirmedAlert) -> UnconfirmedAlert:
-        """Another peer may report the recovery of what is up, and this one learn of it too late, or never.
+        """Mark the subjects that are up as possibly resolved on the alert's channel.
 
-        Just after the quorum is back, the verdict on an outage that lasts may be from before the loss.
+        Another peer may send their recovery, and this peer may learn of it too late, or never. Just after the
+        majority is back, the status of an ongoing outage may still date from before the loss.
         """
         if self._has_quorum:
             up = [one for one in alert.subjects if now.is_agreed_up(one) and not now.lasts(one)]
-            ended = self._last_words.recovered_wall  # from here, perhaps unknown to the alert's sender
+            ended = self._last_words.recovered_wall  # the alert's sender may not know these
             up += [one for one in alert.subjects if ended.get((one, alert.taken_by), 0.0) > alert.at_wall]
         else:
             mine = alert.subjects if self._standing.is_my_turn(now.boot, alert) else ()
@@ -439,20 +447,23 @@ class QuorumLoss:
         return unconfirmed.with_ending(alert, up)
 
     def _settled(self, now: Situation, alert: UnconfirmedAlert) -> list[str]:
-        """Its services that the ledger has taken over, or that are resolved while recoveries are off."""
+        """The alert's services that the ledger has taken over, or that recovered and need no message."""
         services = [one for one in alert.subjects if one != CLUSTER_SUBJECT]
         left_to_ledger = {one for one in services if self._is_taken_over(now, one, alert)}
         if alert.taken_by in self._pagers:
-            # A page is closed from here, unless the ledger has gone on under its key.
+            # A page is closed from here, unless the ledger has continued under its key.
             is_kept = any(now.ledger.has_page(one, alert) for one in left_to_ledger)
             left_to_ledger = set(services if is_kept else ())
-        # Only by the peer that would send the end: the others may see up what their sender sees down.
+        # Only the peer that would send the recovery decides: the others may see up what it sees down.
         mine = services if self._standing.is_my_turn(now.boot, alert) else ()
         quiet = {one for one in mine if now.is_resolved(one) and not now.wants_end(one, alert.channel)}
         return [one for one in services if one in left_to_ledger or one in quiet]
 
     def _is_taken_over(self, now: Situation, subject: str, alert: UnconfirmedAlert) -> bool:
-        """Not before the other peers have been asked: one of them may have ended the ledger's alert."""
+        """True if the ledger has taken over the subject.
+
+        The other peers must have been polled first, because one of them may have resolved the ledger's alert.
+        """
         return self._has_quorum and not self._standing.must_ask and now.ledger.has_taken_over(subject, alert)
 
     def _is_free(self, now: Situation, channel: str) -> bool:
@@ -500,7 +511,8 @@ class QuorumLoss:
     def _end(self, now: Situation, channel: str, alerts: list[UnconfirmedAlert]) -> Outgoing | None:
         """One message with the recoveries that are due on one channel.
 
-        If that has failed before, other channels get those that none has got yet. A pager would show nothing.
+        If that channel has failed before, other channels get the recoveries that no channel has received yet.
+        Pagers are skipped, because they would show nothing.
         """
         pairs = [
             (alert, one)
@@ -527,11 +539,11 @@ class QuorumLoss:
         )
 
     def _would_cross_again(self, alert: UnconfirmedAlert, subject: str) -> bool:
-        """True if it has a new incident: the alerts and ends of a flapping service would keep crossing."""
+        """True if the subject has a new incident. If it flaps, alerts and recoveries would keep crossing."""
         return self._has_quorum and alert.may_cross and bool(self._state.service(subject).open)
 
     def _closing(self, now: Situation, alert: UnconfirmedAlert) -> Outgoing | None:
-        """Close a page once all its subjects are resolved or taken over."""
+        """The message that closes a page, once all its subjects are resolved or taken over."""
         goes_on = tuple(one for one in alert.subjects if self._is_taken_over(now, one, alert))
         if not all(now.is_resolved(one) for one in unconfirmed.without(alert, goes_on).subjects):
             return None
@@ -603,7 +615,7 @@ class QuorumLoss:
     # Outages that ended before their message
 
     def _summaries(self, now: Situation) -> Iterator[Outgoing]:
-        """One message a minute for each channel, or in Alertmanager's JSON for each group."""
+        """Yield the due summaries: one a minute per channel, or per group in Alertmanager's JSON."""
         unsent = self._unsent
         for channel in unsent.channels:
             if channel not in now.settings.alert_channels or channel in self._pagers:
@@ -625,7 +637,7 @@ class QuorumLoss:
                 )
 
     def _note_missed(self, now: Situation) -> None:
-        """An outage waits no longer once it is in an alert, is an incident in the ledger, or has ended."""
+        """Stop waiting for outages that were alerted, became incidents in the ledger, or have ended."""
         alerts = [alert for alert in self._alerts.values() if alert.taken_by]
         alerted = {(one, alert.taken_by) for alert in alerts for one in unconfirmed.unended(alert)}
         routed = {(one, alert.channel) for alert in alerts for one in unconfirmed.unended(alert)}

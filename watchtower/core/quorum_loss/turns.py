@@ -1,6 +1,6 @@
-"""Where one peer stands: since when it has a quorum or none, who has one, and whose turn it is to send.
+"""Which peers have a majority, since when, and whose turn it is to send without one.
 
-Among the peers that reach each other over HTTP, the first by name that can send does so.
+Among the peers that reach each other over HTTP, the sender is the first by name that is able to send.
 """
 
 from __future__ import annotations
@@ -26,30 +26,33 @@ from watchtower.core.view import STILL_S
 
 ASK_EVERY_S: Final = 5.0
 ASK_FOR_S: Final = 60.0
-"""After the first round, a peer that has not answered is asked for so long. Nothing waits for it."""
+"""After the first round, a peer that has not answered is polled for this long. Nothing waits for it."""
 HANDOVER_S: Final = 15.0
 """A peer advertises for this long that it can send before it does, so that the others have stopped."""
 LOST_S: Final = 3.0
-"""For this long after a loss of quorum, other peers may still claim to have one."""
+"""For this long after a loss of the majority, other peers may still claim to have one."""
 AWAY_S: Final = 8.0
 """A peer that did not run for longer cannot know what the others have reported meanwhile."""
 
 
 class Standing:
-    """Call `observe` in every step. Peer `me` last knew its alerts to be current `away_s` ago."""
+    """Decides whether it is the turn of peer `me` to send. Call `observe` in every step.
+
+    `away_s` is how long ago this peer last knew its alerts to be current.
+    """
 
     def __init__(self, me: str, away_s: float) -> None:
         self._me = me
-        # after an absence: what this peer knows of the ledger, and these alerts, may be outdated
+        # After an absence, this peer's ledger and the alerts in `maybe_outdated` may be outdated.
         self._away_s = away_s
         self.is_behind = False
         self.doubted: frozenset[str] = frozenset()
         self.others = PeerAnswers()
         self.must_ask = True
         self.alerter = ""
-        """Without a quorum here: another peer that the log shows alerting."""
+        """Another peer that the log shows alerting while this peer has no majority."""
         self._unheard: frozenset[str] = frozenset()
-        # this peer: since when it has a quorum, has none, and can notify; the total time without one
+        # These track when this peer lost and regained the majority, and since when it can notify.
         self._stepped_boot = self._lost_boot = -math.inf
         self.back_boot = self._able_boot = math.inf
         self.without_s = 0.0
@@ -61,7 +64,7 @@ class Standing:
 
     @property
     def has_quorum(self) -> bool:
-        """As of the latest step."""
+        """True if this peer had a majority in the latest step."""
         return self.back_boot < math.inf
 
     @property
@@ -79,16 +82,17 @@ class Standing:
 
     @property
     def is_informed(self) -> bool:
-        """True once the other peers have been asked.
+        """True once the other peers have been polled.
 
-        While the log goes on without a quorum here, the latest answers do: this peer may be chosen to send.
+        If the log advances while this peer has no majority, the latest answers are enough, because the
+        alerter may assign notifications to this peer.
         """
         is_following = not self.has_quorum and self.others.answered_boot >= self._following_boot
         return is_following or not self.must_ask
 
     @property
     def has_asked_since_loss(self) -> bool:
-        """True without a quorum, once the other peers have been asked whether they have one."""
+        """True without a majority, once the other peers have been asked whether they have one."""
         answered_boot = self.others.answered_boot
         return not self.has_quorum and answered_boot > -math.inf and answered_boot >= self._lost_boot + LOST_S
 
@@ -106,8 +110,8 @@ class Standing:
         )
 
     def asks(self, now: Instant) -> bool:
-        """True if a round of questions begins now."""
-        # When the quorum returns, new alerts wait for the first answers, so that round starts at once.
+        """Begin a round of polling if one is due, and return whether it began."""
+        # When the majority returns, new alerts wait for the first answers, so that round starts at once.
         is_awaited = self.must_ask and self.others.asked_boot < self.back_boot <= now.boot
         if not (is_awaited or now.boot - self.others.asked_boot >= ASK_EVERY_S):
             return False
@@ -121,10 +125,10 @@ class Standing:
             self.must_ask, self._unheard = False, self._unheard - answers.keys()
 
     def elsewhere(self, context: Context) -> tuple[str, ...]:
-        """The peers that say that they have a quorum. If they do not answer, the log may show one.
+        """The peers that say that they have a majority. If they do not answer, the log may show one.
 
-        Where a majority sees no progress in a log that goes on, the others are wrong: they may be of an older
-        release, or never make the writes that fail.
+        If most peers report a stall although the log advances, the remaining peers are wrong: they may run an
+        older release, or never make the writes that fail.
         """
         boot = context.now.boot
         without = 1 + sum(not one.answer.has_quorum for one in self.others.present(boot).values())
@@ -135,7 +139,7 @@ class Standing:
         return answered or ((self.alerter,) if is_unheard else ())
 
     def obstacles(self, status: ClusterStatus, own: OwnVotes, boot: float) -> Obstacles:
-        """What this peer and the others know of why there is no quorum."""
+        """What this peer and the others know of why there is no majority."""
         answers = {peer: one.answer for peer, one in self.others.present(boot).items()}
         sync_s = {self._me: status.sync_s} | {peer: answers[peer].sync_s for peer in sorted(answers)}
         errors = {self._me: status.trouble} | {peer: answers[peer].disk_error for peer in sorted(answers)}
@@ -160,7 +164,7 @@ class Standing:
         if self.others.answered_boot == -math.inf or (
             sender and self.has_quorum and not sender.answer.has_quorum
         ):
-            return False  # its sender still has no quorum
+            return False  # its sender still has no majority
         rivals = {
             peer: reply.answer
             for peer, reply in present.items()
@@ -173,16 +177,19 @@ class Standing:
         return not reserve or self._able_boot < math.inf or (self._is_reserve and self._me < min(reserve))
 
     def is_sender(self, boot: float, after_s: float, *, of_posted: bool) -> bool:
-        """True if there has been no quorum for `after_s`, and new alerts are this peer's to send."""
+        """True if there has been no majority for `after_s`, and it is this peer's turn to send."""
         is_due = self.has_asked_since_loss and self.without_s >= after_s
         return is_due and self.is_my_turn(boot, of_posted=of_posted)
 
     def awaits_sender(self, cluster: ClusterSettings) -> bool:
-        """True from the loss of the quorum until the peers have had the time to agree on a sender."""
+        """True from the loss of the majority until the peers have had the time to agree on a sender."""
         return not self.has_quorum and self.without_s < cluster.without_quorum.after_s + HANDOVER_S
 
     def is_first(self, boot: float, cluster: ClusterSettings) -> bool:
-        """True on the first by name of the peers within reach that keep posted alerts. Witnesses are last."""
+        """True if this is the first by name of the reachable peers that buffer alerts.
+
+        Witnesses come last.
+        """
         rivals = (peer for peer, one in self.others.present(boot).items() if one.answer.kept is not None)
         return self._me == min((self._me, *rivals), key=lambda peer: (peer in cluster.witness_names, peer))
 
@@ -195,7 +202,10 @@ class Standing:
             self._following_boot, self._applied_boot = min(self._following_boot, boot), boot
 
     def observe(self, context: Context, status: ClusterStatus, own: OwnVotes, ids: Iterable[str]) -> None:
-        """Update the time without a quorum, and whether this peer can notify. `ids`: of its alerts."""
+        """Update the time without a majority, and whether this peer can notify.
+
+        `ids` are the ids of its alerts.
+        """
         boot, cluster = context.now.boot, context.settings.cluster
         self._follow_log(context)
         passed_s, self._stepped_boot = boot - self._stepped_boot, boot
@@ -212,9 +222,9 @@ class Standing:
             self._lost_boot = boot if self.has_quorum else self._lost_boot
             self.back_boot = math.inf
             self.without_s += 0.0 if is_paused else passed_s
-            if status.stall and status.can_write:  # that is noticed later than a lost link
+            if status.stall and status.can_write:  # a stall is noticed later than a lost link
                 self.without_s = max(self.without_s, status.stall.for_s)
-            # Another peer may have lost the quorum earlier and sent alerts already.
+            # Another peer may have lost the majority earlier and sent alerts already.
             self.must_ask |= self.without_s >= cluster.without_quorum.after_s / 2
         self.alerter = "" if status.has_quorum else status.alerter
         self.must_ask &= len(cluster.peers) > 1
@@ -229,5 +239,5 @@ class Standing:
         self._is_reserve = is_fit and bool(own.unhealthy_reason and (own.down or own.up))
 
     def is_back(self, boot: float) -> bool:
-        """True once the quorum is stable."""
+        """True once the majority has returned and is stable."""
         return boot - self.back_boot >= BACK_S

@@ -1,4 +1,4 @@
-"""Alerts sent without a quorum: where they go, and what they have told each channel."""
+"""Alerts sent without a majority: where they go, and what each channel has received."""
 
 from __future__ import annotations
 
@@ -16,14 +16,15 @@ from watchtower.core.rules.channels import read_by_people
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
 
 OTHERS_MAX: Final = 5
-"""Other channels to try when the primary one and its fallbacks fail."""
+"""How many other channels are tried when the primary channel and its fallbacks fail."""
 
 
 class Sent:
-    """What the alerts without a quorum have told each channel, by subject and channel.
+    """An index of the unconfirmed alerts that were sent, by subject and channel.
 
-    `steps`: the latest step that it, or its fallback, has got. `perhaps`: what it may have got, or may have
-    seen ended. `forwarded`: what only a last resort has got. `first_wall`: by subject, the first alert.
+    `steps` has the latest escalation step that the channel or its fallback received. `perhaps` has the alerts
+    that it may have received, or may have seen resolved. `forwarded` has those that only a last-resort
+    channel received. `first_wall` has the time of each subject's first alert.
     """
 
     def __init__(self, context: Context, alerts: Iterable[UnconfirmedAlert], doubted: frozenset[str]) -> None:
@@ -48,7 +49,7 @@ class Sent:
 
 
 def unended(alert: UnconfirmedAlert) -> list[str]:
-    """Its subjects whose recovery has certainly not been delivered."""
+    """The alert's subjects whose recovery has certainly not been delivered."""
     ending = set(alert.ending)
     return [one for one in alert.subjects if one not in ending]
 
@@ -67,7 +68,7 @@ def without(alert: UnconfirmedAlert, subjects: Iterable[str]) -> UnconfirmedAler
 
 
 def copy_for(alert: UnconfirmedAlert, channel: str) -> UnconfirmedAlert:
-    """The record that a further channel may have got the alert."""
+    """The record that a further channel may have received the alert."""
     return replace(alert, id=f"{alert.id}-{channel}", copy_of=alert.id, taken_by=channel, maybe_delivered=())
 
 
@@ -100,7 +101,7 @@ def own_chain(context: Context, channel: str) -> tuple[str, ...]:
 
 
 def fallback_chain(context: Context, channel: str) -> tuple[str, ...]:
-    """Its own chain. The last resort of the primary channel is any other that people read."""
+    """The channel and its fallbacks. The primary channel also falls back to any other that people read."""
     chain = own_chain(context, channel)
     others = (
         (name for name in read_by_people(context.settings) if name not in chain)
@@ -121,7 +122,8 @@ def primary_channel(context: Context) -> str:
 def merged(mine: UnconfirmedAlert, other: UnconfirmedAlert) -> UnconfirmedAlert:
     """Merge two peers' records of one alert: a subject is resolved, or may be, if it is in either.
 
-    But an attempt that the ending peer did not know of may have come after that end, and needs another.
+    The exception is an attempt that the resolving peer did not know of. It may have arrived after the
+    recovery, so it needs another one.
     """
     if not (mine.taken_by or other.taken_by):
         if not has_unknown_attempt(other, mine) or has_unknown_attempt(mine, other):
@@ -147,7 +149,10 @@ def merged(mine: UnconfirmedAlert, other: UnconfirmedAlert) -> UnconfirmedAlert:
 
 
 def has_unknown_attempt(alert: UnconfirmedAlert, other: UnconfirmedAlert) -> bool:
-    """True if `other` lacks an attempt of `alert`. Older releases record none, and count as knowing all."""
+    """True if `other` is missing an attempt of `alert`.
+
+    Older releases record no attempts, and count as knowing all of them.
+    """
     return bool(other.attempts) and any(
         count > other.attempts.get(peer, 0) for peer, count in alert.attempts.items()
     )

@@ -1,4 +1,4 @@
-"""The scheduled audit as the ledger keeps it. scheduled_audit.py makes it."""
+"""The scheduled audit as the ledger keeps it. audit/scheduled.py creates it."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ NOT_CHECKED: Final = ". Not checked:\n"
 
 
 class SentAudit(Struct, frozen=True, kw_only=True):
-    """The text of the latest one. `keys` identify its open findings for the next."""
+    """The text of the latest audit. `keys` identify its open findings for comparison with the next audit."""
 
     at_wall: float
     summary: str
     lines: tuple[str, ...] = ()
     checklist: str = ""
-    """May go on with NOT_CHECKED and a line for each gap. Peers of every version can store and send that."""
+    """It may continue with NOT_CHECKED and a line for each gap, which every release can store and send."""
     changes: str = ""
     keys: tuple[str, ...] = ()

@@ -40,14 +40,14 @@ class RunOutcome(StrEnum):
 
     @property
     def word(self) -> str:
-        """For people. JSON and metrics keep the released `held`."""
+        """The outcome for display. JSON and metrics keep the released value `held`."""
         return "passed" if self is RunOutcome.HELD else self.value
 
 
 class Restored(StrEnum):
-    """Whether the fault is gone. `pending` from before it is injected.
+    """Whether the fault is gone. It is `pending` from before it is injected.
 
-    `unchecked`: nothing says that the restore has failed, and nothing has seen the fault go.
+    `unchecked`: the restore reported no failure, but nothing has confirmed that the fault is gone.
     """
 
     PENDING = "pending"
@@ -171,7 +171,8 @@ def active_run(runs: Iterable[Run]) -> Run | None:
 def conclusive_runs(runs: Iterable[Run]) -> dict[str, Run]:
     """By experiment, the latest run that held or failed. `runs` are oldest first.
 
-    An unchecked run replaces no failure: nothing has seen its fault, so its action may have done nothing.
+    An unchecked run does not replace a failure: nothing has seen its fault, so its action may have done
+    nothing.
     """
     latest: dict[str, Run] = {}
     for run in runs:
@@ -183,9 +184,9 @@ def conclusive_runs(runs: Iterable[Run]) -> dict[str, Run]:
 
 
 def deciding_runs(runs: Iterable[Run], experiments: Container[str]) -> dict[str, Run]:
-    """By part of the map, the run that proves or disproves its mitigation, of the latest of each experiment.
+    """The run that proves or disproves the mitigation of each part, among each experiment's latest.
 
-    A failure outweighs another experiment that held: to survive a crash is not to survive a hang.
+    A failure outweighs another experiment that held: a part that survives a crash may not survive a hang.
     """
     latest = conclusive_runs(sorted(runs, key=lambda run: run.started_wall)).values()
     ranked = sorted(

@@ -1,4 +1,4 @@
-"""On-call rotations, which are configured, and their swaps, which are in the ledger. See oncall.py."""
+"""On-call rotations, which are configured, and their swaps, which are in the ledger. See rules/oncall.py."""
 
 from __future__ import annotations
 
@@ -33,4 +33,4 @@ class Swap(Struct, frozen=True, kw_only=True):
 
 
 Swaps = tuple[Swap, ...] | UnsetType
-"""Oldest first. Of two that overlap, the newer applies."""
+"""The swaps, oldest first. If two overlap, the newer one applies."""

@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 SHORT_MAX: Final = 2_000
-"""What is left of a label or an annotation where there is no room for all of it."""
+"""The length to which a label or an annotation is cut if there is no room for all of it."""
 ALERT_PREFIX: Final = "alert/"
 SLACK_MAX_S: Final = 300.0
 LATE_S: Final = 30.0
@@ -27,12 +27,12 @@ _IPV6: Final = re.compile(r"(?<=/)_([0-9a-fA-F]*:[0-9a-fA-F]*:[\w.:]*)_(?=$|[:/]
 
 
 class Alert(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`received_wall`: when a peer got this copy. `url` leads to the sender's graph.
+    """A stored alert. `received_wall` is when a peer got this copy; `url` links to the sender's graph.
 
     `slack_s`: resends that move the end by no more than this are not written, so it lasts that much longer.
     `resolved_wall`: the latest end that a sender has reported. It is kept when the alert fires again.
-    `keyed_hashes`: of the labels that are not stored as they were sent, by name.
-    `reason`: for its open incident. The ledger cannot clean a text: that differs between versions of Python.
+    `keyed_hashes`: of the labels that are not stored as they were sent, by name. `reason`: for its open
+    incident. The ledger cannot clean a text: that differs between versions of Python.
     """
 
     labels: dict[str, str]
@@ -63,29 +63,29 @@ class Alert(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def fingerprint(labels: Mapping[str, str]) -> str:
-    """The same for equal labels in any order."""
+    """A hash of the labels that does not depend on their order."""
     return hashlib.sha256(msgspec.json.encode(sorted(labels.items()))).hexdigest()[:16]
 
 
 def api_fingerprint(subject: str) -> str:
-    """What API v2 and Alertmanager's JSON call its fingerprint. Scripts find the subject by it."""
+    """The fingerprint in API v2 and Alertmanager's JSON. Scripts use it to find the subject."""
     return subject.rpartition("/")[2]
 
 
 def alert_subject(alert: Alert, fingerprint: str) -> str:
-    """The subject of its incidents, without the characters that are special in a matcher."""
+    """The subject of the alert's incidents, without the characters that are special in a matcher."""
     name, instance = alert.labels.get("alertname", "unnamed"), alert.labels.get("instance", "")
     parts = (name.replace("/", "_"), instance, fingerprint)
     return ALERT_PREFIX + "/".join(_NOT_IN_SUBJECT.sub("_", part)[:60] for part in parts if part)
 
 
 def is_posted(subject: str) -> bool:
-    """True for the subject of an alert."""
+    """True for the subject of an alert that was posted by Prometheus."""
     return subject.startswith(ALERT_PREFIX)
 
 
 def alert_title(subject: str) -> str:
-    """`DiskFull on db1:9100`."""
+    """A title like `DiskFull on db1:9100`."""
     name = subject.removeprefix(ALERT_PREFIX).rpartition("/")[0]
     return _IPV6.sub(r"[\1]", name).replace("/", " on ", 1)
 
@@ -106,7 +106,8 @@ def is_misdated(known: Alert | None, sent: Alert) -> bool:
 def merged(known: Alert | None, sent: Alert, *, with_texts: bool = True) -> Alert | None:
     """What to store now that `sent` has arrived; None if nothing needs to be written.
 
-    `with_texts`: other annotations are a reason to write. Another URL is none: each replica has its own.
+    If `with_texts` is set, changed annotations cause a write. A changed URL does not, because each Prometheus
+    replica has its own.
     """
     valid_s = sent.ends_wall - sent.received_wall
     if known is None or is_misdated(known, sent):
@@ -124,19 +125,19 @@ def merged(known: Alert | None, sent: Alert, *, with_texts: bool = True) -> Aler
 
 
 def _ended(known: Alert, sent: Alert, *, with_texts: bool) -> Alert | None:
-    # Prometheus repeats an end for 15 minutes, in which the alert may fire again.
+    # Prometheus repeats a resolved alert for 15 minutes, during which the alert may fire again.
     if sent.ends_wall < known.starts_wall or sent.ends_wall <= known.resolved_wall:
         return None
     ended = replace(sent, starts_wall=known.starts_wall, resolved_wall=sent.ends_wall)
     if not known.is_resolved:
         return ended
-    # A later end may bring the last texts, but a sender that keeps reporting ends fills no log.
+    # A later resolution may bring the final texts, but repeated resolutions must not fill the log.
     is_news = sent.annotations != known.annotations and sent.received_wall < known.received_wall + LATE_S
     return replace(ended, received_wall=known.received_wall) if with_texts and is_news else None
 
 
 def _reworded(known: Alert, sent: Alert) -> Alert | None:
-    """With the texts of `sent` if they are newer. It expires when it would have."""
+    """The alert with the texts of `sent` if they are newer, or None. Its expiry does not change."""
     is_same = (sent.annotations, sent.labels) == (known.annotations, known.labels)
     if is_same or sent.received_wall < known.received_wall:
         return None

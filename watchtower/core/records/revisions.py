@@ -18,7 +18,7 @@ NOTIFIED_MAX: Final = 100
 
 
 class RevisionStage(StrEnum):
-    """How far a revision is. ANNOUNCING: accepted, and its notice is being sent on the old channels."""
+    """The stage of a revision. ANNOUNCING: accepted, and its notice is being sent on the old channels."""
 
     CHECKING = "checking"
     ANNOUNCING = "announcing"
@@ -46,10 +46,9 @@ class Handovers(Struct, frozen=True):
 class Revision(Struct, frozen=True, kw_only=True):
     """A configuration that the user `by` proposed through `peer`.
 
-    `away`: the members that had not answered when it was accepted.
-    `decided_wall`: when it was applied or refused.
-    `unnotified`: the old channels that had not accepted its notice by then.
-    `local_hash`: of the local file of `peer`, if the revision replaces it or goes back to it.
+    `away`: the members that had not answered when it was accepted. `decided_wall`: when it was applied or
+    refused. `unnotified`: the old channels that had not accepted its notice by then. `local_hash`: the hash
+    of the local file of `peer`, if the revision replaces it or goes back to it.
     """
 
     number: int
@@ -70,7 +69,7 @@ class Revision(Struct, frozen=True, kw_only=True):
 
     @property
     def local_file(self) -> Revision | None:
-        """Stands for the text of `local_hash`, which is stored and fetched like that of a revision."""
+        """A placeholder revision for the text of `local_hash`, which is stored and fetched like any other."""
         return replace(self, text_hash=self.local_hash) if self.local_hash else None
 
     @property
@@ -128,7 +127,7 @@ def to_answer(revisions: Revisions, peer: str) -> Revision | None:
 
 
 def with_newcomers(revisions: Revisions) -> Iterator[tuple[Revision, Handovers]]:
-    """The applied revisions whose new channels have not got the notice."""
+    """The applied revisions whose new channels have not received the notice."""
     for one in revisions or ():
         if one.handovers and one.handovers.newcomers and one.stage is RevisionStage.APPLIED:
             yield one, one.handovers

@@ -16,7 +16,7 @@ PAGE_PREFIX: Final = "status/"
 
 
 class PostStatus(StrEnum):
-    """How far an incident is. A NOTICE is an announcement that belongs to no incident."""
+    """The progress of an incident. A NOTICE is an announcement that belongs to no incident."""
 
     INVESTIGATING = "investigating"
     IDENTIFIED = "identified"
@@ -31,7 +31,7 @@ class PostStatus(StrEnum):
 
 
 class Impact(StrEnum):
-    """What the affected rows of an open incident show at least, the worst first."""
+    """The least severe status that the affected rows of an open incident show, listed worst first."""
 
     OUTAGE = "outage"
     PARTIAL = "partial_outage"

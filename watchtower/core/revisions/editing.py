@@ -11,7 +11,7 @@ from watchtower.core.records.revisions import Revision
 
 
 class ChangeBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One of: a whole file, the number of an earlier revision, or the return to the local files.
+    """A change: a whole file, the number of an earlier revision, or the return to the local files.
 
     With `base`, the change is refused if another one was applied since.
     """
@@ -35,7 +35,7 @@ class TextProblem(Struct, frozen=True):
 
 
 class OnCallChange(Struct, frozen=True):
-    """Who is on call now, without and with a change; "" for nobody. `lines` also tell of later turns."""
+    """Who is on call now, without and with a change; "" for nobody. `lines` also describe later turns."""
 
     rotation: str
     before: str
@@ -77,7 +77,7 @@ ServiceKeys = dict[str, Any]
 
 
 class FormKey(Struct, frozen=True, kw_only=True):
-    """A key of a service. That of a section is named like `auth.basic.user`."""
+    """A key of a service. A nested key is named like `auth.basic.user`."""
 
     name: str
     shape: Literal["value", "list", "map"]

@@ -45,7 +45,7 @@ class Rerouted(Struct, frozen=True):
 
 
 Steps = Iterable[Rerouted | None]
-"""None is a comparison that found nothing, so that a caller can pause: thousands of them take seconds."""
+"""None marks a comparison without a difference. It lets the caller pause, as thousands take seconds."""
 
 
 def rerouted(old: Settings, new: Settings) -> Steps:
@@ -59,7 +59,7 @@ def rerouted(old: Settings, new: Settings) -> Steps:
 
 
 def lines(steps: Steps) -> tuple[str, ...]:
-    """For a plan: `Alerts of shop, blog: pager -> chat`. What reaches nobody any more comes first."""
+    """Lines for a plan, like `Alerts of shop, blog: pager -> chat`. Alerts that reach nobody come first."""
     groups: dict[tuple[str, str, str], list[str]] = {}
     for one in sorted(filter(None, steps), key=lambda one: one.after != _NOBODY):
         groups.setdefault((one.kind, one.before, one.after), []).extend(one.subjects)
@@ -134,7 +134,7 @@ def _open_swaps(name: str, settings: Settings, swaps: Swaps, at_wall: float) -> 
 
 
 def _shifts(name: str, settings: Settings, swaps: Swaps, at_wall: float) -> tuple[str, str]:
-    """Who is on call, and `ann until Mon ..., then bob`."""
+    """Who is on call, and a text like `ann until Mon ..., then bob`."""
     if name not in settings.rotations:
         return "", ""
     rotation = settings.rotations[name]
@@ -149,7 +149,7 @@ def _shifts(name: str, settings: Settings, swaps: Swaps, at_wall: float) -> tupl
 
 
 def _of_subjects(old: Settings, new: Settings) -> Steps:
-    """Of the subjects that the routes cannot tell apart, one is compared."""
+    """Compare the recipients of all subjects. Subjects that routes cannot distinguish are compared once."""
     has_same_rules, indexes = _rules(old) == _rules(new), (_index(old), _index(new))
     matchers = (one for route in (*old.routes, *new.routes) for one in route.match)
     by_name = matching.Index(dict.fromkeys((one,) for one in matchers if one.label == "service"))
@@ -173,7 +173,7 @@ def _of_subjects(old: Settings, new: Settings) -> Steps:
 
 
 def _kept_subjects(old: Settings, new: Settings) -> Iterator[tuple[str, str]]:
-    """The old and the new name of each. Peers are among the services."""
+    """The old and the new name of each subject in both configurations. Peers count as services."""
     for name in dict.fromkeys((*(one.name for one in old.watched), *old.services)):
         if (service := new.service_called(name)) and service.name in new.services:
             yield name, service.name
@@ -218,7 +218,7 @@ def _of_prometheus(old: Settings, new: Settings) -> Steps:
 
 
 def _changed_routes(old: Settings, new: Settings) -> list[int] | None:
-    """Their positions in the old and then the new routes; None if the default changes too."""
+    """The positions of the changed routes among the old and then the new; None if the default changes too."""
 
     def reached(names: tuple[str, ...], settings: Settings) -> object:
         return tuple(settings.escalations.get(name, name) for name in names)
@@ -249,7 +249,7 @@ def _of_channels(old: Settings, new: Settings) -> Steps:
             before, after = channel.fallback or _NOBODY, kept[name].fallback or _NOBODY
             yield Rerouted("Fallback of", (name,), before, after, (name, channel.fallback))
             continue
-        # No notice: nobody chose this channel for that, it is merely the next in the file.
+        # This gets no notice, because nobody chose the channel: it is merely the next in the file.
         before, after = ("".join(selfcheck.listeners(name, one)) for one in (old, new))
         is_moved = before not in ("", after)
         yield Rerouted("Failures of channel", (name,), before, after or _NOBODY, ()) if is_moved else None

@@ -1,4 +1,4 @@
-"""Alerts from Prometheus that stand for all that two lists of routes may treat differently.
+"""Sample Prometheus alerts that cover every case that two lists of routes may treat differently.
 
 An alert can have any labels, but only the routes that match it count. So labels are chosen one after the
 other, and of the choices that leave the same routes in question, one is kept. Sets of routes are bit masks.
@@ -23,13 +23,14 @@ SAMPLES_MAX: Final = 5_000
 _CHOICES_MAX: Final = 200_000
 _JOINED_GLOBS_MAX: Final = 30
 _BY_SEVERITY: Final = ("severity", "level")
-"""Chosen together, because the level follows from the severity."""
+"""These labels are chosen together, because the status follows from the severity."""
 
 
 def samples(old: Settings, new: Settings, changed: Collection[int] | None) -> list[Labels] | None:
     """Labels for each combination of routes, the fewest first; None if there are too many.
 
-    With `changed`, only for those that include one of these positions in the old and then the new routes.
+    With `changed`, the result has only combinations that include one of these positions in the old and then
+    the new routes.
     """
     routes = (*old.routes, *new.routes)
     if not all(examples(one) for route in routes for one in route.match):
@@ -75,7 +76,10 @@ def _choices(group: Sequence[str], routes: Sequence[Route], settings: Settings) 
 
 
 def _values(label: str, rows: Sequence[Sequence[Matcher]]) -> Iterator[str]:
-    """A glob matches its own text, and `db-*` and `*-prod` both match the two joined."""
+    """The values to try for a label.
+
+    A glob matches its own text, and `db-*` and `*-prod` both match their concatenation.
+    """
     patterns = dict.fromkeys(
         text for row in rows for one in row if one.label == label for text in examples(one)
     )

@@ -1,7 +1,7 @@
 """Who may do what over HTTP, apart from the rest of a configuration.
 
-A peer that cannot run the revision in force goes on probing with older settings, but under that revision's
-rules of access. What it cannot find out about them is denied.
+A peer that cannot run the revision in force keeps probing with older settings, but under that revision's
+rules of access. It denies whatever it cannot verify.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ def under_rules(settings: Settings, rules: AccessRules) -> Settings:
 
 
 def grant_hashes(http: HttpSettings) -> tuple[str, ...]:
-    """What a peer stores of its rules, for the case that their text is lost."""
+    """What a peer stores of its rules, in case their text is lost."""
     return (
         *(_hash(one.scope, one.token) for one in http.tokens),
         *([_hash("ping", http.ping_key)] if http.ping_key else []),
@@ -108,7 +108,7 @@ def recalled(http: HttpSettings, hashes: Collection[str]) -> AccessRules:
 
 
 def new_grants(old: HttpSettings, new: HttpSettings) -> Iterator[str]:
-    """What `new` accepts and `old` does not, by name."""
+    """The names of the grants that `new` has and `old` does not."""
     kept = recalled(new, grant_hashes(old))
     yield from (f"token {one.name} ({one.scope})" for one in new.tokens if one not in kept.tokens)
     if new.ping_key and not kept.ping_key:
@@ -122,7 +122,7 @@ def new_grants(old: HttpSettings, new: HttpSettings) -> Iterator[str]:
 
 
 def _group_hashes(http: HttpSettings) -> dict[tuple[str, str], str]:
-    """By group and scope. From another proxy or in another header, the same group is another grant."""
+    """The hashes by group and scope. The same group from another proxy or header is a different grant."""
     if http.groups is None or not http.trusted_proxies:
         return {}
     headers = (http.groups.header.lower(), http.groups.separator, http.user_header.lower())

@@ -27,7 +27,7 @@ def code(settings: Settings, incident: int, mark: str) -> str:
 
 
 def is_code(settings: Settings, incident: int, mark: str, presented: str) -> bool:
-    """True if `presented` is the incident's code under any current secret. Constant time."""
+    """True if `presented` is the incident's code under any current secret, compared in constant time."""
     offered = presented.encode("utf-8", "replace")[: CODE_CHARS + 1]
     found = False
     for key in signing_keys(settings):

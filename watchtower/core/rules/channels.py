@@ -24,7 +24,10 @@ _PING_REPEAT_MAX_S: Final = 300.0
 
 
 def with_switches(settings: Settings) -> Settings:
-    """Mark the webhooks that get only the alert that always fires. An end would feed them once more."""
+    """Mark webhooks that get only the always-firing alert as dead man's switches.
+
+    They get no recoveries, which would count as a sign of life.
+    """
     channels = dict(settings.channels)
     for name, channel in settings.alert_channels.items():
         routes = [route for route in settings.routes if name in route.notify]
@@ -60,7 +63,7 @@ def read_by_people(settings: Settings) -> tuple[str, ...]:
 
 
 def first_channel(settings: Settings) -> tuple[str, ...]:
-    """The one that gets what no rule directs, if there is any. A switch would show that to nobody."""
+    """The default channel, if any. Dead man's switches are skipped, because nobody reads them."""
     return next(((name,) for name in settings.alert_channels if not settings.is_switch(name)), ())
 
 

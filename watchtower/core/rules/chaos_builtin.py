@@ -24,16 +24,16 @@ TEST_OUTAGE: Final = "chaos/test-outage"
 """The subject that is down during the fault. With `/<channel>` after it, it bypasses the routes."""
 
 LEAD_S: Final = 2.0
-"""From the start of a run to its fault: every peer applies the run, and the runner gets its answer."""
+"""The delay before the fault, in which every peer applies the run and the runner gets its answer."""
 DETECTED_S: Final = 2.0
-"""From the fault to the test outage: the time to confirm a service that fails together with the peer."""
+"""The delay from the fault to the test outage: the time to confirm a service that fails with the peer."""
 FREEZE_S: Final = 30.0
 CUT_S: Final = 25.0
-"""Less than the default time after which a peer without a majority reports that itself."""
+"""This is less than the default time after which a peer reports that it has no majority."""
 ONLY_CHANNEL_S: Final = 10.0
-"""Short, because no alert can be delivered meanwhile."""
+"""The fault of an only channel is short, because no alert can be delivered meanwhile."""
 CHANNEL_FAULT_S: Final = 65.0
-"""Long enough for the channel's own incident and for its fallback."""
+"""This is long enough for the channel's own incident and for its fallback."""
 CATCH_UP_S: Final = 30.0
 
 
@@ -99,7 +99,7 @@ def is_catching_up(subject: str, state: State, settings: Settings, now_wall: flo
 
 
 def outage_verdicts(state: State, settings: Settings, now_wall: float) -> Iterator[tuple[str, Verdict]]:
-    """The verdicts on the current test outage, and on any whose incident is still open."""
+    """The statuses of the current test outage, and on any whose incident is still open."""
     if not state.runs:
         return
     fault, current = wanted_fault(state, settings), ""

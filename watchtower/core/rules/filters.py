@@ -23,15 +23,17 @@ from watchtower.core.settings import PEER_PREFIX, Settings
 
 KEPT_MAX: Final = 256
 SCANS_MAX: Final = 50
-"""Of matchers, and of wildcards, in one filter. Each may look at every service."""
+"""The limit of matchers, and of wildcards, in one filter. Each may scan every service."""
 HINTS_MAX: Final = 3
 """A suggestion compares a value with all known ones, which is slow."""
 
 
 class Filter(Struct, frozen=True, kw_only=True):
-    """`names`: the services that `matchers` select, also paused ones and peers. `levels`: what `level` asks.
+    """A parsed filter.
 
-    `hint` names what no service has, and `is_for_alerts` is set if only alerts have such a label.
+    `names` are the services that `matchers` select, including paused ones and peers. `levels` are the
+    statuses that the label `level` selects. `hint` names what no service has, and `is_for_alerts` is set if
+    only alerts have such a label.
     """
 
     matchers: tuple[Matcher, ...]
@@ -42,7 +44,7 @@ class Filter(Struct, frozen=True, kw_only=True):
 
     @property
     def names_peers(self) -> bool:
-        """True if it asks for peers. `team!=shop` selects them too, but does not mean them."""
+        """True if the filter names peers explicitly. `team!=shop` matches them only incidentally."""
         wanted = (one for one in self.matchers if one.label == "service" and not one.is_not)
         return any(
             pattern.startswith(PEER_PREFIX) for one in wanted for pattern in label_matchers.examples(one)
@@ -111,7 +113,7 @@ class Filters:
             yield Matcher(label=label, patterns=tuple(dict.fromkeys(some)), is_not=is_not)
 
     def _split(self, label: str, value: str) -> Iterator[str]:
-        """At line breaks, and at commas unless they are part of a title or a group."""
+        """Split a value at line breaks, and at commas unless they are part of a title or a group."""
         for line in value.split("\n"):
             is_whole = self._meant(label, line) in self._positions.get(label, ())
             yield from [line] if is_whole else map(str.strip, line.split(","))
@@ -127,7 +129,7 @@ class Filters:
         return matching.values_like(pattern, self._positions.get(label, {}))
 
     def _unknown(self, matcher: Matcher) -> Iterator[str]:
-        """Its patterns that match nothing. A wildcard that excludes nothing is no mistake."""
+        """The matcher's patterns that match nothing. A wildcard that excludes nothing is not a mistake."""
         if matcher.syntax:
             is_spare = matching.fits((matcher,), {}) and matcher.label in self._positions
             yield from () if is_spare or self._unlike_missing(matcher) else matcher.patterns
@@ -138,7 +140,7 @@ class Filters:
                 yield pattern
 
     def _unlike_missing(self, matcher: Matcher) -> list[str]:
-        """The values of its label on which a matcher decides otherwise than on a missing label."""
+        """The values of its label for which the matcher gives a different result than for a missing label."""
         label = matcher.label
         if not matcher.syntax:
             return [value for pattern in matcher.patterns for value in self._values(label, pattern)]

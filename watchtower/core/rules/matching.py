@@ -28,16 +28,16 @@ from watchtower.core.schema.prometheus import USUAL_LABELS, shown_labels
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Service, Settings
 
 Facts = Mapping[str, str]
-"""Label to value."""
+"""Values by label."""
 Known = Mapping[str, Iterable[str]]
 """Every label in use, with its values."""
 _Suggest = Callable[[str, Iterable[str]], str]
 BUILT_IN: Final = ("service", "severity", "level", "group")
 """Facts that every subject has; no label of a service may carry one of these names."""
 ANY: Final = "*"
-"""Among the known values of a label that alerts from Prometheus bring."""
+"""A known value that allows any value. It is used for the labels of Prometheus alerts."""
 _OF_ALERT: Final = {label: f"prometheus_{label}" for label in ("service", "severity", "level")}
-"""Where an alert's own labels of these names are among its facts. A matcher tests both values."""
+"""The facts under which an alert's own labels with built-in names are kept. A matcher tests both values."""
 PATTERNS_MAX: Final = 20
 PATTERN_MAX: Final = 200
 _LEVELS: Final = (Level.DEGRADED, Level.PARTIAL, Level.DOWN)
@@ -66,12 +66,12 @@ def facts(
 
 
 def incident_facts(incident: Incident, settings: Settings) -> dict[str, str]:
-    """Its `facts`."""
+    """The `facts` of an incident."""
     return facts(incident.service, incident.level, incident.severity, settings, incident.alert or None)
 
 
 def labels_of(service: Service) -> dict[str, str]:
-    """Its labels and its group."""
+    """The labels of a service, including its group."""
     return dict(service.labels, group=service.group) if service.group else dict(service.labels)
 
 
@@ -93,7 +93,7 @@ def fits(matchers: Iterable[Matcher], found: Facts) -> bool:
 
 
 def after_renames(matchers: tuple[Matcher, ...], settings: Settings) -> tuple[Matcher, ...]:
-    """Stored matchers, in which a former name also stands for its service. Wildcards do not follow."""
+    """Extend stored matchers so that a former name also matches its service. Wildcards are not extended."""
 
     def followed(matcher: Matcher) -> Matcher:
         names = [one.name for one in map(settings.service_called, label_matchers.examples(matcher)) if one]
@@ -114,7 +114,7 @@ def misfit(matchers: Iterable[Matcher], found: Facts) -> Matcher | None:
 
 
 def _fits(matcher: Matcher, found: Facts) -> bool:
-    """Of globs, a missing label matches only negated ones, not even `team=*`."""
+    """True if the matcher matches. A missing label matches only negated globs, not even `team=*`."""
     if matcher.syntax:
         return label_matchers.accepts(matcher, *as_sent(matcher.label, found))
     for value in _values(matcher.label, found):
@@ -134,7 +134,7 @@ def _values(label: str, found: Facts) -> tuple[str, ...]:
 
 
 def _is_like_subject(subject: str, pattern: str) -> bool:
-    """`*db*` does not mean the alerts that happen to have these digits in their fingerprint."""
+    """Match a subject against a glob, so that `*db*` does not match by chance in an alert's fingerprint."""
     if not _is_like(subject, pattern):
         return False
     if not is_posted(subject):
@@ -149,12 +149,12 @@ def _is_like(value: str, pattern: str) -> bool:
 
 @lru_cache(maxsize=4096)
 def _glob(pattern: str) -> re.Pattern[str]:
-    """Only `*` and `?` are special. The pattern is normalized to NFC."""
+    """Compile a glob, normalized to NFC. Only `*` and `?` are special."""
     return re.compile(fnmatch.translate(unicodedata.normalize("NFC", pattern).replace("[", "[[]")))
 
 
 def values_like(pattern: str, values: Collection[str]) -> Iterator[str]:
-    """Those of `values` that match. Only a wildcard looks at all of them."""
+    """The `values` that match the pattern. Only a wildcard needs to scan them all."""
     if is_glob(pattern):
         yield from filter(_glob(pattern).match, values)
     elif pattern in values:
@@ -162,7 +162,7 @@ def values_like(pattern: str, values: Collection[str]) -> Iterator[str]:
 
 
 def is_glob(pattern: str) -> bool:
-    """True if it has a wildcard."""
+    """True if the pattern has a wildcard."""
     return "*" in pattern or "?" in pattern
 
 
@@ -235,7 +235,7 @@ class Index:
 
 
 def _can_be_indexed(matcher: Matcher) -> bool:
-    """Not if it matches a missing label, or asks for a mask, which the facts of a service do not have."""
+    """False if the matcher matches a missing label, or a masked value, which a service's facts never have."""
     is_masked = matcher.syntax is Syntax.TEXT and HIDDEN in matcher.patterns[0]
     return not (matcher.is_not or is_masked or _fits(matcher, {}))
 
@@ -275,7 +275,7 @@ def add_alert_labels(known: dict[str, set[str]], labels: Iterable[str]) -> None:
 def known_of(
     services: Iterable[Service], channels: Iterable[str], experiments: Iterable[str]
 ) -> dict[str, set[str]]:
-    """As `known`, before there are Settings."""
+    """Like `known`, for use before the Settings exist."""
     found: dict[str, set[str]] = {
         "service": {
             CLUSTER_SUBJECT,
@@ -338,7 +338,7 @@ def read_text(text: str, known: Known | None = None, key: bytes = b"") -> tuple[
 
 
 def _checked(matchers: tuple[Matcher, ...], known: Known | None) -> tuple[Matcher, ...]:
-    """Where alerts are accepted, any label may be that of one which has not fired yet."""
+    """Reject unknown labels, unless Prometheus alerts are accepted: a future alert may have any label."""
     if known is not None and ANY not in known.get("alertname", ()):
         for one in matchers:
             _check_known(

@@ -39,7 +39,7 @@ class Outline(Struct, frozen=True, kw_only=True):
 
 
 def outline_of(settings: Settings) -> Outline:
-    """Without what only a running peer knows."""
+    """The outline of the settings, without what only a running peer knows."""
     return Outline(
         cluster=settings.cluster.name,
         peer=settings.me,
@@ -55,7 +55,7 @@ def outline_of(settings: Settings) -> Outline:
 
 
 def ping_addresses(settings: Settings) -> tuple[str, ...]:
-    """Every peer, or the public address alone."""
+    """The addresses that accept pings: the public address, or else that of every peer."""
     if settings.http.public_url:
         return (settings.http.public_url.rstrip("/"),)
     base_path = settings.http.base_path.rstrip("/")
@@ -63,5 +63,5 @@ def ping_addresses(settings: Settings) -> tuple[str, ...]:
 
 
 def key_hash(key: Secret) -> str:
-    """By this a caller asks whether its ping key is still valid."""
+    """The hash with which a caller checks whether its ping key is still valid."""
     return hashlib.sha256(key.reveal().encode()).hexdigest()

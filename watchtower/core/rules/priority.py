@@ -22,7 +22,7 @@ _T = TypeVar("_T")
 
 
 def priority(severity: Severity, channels: tuple[str, ...], *, can_wait: bool = False) -> Priority:
-    """What `can_wait`, such as a recovery, ranks below the alerts of every severity."""
+    """The priority of a message. One that `can_wait`, such as a recovery, ranks below all alerts."""
     return severity.rank + _SEVERITIES * can_wait, channels
 
 
@@ -44,14 +44,14 @@ class Turns:
             yield from waiting
 
     def add(self, key: Priority) -> None:
-        """Something waits. A priority that is waiting already keeps its turn."""
+        """Mark a priority as waiting. If it is waiting already, it keeps its turn."""
         if key[0] not in self._waiting:
             self._waiting = dict(sorted({**self._waiting, key[0]: {}}.items()))
             self._served_in_a_row[key[0]] = 0
         self._waiting[key[0]][key] = None
 
     def remove(self, key: Priority) -> None:
-        """Nothing of this priority waits any more."""
+        """Mark a priority as no longer waiting."""
         del self._waiting[key[0]][key]
 
     def note_served(self, key: Priority) -> None:

@@ -1,4 +1,4 @@
-"""What the conditions of a service leave of the check of the status in a response.
+"""How the conditions of a service affect the default check of the response status.
 
 `expect` replaces the default check of an HTTP status, a gRPC status or a DNS response code. Conditions on
 time, certificate and connection say nothing about the response, so with those alone a server error still

@@ -47,7 +47,7 @@ def first_due(target: HeartbeatTarget, ping_wall: float) -> float:
 
 
 def first_due_since(target: HeartbeatTarget, ping_wall: float, since_wall: float) -> float:
-    """As `first_due`, but the first due time at or after `since_wall`."""
+    """Like `first_due`, but the first due time at or after `since_wall`."""
     if not target.cron:
         missed = math.ceil((since_wall - ping_wall) / target.period_s)
         return ping_wall + target.period_s * max(1, missed)
@@ -56,7 +56,7 @@ def first_due_since(target: HeartbeatTarget, ping_wall: float, since_wall: float
 
 
 def due_between(cron: str, timezone: str, after_wall: float, until_wall: float) -> Iterator[float]:
-    """The due times after `after_wall`, up to and with `until_wall`, in order."""
+    """The due times after `after_wall`, up to and including `until_wall`, in order."""
     due = _next(cron, timezone, math.floor(after_wall))
     while due <= until_wall:
         yield due
@@ -80,7 +80,7 @@ def longest_pause_s(cron: str, timezone: str) -> float:
 
 
 def check(cron: str, timezone: str) -> None:
-    """Raises ScheduleError unless `cron` has five fields and times to come, KeyError for no time zone."""
+    """Raise ScheduleError unless `cron` has five fields and is ever due; KeyError for an unknown zone."""
     fields = cron.split()
     if len(fields) != len(FIELDS):
         raise ScheduleError
@@ -107,7 +107,7 @@ def _next(cron: str, timezone: str, after_wall: int) -> float:
 def _due_times(cron: str, timezone: str, after_wall: float) -> Iterator[float]:
     """The due times after `after_wall`, in order."""
     for due in CronSim(cron, datetime.fromtimestamp(after_wall, zone(timezone))):
-        # In the hour that autumn repeats cronsim answers with the first of the two.
+        # In the hour that is repeated in autumn, cronsim returns the first of the two times.
         if due.timestamp() > after_wall:
             yield due.timestamp()
 
@@ -179,7 +179,7 @@ def open_until(window: Window, now_wall: float) -> float:
 
 
 def open_or_next(window: Window, now_wall: float) -> tuple[float, float]:
-    """Start and end of the window that is open now, or else of the next; of a single one even if it ended."""
+    """The start and end of the current or next window. A one-time window is returned even if it has ended."""
     if not window.cron:
         return window.start_wall, window.end_wall
     minute = math.floor(now_wall / _MINUTE_S) * _MINUTE_S

@@ -29,7 +29,7 @@ class Command(Struct, frozen=True, kw_only=True, tag=True):
 
     @property
     def text(self) -> str:
-        """Its program alone."""
+        """The program without its arguments."""
         return without_arguments(self.outline)
 
     def __repr__(self) -> str:
@@ -91,7 +91,7 @@ class Place(Struct, frozen=True, kw_only=True):
 
     @property
     def text(self) -> str:
-        """As in the file."""
+        """The place as it is written in the file."""
         if self.kind == "local":
             return "local"
         host = f"[{self.host}]" if ":" in self.host else self.host
@@ -174,7 +174,7 @@ class Experiment(Struct, frozen=True, kw_only=True):
 
     @property
     def has_check(self) -> bool:
-        """Whether it can tell without the probes that its fault is gone."""
+        """Whether the experiment can verify without probes that its fault is gone."""
         return bool(self.check) or not isinstance(self.action, Command | HttpCall)
 
     @property

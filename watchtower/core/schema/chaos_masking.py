@@ -22,12 +22,15 @@ _NO_COMMAND: Final = re.compile(
 _OUTPUT: Final = re.compile(r"(exit code \d+): .*", re.ASCII | re.DOTALL)
 _WORD: Final = re.compile(r"[^\W_]+")
 _PART_MIN: Final = 4
-"""Fewer characters are part of other words by chance."""
+"""Shorter strings occur in other words by chance."""
 _Record = TypeVar("_Record", Run, RunUpdate)
 
 
 def without_arguments(command: str) -> str:
-    """`systemctl ***`. A script may begin with something other than a program, such as `PASSWORD=`."""
+    """Mask a command like `systemctl ***`.
+
+    A first word that is not a program, like `PASSWORD=`, is masked too.
+    """
     program, _, arguments = command.partition(" ")
     if not _PROGRAM.fullmatch(program):
         return HIDDEN

@@ -1,4 +1,4 @@
-"""The regular expression of an Alertmanager matcher as globs, if they can say the same."""
+"""Converts the regular expression of an Alertmanager matcher to equivalent globs, where possible."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _GROUPS_MAX: Final = 100
 
 
 class NoGlobsError(ValueError):
-    """Globs cannot say it, or it would take too many."""
+    """The pattern cannot be converted within the glob limit."""
 
 
 def globs_of(pattern: str, most: int) -> tuple[str, ...]:

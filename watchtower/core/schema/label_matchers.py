@@ -19,7 +19,7 @@ from watchtower.core.schema.globs import NoGlobsError, globs_of
 NAME_MAX: Final = 1_000
 VALUE_MAX: Final = 20_000
 LIST_MAX: Final = 200
-"""Of the matchers in one `match`. An imported route also has those of all its ancestors."""
+"""The limit of matchers in one `match`. An imported route also has those of all its ancestors."""
 _SMALL_BYTES: Final = 2**16
 _LARGE_BYTES: Final = 2**21
 _COMPILED_MAX: Final = 2_048
@@ -94,7 +94,7 @@ def _parts(text: str) -> Iterator[str]:
 
 
 def _triples(parts: list[str]) -> list[_Triple]:
-    """Where both of Alertmanager's grammars accept a text, the classic one counts."""
+    """Parse the parts. If both of Alertmanager's grammars accept them, the classic one wins."""
     if len(parts) > LIST_MAX:
         raise NoMatcher(f"more than {LIST_MAX} matchers", "remove some")
     for grammar, unescaped in ((_CLASSIC, _classic_text), (_UTF8, _go_text)):
@@ -124,7 +124,7 @@ def _go_text(text: str) -> str:
 
 
 def operator_of(matcher: Matcher) -> str:
-    """`=`, `!=`, `=~` or `!~`."""
+    """The matcher's operator: `=`, `!=`, `=~` or `!~`."""
     return (("=~", "!~") if matcher.syntax is Syntax.REGEX else ("=", "!="))[matcher.is_not]
 
 
@@ -136,13 +136,13 @@ def text_of(matcher: Matcher) -> str:
 
 
 def quoted(text: str) -> str:
-    """In double quotes, with Go's escapes."""
+    """The text in double quotes, with Go's escapes."""
     text = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
     return '"' + "".join(one if is_line(one) else f"\\u{ord(one):04x}" for one in text) + '"'
 
 
 def accepts(matcher: Matcher, value: str, keyed_hash: str = "") -> bool:
-    """Whether it holds for a stored value, which is "" for a missing label."""
+    """Whether the matcher accepts a stored value, which is "" for a missing label."""
     pattern = matcher.patterns[0]
     if matcher.syntax is Syntax.REGEX:
         is_found = (_remembered if len(pattern) + len(value) <= NAME_MAX else _is_match)(pattern, value)
@@ -160,7 +160,7 @@ _remembered: Final = lru_cache(maxsize=32_768)(_is_match)
 
 
 def _compiled(regex: str) -> Any:
-    """The anchored expression, or as text what is wrong with it."""
+    """The compiled, anchored expression, or an error message."""
     small = _small(regex)
     return _large(regex) if isinstance(small, str) else small
 
@@ -182,14 +182,17 @@ def _compile(memory_bytes: int, regex: str) -> Any:
         return error.args[0].decode(errors="replace").partition(":")[0]  # the rest quotes the expression
 
 
-# Whoever may read can send expressions, so only a few large ones are kept.
+# Any reader can submit expressions, so only a few large ones are cached.
 _small: Final = lru_cache(maxsize=_COMPILED_MAX)(partial(_compile, _SMALL_BYTES))
 _large: Final = lru_cache(maxsize=64)(partial(_compile, _LARGE_BYTES))
 
 
 @lru_cache(maxsize=64)
 def sieve(regexes: tuple[str, ...]) -> Callable[[str], Iterable[str]]:
-    """Finds in one pass those of `regexes` that may match a value: all, if they are too large for that."""
+    """A function that finds the `regexes` that may match a value in one pass.
+
+    If they are too large to be combined, it returns all of them.
+    """
     together = re2.Set.SearchSet(_options(_LARGE_BYTES))
     try:
         for regex in (*regexes, "(?s).*"):

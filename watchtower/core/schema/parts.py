@@ -29,7 +29,7 @@ def _read_date(text: str) -> date:
 
 class _Names(ListOf):
     def finish(self, parsed: tuple[str, ...]) -> tuple[str, ...]:
-        """`[ann, ann]` is one person, and an empty variable is nobody."""
+        """Drop duplicates, and the empty names that empty variables leave."""
         return tuple(dict.fromkeys(name for name in parsed if name))
 
 
@@ -46,7 +46,7 @@ class Need(Struct, frozen=True, kw_only=True):
 
 
 class Part(Struct, frozen=True, kw_only=True):
-    """A service or a component. One of its zones is enough for it, as is one provider, account and person."""
+    """A service or a component. It needs only one of its zones, providers, accounts and people each."""
 
     name: str
     kind: Annotated[
@@ -60,7 +60,7 @@ class Part(Struct, frozen=True, kw_only=True):
     is_probed: bool = False
     is_service: bool = False
     needs: tuple[Need, ...] = ()
-    """Including those that other parts declare with `needed_by:`."""
+    """These include the needs that other parts declare with `needed_by:`."""
     zones: Annotated[
         tuple[str, ...],
         Key(
@@ -83,7 +83,7 @@ class Part(Struct, frozen=True, kw_only=True):
         date | None, Key(_DATE, "when somebody last checked this entry; overdue after a quarter")
     ] = None
     replicas: Annotated[int, Key(count(0, 1000), "number of copies that could take over")] = 0
-    """Claimed, not measured. A service claims it with a condition such as `replicas >= 1`."""
+    """The number is declared, not measured. A service declares it with a condition like `replicas >= 1`."""
     failover_needs: Annotated[
         tuple[str, ...], Key(_NAMES, "services and components without which it cannot fail over")
     ] = ()

@@ -1,6 +1,6 @@
 """Passwords in the URLs of labels and matchers. They are masked before anything is stored.
 
-A keyed hash of the whole value, `KEY:HASH`, tells apart the values that look the same afterwards.
+A keyed hash of the whole value, `KEY:HASH`, distinguishes the values that look the same afterwards.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from watchtower.core.formatting import HIDDEN, NO_DIGEST
 _PARAMETER: Final = (
     r"(?i:(?:[a-z0-9]+[_-]){0,4}"
     r"(?:(?:password|passwd|pwd|secret|token|api[_-]?key|sig|signature|credential|jwt)="
-    r"|(?:key|code|session|ticket)=(?=[\w%+/=-]{16})))"  # `code=EUR` is no secret
+    r"|(?:key|code|session|ticket)=(?=[\w%+/=-]{16})))"  # `code=EUR` is not a secret
 )
 _IN_TEXT: Final = (
     re.compile(rf"(://[^\s/?#:]*:)[^\s/?#]+(?=@{NO_DIGEST})"),
@@ -35,7 +35,7 @@ _IN_REGEX: Final = (
 
 
 def masked(text: str) -> str:
-    """`postgres://app:***@db/shop`. All else stays as it is."""
+    """Mask the passwords in a text, as in `postgres://app:***@db/shop`."""
     for pattern in _IN_TEXT if "@" in text or "=" in text else ():
         text = pattern.sub(rf"\g<1>{HIDDEN}", text)
     return text
@@ -49,7 +49,7 @@ def masked_regex(regex: str) -> str:
 
 
 def keyed_hash(key: bytes, text: str) -> str:
-    """Without the key, it does not help to guess the text."""
+    """A hash of the text that cannot be used to guess it without the key."""
     name, digest = (hmac.digest(key, one.encode(), "sha256").hex() for one in ("label key", f"label={text}"))
     return f"{name[:4]}:{digest[:16]}"
 

@@ -40,17 +40,17 @@ class PrometheusSettings(Struct, frozen=True, kw_only=True):
 
 
 def shown_labels(alert: Alert) -> dict[str, str]:
-    """Its labels for people: each on one line, without anything that looks like a secret."""
+    """The alert's labels for display: each on one line, without anything that looks like a secret."""
     return {_shown(name): _shown(value) for name, value in alert.labels.items()}
 
 
 def shown_annotations(alert: Alert) -> dict[str, str]:
-    """Each as `shown_text`."""
+    """The alert's annotations for display, cleaned by `shown_text`."""
     return {_shown(name): shown_text(text) for name, text in alert.annotations.items()}
 
 
 def shown_text(text: str) -> str:
-    """An annotation for people: with its line breaks, without anything that looks like a secret."""
+    """An annotation for display: with its line breaks, without anything that looks like a secret."""
     lines = (clean(line, LINE_MAX) for line in text.splitlines())
     return re.sub(r"\n{3,}", "\n\n", "\n".join(lines)).strip()
 
@@ -61,17 +61,17 @@ def _shown(text: str) -> str:
 
 
 def alert_severity(alert: Alert) -> Severity:
-    """An unknown severity is critical, so that no page is lost."""
+    """The alert's severity. An unknown severity is critical, so that no page is lost."""
     return SEVERITIES.get(_shown(alert.labels.get("severity", "")).lower(), Severity.CRITICAL)
 
 
 def alert_level(alert: Alert) -> Level:
-    """The level of its incident."""
+    """The status of the alert's incident."""
     return Level.DOWN if alert_severity(alert) is Severity.CRITICAL else Level.DEGRADED
 
 
 def alert_summary(alert: Alert) -> str:
-    """The reason of its incident."""
+    """The reason of the alert's incident."""
     texts = (
         _shown(alert.annotations.get(name, "")[: 2 * SHORT_MAX])
         for name in ("summary", "message", "description")
@@ -80,7 +80,7 @@ def alert_summary(alert: Alert) -> str:
 
 
 def alert_links(alert: Alert) -> dict[str, str]:
-    """Its web links by label."""
+    """The alert's web links by label."""
     given = alert.annotations
     links = {
         "Runbook": given.get("runbook_url") or given.get("runbook", ""),

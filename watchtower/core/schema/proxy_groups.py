@@ -37,7 +37,7 @@ class ProxyGroups(Struct, frozen=True, kw_only=True):
     logout_url: Annotated[str, Key(LINK, "where *Log out* leads these users")] = ""
 
     def named_in(self, header: str) -> list[tuple[str, str]]:
-        """Those of `scopes` whose group is in this value of the header."""
+        """The `scopes` whose group is in this value of the header."""
         sent = {one.strip(" \t") for one in unicodedata.normalize("NFC", header).split(self.separator)}
         return [one for one in self.scopes if unicodedata.normalize("NFC", one[0]) in sent]
 

@@ -15,7 +15,7 @@ from watchtower.core.schema.hours import Hours
 from watchtower.core.values import FLAG, RECEIVERS, REPEAT, duration, line
 
 ALL_LABELS: Final = "..."
-"""In `group_by`: every alert is a group of its own."""
+"""In `group_by`, this puts every alert in a group of its own."""
 _LABELS: Final = ListOf(line(label="label"), 50)
 
 
@@ -72,7 +72,7 @@ class Route(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def group_id(self) -> str:
-        """Begins the keys of its groups. It outlasts a change of its position or its waits."""
+        """The prefix of the route's group keys. It does not depend on the route's position or timers."""
         identity = (self.group_name or (self.match, self.active, self.notify), sorted(self.group_by or ()))
         return hashlib.sha256(msgspec.json.encode(identity, order="deterministic")).hexdigest()[:12]
 

@@ -28,7 +28,7 @@ def _read_colour(text: str) -> str:
 
 
 def colour_on(accent: str) -> str:
-    """Text on the accent is black or white, whichever has more contrast by WCAG's relative luminance."""
+    """The colour of text on the accent: black or white, whichever has more contrast according to WCAG."""
     parts = (byte / 255 for byte in bytes.fromhex(accent[1:]))
     red, green, blue = (one / 12.92 if one <= 0.04045 else ((one + 0.055) / 1.055) ** 2.4 for one in parts)
     return "#000" if 0.2126 * red + 0.7152 * green + 0.0722 * blue > 0.179 else "#fff"

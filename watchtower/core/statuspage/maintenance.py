@@ -24,10 +24,10 @@ ANNOUNCED_S: Final = 14 * DAY_S
 WITHDRAWN_S: Final = 30 * DAY_S
 """How long a feed says that it was withdrawn."""
 ENDING_S: Final = 5
-"""So close to its end maintenance counts as over: the clock of the peer that has ended it may be ahead."""
+"""This close to its end, maintenance counts as ended: the clock of the peer that ended it may be ahead."""
 SHOWN_MAX: Final = 10
 KEPT_MAX: Final = 50
-"""Announcements that stand, and as many withdrawals."""
+"""The limit of current announcements, and separately of withdrawals."""
 
 
 class Work(Struct, frozen=True):
@@ -76,7 +76,7 @@ def plans_of(works: Sequence[Work], rows: Sequence[Row], settings: Settings) -> 
     for row in rows if works else ():
         for service in filter(None, map(settings.service_called, row.services)):
             facts = matching.facts(service.name, Level.DOWN, service.severity, settings)
-            facts = matching.labels_of(service) | facts  # those of a paused service too
+            facts = matching.labels_of(service) | facts  # a paused service has labels too
             for place in index.fitting(facts):
                 covered[place][row.id] = row
     return [(work, list(found.values())) for work, found in zip(works, covered, strict=True) if found]
@@ -85,7 +85,7 @@ def plans_of(works: Sequence[Work], rows: Sequence[Row], settings: Settings) -> 
 def announcements(
     record: PageRecord, plans: Plans, rows: Sequence[Row], now_wall: float
 ) -> dict[str, Announcement]:
-    """Those of `record`, brought up to date.
+    """The announcements of `record`, brought up to date.
 
     Withdrawals come first, so that none is lost if only the beginning fits into an entry of the log.
     """
@@ -151,7 +151,10 @@ def _new(
 def _cancelled_unrecorded(
     record: PageRecord, plans: Plans, told: Sequence[Announcement]
 ) -> dict[str, Announcement]:
-    """The page shows maintenance before it is recorded: for a moment, and throughout an upgrade."""
+    """Cancellations of maintenance that was never recorded.
+
+    The page shows maintenance before it is recorded: briefly in general, and throughout an upgrade.
+    """
     found = {}
     for work, rows in (plan for plan in plans if plan[0].is_cancelled):
         keys = {key for one in told if int(one.starts_wall) == int(work.starts_wall) for key in one.rows}
@@ -170,6 +173,6 @@ def _announcement(kind: AnnouncementKind, work: Work, rows: Iterable[Row], at_wa
 
 
 def planned_name(titles: Sequence[str], starts_wall: float, ends_wall: float) -> str:
-    """What a feed without a record makes the id of an announcement from. Readers have stored such ids."""
+    """The text from which a feed without a record derives an announcement's id. Readers have stored these."""
     start, end = (utc(max(0, int(wall)), "%Y-%m-%d %H:%M") for wall in (starts_wall, ends_wall))
     return f"Planned maintenance: {listed(titles, 6)}From {start} to {end}."

@@ -15,7 +15,7 @@ _SECRET: Final = re.compile(
     r"(?:password|passwd|pwd|secret|api[_-]?key|(?:access|api|auth|private)[_-]?token)=)[^&#\s]+",
     re.IGNORECASE,
 )
-"""Only what cannot be meant for customers, as `code`, `ticket` or `key` can."""
+"""This omits `code`, `ticket` and `key`, which can be meant for customers."""
 _START: Final = re.compile(r"https?://(?=[\w\[])", re.IGNORECASE)
 _BRACKETS: Final = {")": "(", "]": "[", "}": "{"}
 _AFTER: Final = ".,:;!?'*([{"
@@ -24,7 +24,7 @@ _CUT_ADDRESS: Final = re.compile(r"://|www\.|@")
 
 
 def clean_line(text: str, limit: int) -> str:
-    """As `formatting.clean`, but it hides only logins and passwords, and cuts before an address."""
+    """Like `formatting.clean`, but it hides only logins and passwords, and cuts before an address."""
     line = _SECRET.sub(rf"\g<1>{HIDDEN}", _LOGIN.sub(_hidden_login, one_line(text)))
     if len(line) <= limit:
         return line
@@ -36,7 +36,10 @@ def clean_line(text: str, limit: int) -> str:
 
 
 def _hidden_login(found: re.Match[str]) -> str:
-    """Without spaces, as in Chinese, a mail address may follow a host with only a comma between them."""
+    """Mask a login.
+
+    In text without spaces, as in Chinese, the match may instead be a host, a comma and a mail address.
+    """
     user = found[0].partition(":")[0]
     return found[0] if any(char == "," or _ends_link(char) for char in user) else f"{HIDDEN}@"
 

@@ -18,10 +18,10 @@ from watchtower.core.statuspage.rows import remembered_ids, rows_of
 from watchtower.core.versions import STATUSPAGE_ROWS_SINCE
 
 REMOVED_MAX: Final = 10
-"""Pages that have left the configuration, and get their ids back if they return."""
+"""This many removed pages are remembered, and get their ids back if they return."""
 _IDS_BYTES_MAX: Final = 12_000
 _ANNOUNCEMENTS_BYTES_MAX: Final = 45_000
-"""Room for one with every row of the longest page. Both limits together fit into an entry."""
+"""This fits an announcement with every row of the longest page. Both limits together fit into an entry."""
 _T = TypeVar("_T")
 
 

@@ -19,11 +19,11 @@ from watchtower.core.schema.statuspage import StatusPage
 from watchtower.core.settings import Settings
 
 UNUSED_MAX: Final = 1_000
-"""Services, groups and titles that have left a page, and get their id back if they return."""
+"""This many removed services, groups and titles are remembered, and get their id back if they return."""
 
 
 class Row(Struct, frozen=True, kw_only=True):
-    """`services` include the paused ones. `former_ids` are of rows that were merged into this one."""
+    """A row of a page. `services` include paused ones; `former_ids` are those of rows merged into it."""
 
     id: str
     former_ids: tuple[str, ...]
@@ -34,7 +34,7 @@ class Row(Struct, frozen=True, kw_only=True):
 
     @property
     def key(self) -> str:
-        """Short for the id, so that all rows of a page fit into one entry of the log."""
+        """A short hash of the id, so that all rows of a page fit into one entry of the log."""
         return _digest(self.id, 8)
 
 
@@ -51,7 +51,7 @@ def rows_of(page: StatusPage, settings: Settings, known: Mapping[str, str]) -> l
     for group, title in page.groups:
         services.setdefault(title, []).extend(by_group.get(group, ()))
         sources.setdefault(title, []).append(f"group/{group}")
-    # Sorted, because peers may list the same rows in different orders.
+    # Sort, because peers may list the same rows in different orders.
     had = {title: sorted({known[one] for one in sources[title] if one in known}) for title in sorted(sources)}
     ids, taken = _kept_ids(had, known), set(known.values())
     for title in services:
@@ -71,7 +71,11 @@ def rows_of(page: StatusPage, settings: Settings, known: Mapping[str, str]) -> l
 
 
 def _kept_ids(had: Mapping[str, list[str]], known: Mapping[str, str]) -> dict[str, list[str]]:
-    """By title. An id goes to the row with its title and a source, else with a source, else the title."""
+    """The existing ids of each row, by title.
+
+    An id goes to the row that has both its title and one of its sources. Failing that, a source is enough,
+    and then the title.
+    """
     titled = [(title, known[f"title/{title}"]) for title in had if f"title/{title}" in known]
     owners: dict[str, str] = {}
     for title, id_ in (

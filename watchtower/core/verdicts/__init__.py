@@ -1,1 +1,1 @@
-"""Votes to verdicts: eligibility, quorum, heartbeats and peers. Start at evaluate.py."""
+"""Turns votes into statuses: eligibility, majority, heartbeats and peers. Start at evaluate.py."""

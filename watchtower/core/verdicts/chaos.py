@@ -1,4 +1,4 @@
-"""When experiments are due, and the verdicts on those that failed, are overdue or were not restored.
+"""When experiments are due, and the statuses of those that failed, are overdue or were not restored.
 
 A wrong hypothesis is a warning, because nothing is broken any more. A fault that stays is critical.
 """
@@ -31,7 +31,7 @@ _OVERDUE: Final = "experiment overdue"
 
 
 def due_wall(experiment: Experiment, state: State, now_wall: float) -> float:
-    """When it runs next. An aborted run counts too: what did harm is not tried again at once."""
+    """When the experiment runs next. An aborted run counts, so a harmful one is not retried at once."""
     own = [run for run in state.runs or () if run.experiment == experiment.name]
     return _next_wall(experiment, own[-1] if own else None, state, now_wall)
 
@@ -54,7 +54,7 @@ def _next_wall(experiment: Experiment, last: Run | None, state: State, now_wall:
 
 
 def experiment_verdicts(state: State, settings: Settings, now: Instant) -> Iterator[tuple[str, Verdict]]:
-    """The verdicts on the experiments and restores that are in trouble or have an open incident."""
+    """The statuses of the experiments and restores that are in trouble or have an open incident."""
     runs = state.runs or ()
     if not runs and not settings.chaos:
         return
@@ -85,7 +85,7 @@ def _of_experiment(
         still = Verdict(level=Level.DEGRADED, reason=incident.reason, since_wall=incident.since_wall)
         return still if experiment and experiment.cron else None
     if result and result.outcome is RunOutcome.FAILED:
-        # One that is not in the peers' file may never be run again, so its alert must end by itself.
+        # An experiment that the peers do not know may never run again, so its alert must end by itself.
         is_current = experiment or name in BUILT_IN or now_wall - result.ended_wall < DAY_S
         return _failed(result) if is_current else None
     if incident:
@@ -99,7 +99,10 @@ def _failed(run: Run) -> Verdict:
 
 
 def _overdue(experiment: Experiment, result: Run | None, state: State, now_wall: float) -> Verdict | None:
-    """After the next day's attempts; with a window a week later, because that may open only once a week."""
+    """The status of an experiment that is overdue, or None.
+
+    It is overdue after the next day's attempts, or a week later if it has a window, which may be weekly.
+    """
     at_wall = _next_wall(experiment, result, state, now_wall)
     late_wall = at_wall + DAY_S + (WEEK_S if experiment.window else START_WITHIN_S)
     if now_wall < late_wall:

@@ -1,4 +1,4 @@
-"""When subjects must be looked at again although nothing about them has changed."""
+"""When subjects must be evaluated again although nothing about them has changed."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from typing import Final
 from watchtower.core.model import Instant
 
 EARLY_S: Final = 0.001
-"""Rounding must not put a deadline just after the moment that it stands for."""
+"""Deadlines fire this much early, so that rounding cannot make them late."""
 
 
 class Deadlines:
-    """Its time passes as fast as the faster of the wall and the boot clock, so it is late by neither."""
+    """One deadline per subject. Time follows the faster of the wall and boot clocks, so none is late."""
 
     def __init__(self) -> None:
         self._now: Instant | None = None

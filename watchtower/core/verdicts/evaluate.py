@@ -1,7 +1,7 @@
-"""The verdicts on all services, peers, channels and the cluster, in one pass over the ledger.
+"""The statuses of all services, peers, channels and the cluster, in one pass over the ledger.
 
-Every peer computes them, so that any peer can answer requests; only the alerter acts on them. A level that no
-rule supports any longer is held for two minutes and then becomes unknown. The subject `cluster` stands for
+Every peer computes them, so that any peer can answer requests; only the alerter acts on them. A status that
+no rule supports any longer is held for two minutes and then becomes unknown. The subject `cluster` represents
 the monitoring itself: diverged ledgers, mostly unhealthy peers, services that stay unknown.
 """
 
@@ -54,13 +54,13 @@ _DIFFERS: Final = "the state of peers "
 JOIN_GRACE_S: Final = 120.0
 SINGLE_VOTE_ALERT_AFTER_S: Final = 120.0
 COMING_S: Final = 10.0
-"""For this long after a join or a loss of quorum, down votes may date from the peer's absence."""
+"""For this long after a join or a loss of the majority, down votes may date from the peer's absence."""
 BUSY_S: Final = 60.0
 """For this long, a peer that is linked and reports may be too busy to answer probes in time."""
 COMES_AND_GOES_S: Final = 60.0
 """Down votes that have outlasted an earlier join count once they are this old."""
 CONFIG_DIFFERS_ALERT_AFTER_S: Final = 120.0
-"""Time to roll a new file out to all hosts."""
+"""This allows time to roll a new file out to all hosts."""
 CLOCKS_AGREE_S: Final = 10.0
 """A peer's clock is known from its last report, which may precede its planned stop by seconds."""
 SECTIONS_SHOWN_MAX: Final = 6
@@ -70,7 +70,7 @@ STARTS_WITHIN_S: Final = 300.0
 HOLD_LAST_S: Final = 120.0
 UNKNOWN_ALERT_AFTER_S: Final = 300.0
 _DEADLINE_WITHIN_S: Final = 10 * 366 * 86_400
-"""A job of the 29th of February can pause for eight years."""
+"""A job that runs on the 29th of February can pause for eight years."""
 _SPECIAL_TARGETS: Final = frozenset((HeartbeatTarget, PeerTarget))
 _CANNOT_JUDGE: Final = "cannot judge "
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
@@ -86,7 +86,10 @@ class Voters(Struct, frozen=True):
 
 
 def observe(state: State, settings: Settings, view: View, now: Instant) -> dict[str, HeldVerdict]:
-    """The held verdict of every subject. This is the reference for observer.py, which judges only some."""
+    """The current status of every subject.
+
+    This is the reference for observer.py, which evaluates only some.
+    """
     voters = voters_of(state, settings, view, now)
     held = {
         name: remember(view.held_verdicts.get(name), service_verdict(service, voters, state, view, now), now)
@@ -97,7 +100,7 @@ def observe(state: State, settings: Settings, view: View, now: Instant) -> dict[
 
 
 def voters_of(state: State, settings: Settings, view: View, now: Instant) -> Voters:
-    """What the verdicts on all services share."""
+    """The inputs that the statuses of all services share."""
     names = settings.cluster.peer_names
     return Voters(
         tuple(name for name in names if quorum.ineligible(state, name, view, now) is None),
@@ -109,7 +112,7 @@ def voters_of(state: State, settings: Settings, view: View, now: Instant) -> Vot
 def of_alerts(
     subjects: Iterable[str], state: State, view: View, now: Instant
 ) -> Iterator[tuple[str, HeldVerdict]]:
-    """The held verdicts on these alerts from Prometheus."""
+    """The current statuses of these alerts from Prometheus."""
     watch = _watch(state, view, now)
     for name in subjects:
         verdict = alert_verdict(state, name, watch, now.wall, now.boot - view.alone_boot)
@@ -119,7 +122,7 @@ def of_alerts(
 def of_monitoring(
     held: dict[str, HeldVerdict], state: State, settings: Settings, view: View, now: Instant
 ) -> dict[str, HeldVerdict]:
-    """The held verdicts on channels, drills, experiments and the cluster, given those on the services."""
+    """The current statuses of channels, drills, experiments and the cluster, given those of the services."""
     verdicts = chain(
         channel_verdicts(state, settings, now),
         drill_verdicts(state, settings, now),
@@ -165,7 +168,7 @@ def vote_of(state: State, peer: str, service: str, ineligible: str | None) -> tu
 
 
 def service_verdict(service: Service, voting: Voters, state: State, view: View, now: Instant) -> Verdict:
-    """The verdict on a service, a job or a peer."""
+    """The status of a service, a job or a peer."""
     target = service.target
     if isinstance(target, HeartbeatTarget):
         if reason := peers.ping_refusal(state, service.name):
@@ -197,7 +200,7 @@ def service_verdict(service: Service, voting: Voters, state: State, view: View, 
     if any(others) and verdict.level in (None, Level.PARTIAL):
         verdict = judge([*votes, *(vote for vote in others if vote)])
     if verdict.level is Level.PARTIAL and not view.has_quorum:
-        # Without a quorum votes expire one by one; the last of a majority is not a minority.
+        # Without a majority votes expire one by one; the last of a majority is not a minority.
         verdict = Verdict(level=None, reason=verdict.reason)
     if verdict.level is Level.UP and service.kind == "dns":
         counted = {peer: rows[peer].vote(service.name) for peer in voters if peer in voting.eligible}
@@ -208,12 +211,12 @@ def service_verdict(service: Service, voting: Voters, state: State, view: View, 
 
 
 def is_by_votes(service: Service) -> bool:
-    """False if its verdict also follows pings, reports or readings from AWS, and how old they are."""
+    """False if the service's status also depends on pings, reports or AWS readings, and on their age."""
     return type(service.target) not in _SPECIAL_TARGETS and not service.target.aws_record()
 
 
 def lasts_s(service: Service, held: HeldVerdict, voting: Voters, state: State, now: Instant) -> float:
-    """How long a verdict `is_by_votes` holds at least, unless its votes, voters or incident change."""
+    """The minimum time for which a status from votes holds, unless its votes, voters or incident change."""
     level, incident = held.verdict.level, state.open_incident(service.name)
     if level in (Level.DOWN, Level.DEGRADED) or (incident and level is incident.level is Level.PARTIAL):
         return math.inf
@@ -224,7 +227,7 @@ def lasts_s(service: Service, held: HeldVerdict, voting: Voters, state: State, n
     is_fading = level is None and held.level is not Level.UNKNOWN
     ends_s = [held.held_boot + HOLD_LAST_S - now.boot if is_fading else math.inf]
     if any(vote and vote.opinion in _FAILING for vote in (*votes, *others)):
-        # With the votes of others the minority may be another, so the earliest that is possible counts.
+        # Votes under another configuration may change the minority, so assume the earliest possible time.
         minority_wall = 0.0 if any(others) else _minority_wall(state, service.name, votes, len(voters), now)
         failing = (vote for vote in (*votes, *others) if vote and vote.opinion in _FAILING)
         walls = (quorum.counts_from_wall(vote, minority_wall, probed_within_s(service)) for vote in failing)
@@ -235,7 +238,7 @@ def lasts_s(service: Service, held: HeldVerdict, voting: Voters, state: State, n
 
 
 def _opened_by(incident: Incident, voters: Sequence[str], voting: Voters, view: View) -> int:
-    """How many votes it rests on; 0 while a peer's vote may be older, as that shows no recovery."""
+    """How many votes opened the incident; 0 while a peer's vote may predate it and so proves no recovery."""
     opened_boot = view.opened_boot.get(incident.number, 0.0)
     counted = (peer for peer in voters if peer in voting.eligible or peer in voting.others)
     if any(view.reported_boot[peer] <= opened_boot for peer in counted):
@@ -262,7 +265,7 @@ def _minority_wall(state: State, name: str, votes: list[Vote], n: int, now: Inst
 
 
 def _outdated_walls(service: Service, view: View, now: Instant) -> tuple[float, float]:
-    """Between which times a failing vote was cast, if its peer must probe again before it counts as old.
+    """The period in which a failing vote must have been cast to need a new probe before it counts as old.
 
     The service may have come back together with the majority of peers. A vote that was old already before
     they were lost does not wait, if this process has seen that loss begin.
@@ -287,7 +290,7 @@ def probed_within_s(service: Service) -> float:
 
 
 def _with_answers(verdict: Verdict, votes: Mapping[str, Vote]) -> Verdict:
-    """Adds who gets which DNS answer, if they differ. It stays up: they may differ by location on purpose."""
+    """Add each peer's DNS answer if they differ. The service stays up, as answers may depend on location."""
     seen_by: dict[str, list[str]] = {}
     for peer, vote in votes.items():
         if vote.text.startswith(ANSWER_PREFIX):
@@ -324,13 +327,16 @@ def _job_verdict(
 
 
 def _awaits_refused_pings(view: View, now: Instant) -> bool:
-    """True during a loss of the quorum, and until the peers have recorded the pings that they have kept."""
+    """True during a loss of the majority, and until the peers have recorded the pings that they have kept."""
     reported_boot = max(view.reported_boot.values(), default=now.boot)
     return now.boot - reported_boot > STILL_S or now.boot - view.regained_boot < quorum.FRESH_S
 
 
 def _ping_watch(state: State, view: View, now: Instant) -> Watch:
-    """As `_watch`. A short loss of the quorum is a gap too, if a peer restarted and so forgot its pings."""
+    """Like `_watch`.
+
+    A short loss of the majority is a gap too, if a peer restarted and so forgot its pings.
+    """
     watch, until_boot = _watch(state, view, now), view.regained_boot + quorum.FRESH_S
     if not any(view.lost_boot < boot < until_boot for boot in view.joined_boot.values()):
         return watch
@@ -354,7 +360,7 @@ def remember(old: HeldVerdict | None, verdict: Verdict, now: Instant) -> HeldVer
 def judge_heartbeat(
     last: Heartbeat | None, target: HeartbeatTarget, watch: Watch, now_wall: float
 ) -> Verdict:
-    """The verdict on a heartbeat service; for a missing ping, `since_wall` is when it was due.
+    """The status of a heartbeat service; for a missing ping, `since_wall` is when it was due.
 
     It follows from the pings in the ledger, without votes. If a ping was due while the cluster could not
     receive it, the status is unknown until the first due time after that gap. For a new alerter the gap ends
@@ -382,7 +388,7 @@ def judge_heartbeat(
 def ping_deadline_wall(name: str, target: HeartbeatTarget, state: State, view: View, now: Instant) -> float:
     """The last second at which the job is not down if it pings no more; 0 if it is down, or never will be.
 
-    It is searched for in the verdicts of later times, so that it cannot differ from them.
+    It is searched for in the statuses of later times, so that it cannot differ from them.
     """
     last, running = state.heartbeats.get(name), unfinished_runs(state.heartbeats).get(name, ())
     watch = _ping_watch(state, view, now)
@@ -430,7 +436,7 @@ def judge_runs(
 
 
 def _running(last: Heartbeat, target: HeartbeatTarget, now_wall: float) -> Verdict:
-    """A job that has pinged its start must finish within the grace period."""
+    """The status of a job that has pinged its start. It must finish within the grace period."""
     ends_by = last.started_wall + target.grace_s
     since = f"started {coarse_duration(now_wall - last.started_wall)} ago"
     if now_wall > ends_by:
@@ -440,7 +446,7 @@ def _running(last: Heartbeat, target: HeartbeatTarget, now_wall: float) -> Verdi
 
 
 def _awaited(last: Heartbeat, target: HeartbeatTarget, due: float, now_wall: float) -> Verdict:
-    """On time, late or missing, with the next ping due at `due`."""
+    """The status of a job whose next ping is due at `due`: on time, late or missing."""
     first = first_due(target, last.at_wall)
     if now_wall <= first:
         return Verdict(level=Level.UP, reason=f"last ping {coarse_duration(now_wall - last.at_wall)} ago")
@@ -461,10 +467,11 @@ def _awaited(last: Heartbeat, target: HeartbeatTarget, due: float, now_wall: flo
 
 
 def judge_peer(peer: str, votes: Verdict, state: State, view: View, now: Instant) -> Verdict:
-    """The verdict on `peer`, from the other peers' probes (`votes`) and its own reports.
+    """The status of `peer`, from the other peers' probes (`votes`) and its own reports.
 
-    A fresh report outweighs a single down vote, and all votes just after a join. No peer is judged failing
-    during a planned stop, as a non-member, or during and just after a loss of quorum, when the data is stale.
+    A fresh report outweighs a single down vote, and all votes just after a join. No peer counts as failing
+    during a planned stop, as a non-member, or during and just after a loss of the majority, when the data is
+    stale.
     """
     if peer in view.namesakes and peer in state.members and not _is_excused(peer, state.row(peer), view, now):
         reason = f"two peers run under the name {peer}; the other is at {view.namesakes[peer]}"
@@ -509,7 +516,7 @@ def _peer_verdict(peer: str, votes: Verdict, state: State, view: View, now: Inst
 
 
 def _is_only_slow(peer: str, state: State, view: View) -> bool:
-    """Probes time out while its link is up. A dead or frozen peer loses the link within seconds."""
+    """True if probes time out while the peer's link is up. A dead or frozen peer loses it within seconds."""
     votes = (row.vote(PEER_PREFIX + peer) for row in state.peers.values())
     kinds = {vote.kind for vote in votes if vote.opinion in _FAILING}
     return kinds == {ResultKind.TIMEOUT} and view.links.get(peer, peer == view.me)
@@ -540,14 +547,15 @@ def _by_its_reports(peer: str, state: State, votes: Verdict, view: View, now: In
 
 
 def _has_reported_since_failing(peer: str, state: State, view: View) -> bool:
-    """The last report of a dead peer stays fresh for a while, and must not pass for a recovery.
+    """True if the peer has reported since it was last seen failing.
 
-    It would whenever a down vote is lost meanwhile, as when a voter restarts or is unhealthy for a moment.
+    The last report of a dead peer stays fresh for a while. It would pass for a recovery whenever a down vote
+    is lost meanwhile, as when a voter restarts or is unhealthy for a moment.
     """
     subject = PEER_PREFIX + peer
     held, incident = view.held_verdicts.get(subject), state.open_incident(subject)
     failed_boot = held.held_boot if held and held.level not in (Level.UP, Level.UNKNOWN) else 0.0
-    # A process that has just started has no verdict yet, and may have replayed the report.
+    # A process that has just started has no status yet, and may have replayed the report.
     opened_boot = view.opened_boot.get(incident.number, 0.0) if incident else 0.0
     return view.reported_boot[peer] > max(failed_boot, opened_boot)
 
@@ -595,7 +603,7 @@ def _another_file(peer: str, state: State, view: View, now: Instant) -> str:
 
 
 def _as(votes: Verdict, level: Level, reason: str, since_wall: float) -> Verdict:
-    """A verdict of `level`; if the votes say down as well, theirs is more precise."""
+    """A Verdict with the status `level`. If the votes say down as well, their reason is more precise."""
     if votes.level is level is Level.DOWN:
         return votes
     return Verdict(level=level, reason=reason, since_wall=since_wall, counts=votes.counts)
@@ -636,14 +644,14 @@ def _cluster_verdict(
         blind = sum(not (reading and reading.error) for reading in readings)  # trouble with AWS only warns
         level = Level.DOWN if 2 * blind > watched else Level.DEGRADED
         return Verdict(level=level, reason=reason, since_wall=now.wall - UNKNOWN_ALERT_AFTER_S)
-    if unhealthy and is_alone:  # it has no other peer whose incident this could be
+    if unhealthy and is_alone:  # a single peer has no incident of its own
         reason = f"peer {unhealthy[0]} is unhealthy: {problem}"
         return Verdict(level=Level.DEGRADED, reason=reason, since_wall=now.wall)
     return Verdict(level=Level.UP, reason="the cluster can judge every service")
 
 
 def unjudged(reason: str) -> int:
-    """How many services cannot be judged, by the reason of a verdict on the cluster."""
+    """The number of services with unknown status, parsed from the reason of the cluster's status."""
     count = reason.removeprefix(_CANNOT_JUDGE).partition(" ")[0]
     return int(count) if reason.startswith(_CANNOT_JUDGE) and count.isdecimal() else 0
 
@@ -658,7 +666,7 @@ def _is_expected_unknown(service: Service, state: State) -> bool:
 
 
 def judge_checkpoints(state: State) -> Verdict | None:
-    """The verdict on the cluster if ledgers have diverged, else None.
+    """The status of the cluster if ledgers have diverged, else None.
 
     Different hashes at the same entry mean a bug or a broken disk. The incident stays open until all members
     agree at one entry: hashes at different entries cannot be compared, which is no recovery.

@@ -1,6 +1,6 @@
-"""Keeps the verdicts up to date by judging only the services and alerts that have changed or are due.
+"""Keeps the statuses up to date by evaluating only the services and alerts that have changed or are due.
 
-The result is that of `evaluate.observe`, except for `held_boot` of a verdict that has a level.
+The result is that of `evaluate.observe`, except for `held_boot` where a rule currently applies.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _NOT_FAILING: Final = frozenset((None, Opinion.UP, Opinion.UNKNOWN))
 
 
 class Observer:
-    """Remembers the previous pass. It reads no clock and does no I/O."""
+    """Evaluates statuses and remembers the previous pass. It reads no clock and does no I/O."""
 
     def __init__(self) -> None:
         self._state = State()
@@ -33,8 +33,8 @@ class Observer:
         self._own: list[str] = []
 
     def observe(self, state: State, settings: Settings, view: View, now: Instant) -> dict[str, HeldVerdict]:
-        """The held verdict of every subject. `view.held_verdicts` must be the previous result."""
-        # If this pass fails, the next one judges everything.
+        """The current status of every subject. `view.held_verdicts` must be the previous result."""
+        # If this pass fails, the next one evaluates everything.
         known, self._settings = self._settings, None
         due, voters = self._deadlines.advance(now), evaluate.voters_of(state, settings, view, now)
         rows = [(name, row.default, row.boot_id) for name, row in state.peers.items()]
@@ -70,7 +70,7 @@ class Observer:
     def _of_services(
         self, services: Iterable[Service], voters: evaluate.Voters, state: State, view: View, now: Instant
     ) -> Iterator[tuple[str, HeldVerdict, float]]:
-        """Each with how long it holds. Those that nobody sees failing share the result if they are alike."""
+        """Yield each service's status and how long it holds. Similar healthy services share one result."""
         rows = [state.row(peer).votes for peer in (*voters.eligible, *voters.others)]
         known: dict[object, tuple[HeldVerdict, float]] = {}
         for service in services:
@@ -79,7 +79,7 @@ class Observer:
             if old is not None and old.verdict.level is not None:  # its rule has applied ever since
                 old = replace(old, held_boot=self._passed_boot)
             opinions = [votes[name].opinion if name in votes else None for votes in rows]
-            # The verdict on a DNS name quotes the votes.
+            # The reason of a DNS service quotes the votes.
             is_plain = _NOT_FAILING.issuperset(opinions) and not (any(opinions) and service.kind == "dns")
             key: object = name
             if is_by_votes and is_plain and not state.service(name).open:

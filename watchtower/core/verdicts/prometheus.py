@@ -1,4 +1,4 @@
-"""The verdicts on alerts from Prometheus. They follow from the ledger and the time, without votes."""
+"""The statuses of alerts from Prometheus. They follow from the ledger and the time, without votes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from watchtower.core.schema.prometheus import alert_level, alert_summary
 EXPIRED: Final = "neither sent again nor resolved in time: Prometheus may be down, or the rule is gone"
 RESEND_WITHIN_S: Final = 3_600.0
 KEPT_WRITTEN_S: Final = 10.0
-"""After a loss of the quorum, the peers have this long to write the resends that they have kept."""
+"""After a loss of the majority, the peers have this long to write the resends that they have kept."""
 _RESOLVED: Final = Verdict(level=Level.UP, reason="resolved by Prometheus")
 _EXPIRED: Final = Verdict(level=Level.UP, reason=EXPIRED)
 
@@ -21,7 +21,10 @@ _EXPIRED: Final = Verdict(level=Level.UP, reason=EXPIRED)
 def alert_verdict(
     state: State, subject: str, watch: Watch, now_wall: float, with_quorum_s: float = math.inf
 ) -> Verdict:
-    """After a time in which the cluster could not receive resends, an open alert gets its lifetime again."""
+    """The status of a stored alert.
+
+    If the cluster could not receive resends for a while, an open alert gets its full lifetime again.
+    """
     alert = (state.alerts or {})[subject]
     since_wall = now_wall if now_wall - watch.last_wall > BLIND_GAP_S else watch.since_wall
     waited_s = min(now_wall - since_wall, with_quorum_s if with_quorum_s < KEPT_WRITTEN_S else math.inf)
@@ -31,13 +34,13 @@ def alert_verdict(
 
 
 def lifetime_s(alert: Alert) -> float:
-    """How long its next resend is awaited. It is not at all if a peer without a quorum has seen it expire."""
+    """How long to wait for the next resend; 0 if a peer without a majority has seen the alert expire."""
     return min(round(alert.ends_wall - alert.received_wall, 2), RESEND_WITHIN_S)
 
 
 def judged(alert: Alert, now_wall: float, *, is_awaited: bool) -> Verdict:
-    """It does not expire while a resend `is_awaited`."""
-    # A peer whose clock is ahead takes every resend for an end, until it learns that its clock is off.
+    """The status of an alert at `now_wall`. It does not expire while a resend `is_awaited`."""
+    # A peer whose clock is ahead takes every resend for a resolution until it learns of the skew.
     if alert.is_resolved and alert.ends_wall <= now_wall + AHEAD_S:
         return _RESOLVED
     if now_wall < alert.expires_wall or is_awaited:
@@ -47,7 +50,7 @@ def judged(alert: Alert, now_wall: float, *, is_awaited: bool) -> Verdict:
 
 
 def lasts_s(state: State, subject: str, now_wall: float) -> float:
-    """How long the verdict holds at least, unless the alert or its incident changes."""
+    """How long the status holds at least, unless the alert or its incident changes."""
     alert = (state.alerts or {})[subject]
     left_s = (alert.ends_wall - AHEAD_S if alert.is_resolved else alert.expires_wall) - now_wall
     if left_s > 0:

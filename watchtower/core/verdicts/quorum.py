@@ -1,4 +1,4 @@
-"""The quorum: whose votes count, and how many must agree on a verdict.
+"""The majority: whose votes count, and how many must agree on a status.
 
 n = peers configured for the service, q = n // 2 + 1. The first rule that holds:
 
@@ -9,12 +9,12 @@ n = peers configured for the service, q = n // 2 + 1. The first rule that holds:
     up >= q                                        -> up
     an incident is open that fewer than q votes
         opened, and as many see it up, none fail   -> up
-    none                                           -> no level: the last one stays for 2 minutes
+    none                                           -> no status: the last one stays for 2 minutes
 
-Only votes of eligible peers count, but n does not shrink: a dead or unhealthy peer makes a verdict harder
+Only votes of eligible peers count, but n does not shrink: a dead or unhealthy peer makes a status harder
 to reach, never easier. A lasting failure seen by a minority is still notified, as partial: two sites and
 a witness, with one site lost, have a Raft majority but only one vote. The peers that are left over
-when a majority recovers are late rather than a minority: their time starts anew with the recovery.
+when a majority recovers are late rather than a minority: their time starts again with the recovery.
 """
 
 from __future__ import annotations
@@ -46,13 +46,12 @@ def judge(
     probed_within_s: float = 0.0,
     outdated_walls: tuple[float, float] = (0.0, 0.0),
 ) -> Verdict:
-    """The verdict of the eligible `votes` out of `n` configured peers, with its reason.
+    """The status of the eligible `votes` out of `n` configured peers, with its reason.
 
-    `opened_by`: how many votes the open incident rests on, 0 when there is none.
-    `recovered_wall`: when the failing peers became a minority, 0 if they never were more. A vote from before
-    then says nothing new until its peer has probed again, so it gets `probed_within_s` more.
-    `outdated_walls`: a vote makes no partial outage if it counts from after the first of these times, and was
-    cast before the second.
+    `opened_by`: how many votes the open incident rests on, 0 when there is none. `recovered_wall`: when the
+    failing peers became a minority, 0 if they never were more. A vote from before then says nothing new until
+    its peer has probed again, so it gets `probed_within_s` more. `outdated_walls`: a vote does not cause a
+    partial outage if it counts from after the first of these times, and was cast before the second.
     """
     counts = _NONE.copy()
     for vote in votes:
@@ -108,7 +107,7 @@ def _reason(level: Level | None, counts: dict[Opinion, int], n: int) -> str:
 
 
 def could_be(level: Level, counts: Mapping[Opinion, int], n: int) -> bool:
-    """True if the missing votes out of `n` could make the verdict `level`, which is DOWN or DEGRADED."""
+    """True if the missing votes out of `n` could make the status `level`, which is DOWN or DEGRADED."""
     failing = n - counts.get(Opinion.UP, 0)
     if level is Level.DOWN:
         failing -= counts.get(Opinion.DEGRADED, 0)
@@ -135,7 +134,7 @@ INELIGIBLE_TEXT: Final[dict[str, str]] = {
     Ineligible.CONFIG: "runs another configuration",
     Ineligible.CLOCK: "its clock is off",
 }
-"""For display; the values of Ineligible are API fields and metric labels."""
+"""The texts for display. The values of Ineligible are API fields and metric labels."""
 
 
 def ineligible(state: State, peer: str, view: View, now: Instant) -> Ineligible | None:
@@ -156,11 +155,11 @@ def ineligible(state: State, peer: str, view: View, now: Instant) -> Ineligible 
 
 
 def ineligible_text(why: str, state: State, peer: str, view: View, now: Instant) -> str:
-    """`why` for people. A peer whose session was ended has joined once: it is not reporting."""
+    """The reason `why` for display. A peer whose session was ended has joined once: it is not reporting."""
     row = state.row(peer)
     if why != Ineligible.SILENT and not (why == Ineligible.NOT_JOINED and row.session):
         return INELIGIBLE_TEXT[why]
-    # By the ledger, because this process may be younger than the last report.
+    # Use the ledger's times, because this process may be younger than the last report.
     absent_s = now.wall - max(row.reported_wall, row.joined_wall)
     is_known = absent_s > STILL_S and not is_clock_off(peer, view)
     return INELIGIBLE_TEXT[Ineligible.SILENT] + (f" for {coarse_duration(absent_s)}" if is_known else "")
@@ -182,13 +181,13 @@ def silent_s(peer: str, view: View, now: Instant) -> float:
 
 
 def is_resuming(view: View, now: Instant) -> bool:
-    """True while reports may date from a loss of quorum, or none has arrived since."""
+    """True while reports may date from a loss of the majority, or none has arrived since."""
     last_boot = max(view.reported_boot.values(), default=view.started_boot)
     return now.boot - view.resumed_boot < FRESH_S or now.boot - last_boot > STILL_S
 
 
 def waiting_reason(view: View, now: Instant) -> str:
-    """Why there is no verdict while `is_resuming`. The loss of a quorum begins with missing reports too."""
+    """Why there is no status while `is_resuming`. The loss of a majority begins with missing reports too."""
     if not view.has_quorum:
         return NO_QUORUM
     has_returned = now.boot - max(view.resumed_boot, view.alone_boot) < FRESH_S
@@ -201,7 +200,7 @@ def joined_s(peer: str, view: View, now: Instant) -> float:
 
 
 def is_current(view: View, now: Instant) -> bool:
-    """True if a majority has recently committed a report. Unlike a quorum, this holds through an election."""
+    """True if a majority has recently committed a report. Unlike `has_quorum`, this survives an election."""
     return any(now.boot - at_boot <= FRESH_S for at_boot in view.reported_boot.values())
 
 

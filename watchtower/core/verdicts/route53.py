@@ -1,4 +1,4 @@
-"""What the readings from AWS add to `route53:` services: sides for the probes, and a note on the verdict.
+"""What the readings from AWS add to `route53:` services: sides for the probes, and a note on the status.
 
 Trouble with AWS turns *up* into *unknown*. It never changes a failure that DNS and our probes have found.
 """
@@ -24,7 +24,7 @@ def reading_of(state: State, service: Service) -> Reading | None:
 
 
 def with_layouts(settings: Settings, state: State) -> Settings:
-    """The settings to probe by: with the sides from AWS in the targets that wait for them."""
+    """The settings for probing, with the sides from AWS filled into the targets that need them."""
     if not state.readings:
         return settings
     filled = {
@@ -36,7 +36,7 @@ def with_layouts(settings: Settings, state: State) -> Settings:
 
 
 def with_reading(verdict: Verdict, service: Service, state: State, now_wall: float) -> Verdict:
-    """The quorum's `verdict`, with what Route 53 believes or why that is not known."""
+    """The majority's `verdict`, with what Route 53 believes or why that is not known."""
     reading = reading_of(state, service)
     if reading is None:
         is_old = state.gate < FINDINGS_SINCE
@@ -51,7 +51,7 @@ def with_reading(verdict: Verdict, service: Service, state: State, now_wall: flo
 
 
 def belief(reading: Reading, now_wall: float) -> str:
-    """`Route 53 saw primary unhealthy, secondary healthy 40 s ago`, the error, or "" without checks."""
+    """A text like `Route 53 saw primary unhealthy 40 s ago`, the error, or "" without health checks."""
     if reading.error.startswith(NOT_FOUND):
         return reading.error.replace(NOT_FOUND, "not found in Route 53", 1)
     if reading.error:

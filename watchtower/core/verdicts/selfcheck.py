@@ -60,9 +60,9 @@ WAITED_MAX_S: Final = 300.0
 
 
 def channel_verdicts(state: State, settings: Settings, now: Instant) -> Iterator[tuple[str, Verdict]]:
-    """The verdicts on the channels that fail or have an open incident."""
+    """The statuses of the channels that fail or have an open incident."""
     stuck = _stuck(state, now)
-    # One search for all channels: the rules below read only what has failed.
+    # Search once for all channels: the rules below read only failed notifications.
     state = replace(
         state, notifications={one.id: one for one in state.notifications.values() if one.failures}
     )
@@ -230,7 +230,7 @@ def missed_drills(drill: Drill, settings: Settings, now: Instant) -> dict[str, f
 
 
 def drill_verdicts(state: State, settings: Settings, now: Instant) -> Iterator[tuple[str, Verdict]]:
-    """The verdicts on the running drill and on any whose incident is still open."""
+    """The statuses of the running drill and on any whose incident is still open."""
     drill, known = state.drill, f"{DRILL_PREFIX}{state.drill.channel}"
     current = known if is_drill_running(drill, settings, now) else ""
     if current:
