@@ -7,9 +7,10 @@ equal Settings except for `me`.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from functools import cached_property
 from operator import attrgetter
-from typing import Annotated, Final
+from typing import Annotated, Any, Final, TypeVar, TypeVarTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -56,6 +57,9 @@ from watchtower.core.values import (
     read_token,
     read_trust_anchor,
 )
+
+_Args = TypeVarTuple("_Args")
+_T = TypeVar("_T")
 
 PEER_PREFIX: Final = "peer/"
 CLUSTER_SUBJECT: Final = "cluster"
@@ -815,6 +819,21 @@ class Settings(Struct, frozen=True, kw_only=True, dict=True):
     def reported_hash(self, gate: int) -> str:
         """The hash that peers compare in command version `gate`: 0.1.0 knows that of the whole file alone."""
         return self.config_hash if gate >= HOST_KEYS_MAY_DIFFER else self.file_hash or self.config_hash
+
+    def cached(self, build: Callable[[Settings, *_Args], _T], *args: *_Args) -> _T:
+        """The result of `build(self, *args)`, kept with these settings until `args` change.
+
+        Higher layers use this in place of a `cached_property`. Settings are not hashable, so `lru_cache`
+        cannot take them.
+        """
+        entry: tuple[object, _T] | None = self._cache.get(build)
+        if entry is None or entry[0] != args:
+            entry = self._cache[build] = args, build(self, *args)
+        return entry[1]
+
+    @cached_property
+    def _cache(self) -> dict[object, Any]:
+        return {}
 
     @cached_property
     def graph(self) -> Graph:

@@ -129,14 +129,25 @@ def due_wall(context: Context, row: str) -> float:
     walls = [zero_if_future(item.created_wall, now_wall) for item in items]
     sent_wall = flushed_wall(state, key, channel, now_wall)
     tick_wall = next_tick_wall(sent_wall, min(walls), route.group_interval_s)
-    if _has_fired_since(context, row, tick_wall - route.group_interval_s):
-        regular_wall, is_late = tick_wall, any(_was_left_out(state, item, sent_wall) for item in items)
-    else:
-        regular_wall, is_late = min(walls) + route.group_wait_s, False
+    is_active = _has_fired_since(context, row, tick_wall - route.group_interval_s)
+    regular_wall = scheduled_wall(route, sent_wall, min(walls), is_active=is_active)
+    is_late = is_active and any(_was_left_out(state, item, sent_wall) for item in items)
     is_late |= any(_is_from_loss(context, item, route) for item in items)
     if is_late or any(item.kind.is_follow_up or item.kind is NoticeKind.WORSENED for item in items):
         return min(regular_wall, max(walls) + GATHER_S, min(walls) + GATHER_MAX_S)
     return regular_wall
+
+
+def scheduled_wall(route: Route, sent_wall: float, changed_wall: float, *, is_active: bool) -> float:
+    """When a change is sent: at the next `group_interval` of an active group, else after `group_wait`."""
+    if is_active:
+        return next_tick_wall(sent_wall, changed_wall, route.group_interval_s)
+    return changed_wall + route.group_wait_s
+
+
+def is_in_group_wait(route: Route | None, since_wall: float, now_wall: float) -> bool:
+    """True if there is a route, and its `group_wait` that began at `since_wall` is still running."""
+    return route is not None and 0 <= now_wall - since_wall < route.group_wait_s
 
 
 def next_tick_wall(sent_wall: float, after_wall: float, interval_s: float) -> float:
@@ -181,7 +192,7 @@ def _was_left_out(state: State, item: Notification, sent_wall: float) -> bool:
 def is_within_wait(context: Context, item: Notification) -> bool:
     """True for a held alert that is younger than `group_wait`. If it ends now, it is not reported."""
     route = route_of(item.notice.group or "", context.settings)
-    is_young = route is not None and 0 <= context.now.wall - item.created_wall < route.group_wait_s
+    is_young = is_in_group_wait(route, item.created_wall, context.now.wall)
     return is_young and bool(item.is_held) and outbox.is_waiting(item)
 
 

@@ -25,7 +25,7 @@ from watchtower.core.alerting import delivery
 from watchtower.core.alerting.context import Context, per_pass, severity, severity_now
 from watchtower.core.alerting.inhibition import Sources
 from watchtower.core.commands import Command, Sweep
-from watchtower.core.dependencies import causes as dependencies
+from watchtower.core.dependencies import causes
 from watchtower.core.dependencies.causes import Causes
 from watchtower.core.formatting import utc
 from watchtower.core.ledger import incidents, outbox, statuspage
@@ -357,15 +357,15 @@ def suppressed(context: Context, incident: Incident) -> Muted | None:
     # Maintenance is planned, so unlike a silence it also covers incidents more severe than the cause.
     if why := _by_planned_work(context, incident, (MuteReason.MAINTENANCE,), MuteReason.MAINTENANCE):
         return why
-    causes = _roots(context, incident)
-    if not causes:  # whoever acknowledges a cause knows of it, even if it has no route
+    names = _roots(context, incident)
+    if not names:  # whoever acknowledges a cause knows of it, even if it has no route
         return _by_acknowledgement(context, incident)
     if why := _by_planned_work(context, incident, _MENTIONED, MuteReason.SUPPRESSED):
         return why
     until_wall = limit_wall(context, incident)
     if context.now.wall >= until_wall:
         return _by_acknowledgement(context, incident)
-    number, text = _root_of(context, incident, causes)
+    number, text = _root_of(context, incident, names)
     return Muted(why=MuteReason.SUPPRESSED, text=text, until_wall=until_wall, root=number) if number else None
 
 
@@ -386,8 +386,8 @@ def _by_planned_work(
     context: Context, incident: Incident, kinds: tuple[MuteReason, ...], why: MuteReason
 ) -> Muted | None:
     """Group the incident while its causes are muted for one of the reasons in `kinds`."""
-    causes = _planned_causes(context, kinds).roots(incident.service, incident.level)
-    number, text = _root_of(context, incident, causes)
+    names = _planned_causes(context, kinds).roots(incident.service, incident.level)
+    number, text = _root_of(context, incident, names)
     if not number:
         return None
     work = _planned_work(context, context.state.incidents[number].service, kinds)
@@ -415,8 +415,8 @@ def _by_acknowledgement(context: Context, incident: Incident) -> Muted | None:
     )
 
 
-def _root_of(context: Context, incident: Incident, causes: tuple[str, ...]) -> tuple[int, str]:
-    key = (causes, incident.muted.root if incident.muted else 0)
+def _root_of(context: Context, incident: Incident, names: tuple[str, ...]) -> tuple[int, str]:
+    key = (names, incident.muted.root if incident.muted else 0)
     if incident.muted is None and incident.number in context.state.incidents:
         return _root(context, key, incident)
     return _shared_root(context, key, None)  # thousands may share a cause
@@ -424,8 +424,8 @@ def _root_of(context: Context, incident: Incident, causes: tuple[str, ...]) -> t
 
 def _root(context: Context, key: Key, announced: Incident | None) -> tuple[int, str]:
     """The root's number and the mute text; 0 if no cause explains an incident that was `announced`."""
-    causes, known = key
-    opened = (context.state.open_incident(name) for name in causes)
+    names, known = key
+    opened = (context.state.open_incident(name) for name in names)
     roots = [
         one
         for one in opened
@@ -477,10 +477,10 @@ def held(context: Context, incident: Incident) -> Muted | None:
 def _reprobed_within_s(context: Context, service: Service, root: int) -> int:
     """How much longer than usual the votes on `service` may predate the recovery of the incident `root`."""
     count = _failed_with(context, root)
-    if count <= dependencies.PROBES_PER_S:
+    if count <= causes.PROBES_PER_S:
         return 0
     # Allow twice the probing time, because there are as many votes and transitions to write.
-    early_s = 2 * count / dependencies.PROBES_PER_S if count <= dependencies.PROBES_MAX else math.inf
+    early_s = 2 * count / causes.PROBES_PER_S if count <= causes.PROBES_MAX else math.inf
     return math.ceil(min(early_s, evaluate.probed_within_s(service), context.settings.alerting.suppress_s))
 
 
@@ -491,7 +491,7 @@ def _failed_with(context: Context, number: int) -> int:
     if root is None:
         return len(context.settings.graph.needs)
     since_wall = (root.closed_wall or context.now.wall) - context.settings.alerting.hold_s
-    rows = map(state.service, dependencies.dependents_of(context.settings, root.service))
+    rows = map(state.service, causes.dependents_of(context.settings, root.service))
     return sum(row.open or max(row.turns, default=0.0) >= since_wall for row in rows)
 
 
@@ -542,9 +542,9 @@ def _failing(context: Context) -> dict[str, Level]:
     """The failing services that the subjects of this pass depend on."""
     settings, held = context.settings, context.view.held_verdicts
     subjects = settings.graph.needs if context.subjects is None else context.subjects
-    needed = (name for name in dependencies.dependencies_of(settings, *subjects) if name in held)
+    needed = (name for name in causes.dependencies_of(settings, *subjects) if name in held)
     opened = filter(None, map(context.state.open_incident, needed))
-    return dependencies.failing(opened, None if is_starting(context) else held)
+    return causes.failing(opened, None if is_starting(context) else held)
 
 
 @per_pass
@@ -552,7 +552,7 @@ def _planned_causes(context: Context, kinds: tuple[MuteReason, ...]) -> Causes:
     """The causes that are muted for one of these reasons, and explain a failure by themselves."""
     graph, failing = context.settings.graph, _failing(context)
     muted = {name for name in failing if _planned_work(context, name, kinds)}
-    return dependencies.sole_causes(graph, failing, muted)
+    return causes.sole_causes(graph, failing, muted)
 
 
 def _planned_work(context: Context, name: str, kinds: tuple[MuteReason, ...]) -> Muted | None:

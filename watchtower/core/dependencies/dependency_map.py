@@ -16,6 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.probing.conditions import Clause
+from watchtower.core.schema.graph import dependencies_first, invert
 from watchtower.core.schema.parts import Need, Part
 from watchtower.core.settings import Service, Settings
 
@@ -69,11 +70,11 @@ class DependencyMap:
     def __init__(self, parts: Iterable[Part]) -> None:
         self.parts = {part.name: part for part in parts}
         self.services = tuple(name for name, part in self.parts.items() if part.is_service)
-        self.dependents = _inverted({name: part.needs for name, part in self.parts.items()})
+        self.dependents = invert({name: part.needs for name, part in self.parts.items()})
         shared = {
             name: [Need(names=group) for group in part.cause_groups] for name, part in self.parts.items()
         }
-        self.causes = _inverted(shared)
+        self.causes = invert(shared)
         self._hard = {
             name: [need for need in part.needs if not need.degraded] + shared[name]
             for name, part in self.parts.items()
@@ -81,7 +82,8 @@ class DependencyMap:
         self._soft = [
             (name, need) for name, part in self.parts.items() for need in part.needs if need.degraded
         ]
-        self._order = _dependencies_first(self.parts, self.dependents)
+        # In this order, one visit of each part is enough outside cycles.
+        self._order = dependencies_first(self.parts, self.dependents)
         self._needed = (*(name for name in self.parts if name in self.dependents), *self.causes)
 
     @property
@@ -222,31 +224,6 @@ def _behaviours(rows: Iterable[tuple[str, str]]) -> dict[str, str]:
     return texts
 
 
-def _inverted(needs: Mapping[str, Sequence[Need]]) -> dict[str, tuple[str, ...]]:
-    dependents: dict[str, dict[str, None]] = {}
-    for name, groups in needs.items():
-        for need in groups:
-            for needed in need.names:
-                dependents.setdefault(needed, {})[name] = None
-    return {name: tuple(some) for name, some in dependents.items()}
-
-
-def _dependencies_first(names: Iterable[str], dependents: Mapping[str, Sequence[str]]) -> list[str]:
-    """Reverse postorder: outside cycles, one visit of each part is then enough."""
-    order: list[str] = []
-    seen: set[str] = set()
-    stack = [(name, False) for name in names]
-    while stack:
-        name, is_done = stack.pop()
-        if is_done:
-            order.append(name)
-        elif name not in seen:
-            seen.add(name)
-            stack.append((name, True))
-            stack += [(one, False) for one in dependents.get(name, ()) if one not in seen]
-    return order[::-1]
-
-
 # Masks
 
 
@@ -292,19 +269,16 @@ class _Lazy(Mapping[str, T]):
 
 # The map of a configuration
 
-_latest: list[tuple[Settings, DependencyMap]] = []
-
 
 def map_of(settings: Settings) -> DependencyMap:
-    """The services, then the components. Cached by identity, because Settings are not hashable."""
-    for known, made in _latest:
-        if known is settings:
-            return made
+    """The map of the services, followed by the components."""
+    return settings.cached(_build_map)
+
+
+def _build_map(settings: Settings) -> DependencyMap:
     services = (_part_of(service, settings.parts.get(service.name)) for service in settings.watched)
     components = (part for name, part in settings.parts.items() if name not in settings.services)
-    made = DependencyMap((*services, *components))
-    _latest[:] = [(settings, made)]
-    return made
+    return DependencyMap((*services, *components))
 
 
 def _part_of(service: Service, declared: Part | None) -> Part:

@@ -159,17 +159,13 @@ class Risk:
                 yield Threat(part=name, reason=reason, down=down, degraded=self.services(tuple(now.degraded)))
 
 
-_latest: dict[tuple[object, ...], Risk] = {}
-
-
 def risk_of(state: State, settings: Settings) -> Risk:
     """The risk according to the open incidents, muted or not. It is the same on every peer."""
-    key = (map_of(settings), *_troubles(state))
-    known = _latest.get(key)
-    if known is None:
-        _latest.clear()
-        known = _latest[key] = Risk(*key, settings.services)
-    return known
+    return settings.cached(_build_risk, *_troubles(state))
+
+
+def _build_risk(settings: Settings, failed: tuple[str, ...], lost: tuple[str, ...]) -> Risk:
+    return Risk(map_of(settings), failed, lost, settings.services)
 
 
 def threats_of(state: State, settings: Settings) -> tuple[Threat, ...]:

@@ -88,11 +88,8 @@ class LocalGroups:
         changed = {one: zero_if_future(now.incidents.changed_wall(one), now_wall) for one in subjects}
         if held := [one for one in subjects if changed[one] > sent_wall]:
             first_wall = min(changed[one] for one in held)
-            if row in self._known_wall or row in self._flushed_wall:
-                due_wall = groups.next_tick_wall(sent_wall, first_wall, route.group_interval_s)
-            else:
-                due_wall = first_wall + route.group_wait_s
-            if due_wall <= now_wall:
+            is_active = row in self._known_wall or row in self._flushed_wall
+            if groups.scheduled_wall(route, sent_wall, first_wall, is_active=is_active) <= now_wall:
                 sent_wall = self._flushed_wall[row] = now_wall
         return [one for one in subjects if changed[one] <= sent_wall]
 
@@ -114,7 +111,7 @@ class LocalGroups:
                 if settings.is_switch(call.channel) and not call.after_s:
                     sent_wall = zero_if_future(now.ledger.sent_wall(subject, call.channel), context.now.wall)
                     route = None if sent_wall else groups.route_of(now.group(subject, call.channel), settings)
-                    if route and 0 <= context.now.wall - incident.since_wall < route.group_wait_s:
+                    if groups.is_in_group_wait(route, incident.since_wall, context.now.wall):
                         continue  # a majority that returns now would wait, and leave a gap
                     unfed_s = min(
                         context.now.wall - sent_wall if sent_wall else math.inf,

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerting.groups import route_of
+from watchtower.core.alerting.groups import is_in_group_wait, route_of
 from watchtower.core.model import Level
 from watchtower.core.quorum_loss.context import Situation
 from watchtower.core.quorum_loss.groups import LocalGroups
@@ -119,7 +119,7 @@ def would_be_missed(now: Situation, due: Due) -> bool:
     """
     subject = due.incident.service
     route = route_of(now.group(subject, due.channel), now.settings)
-    if route and 0 <= now.context.now.wall - now.incidents.changed_wall(subject) < route.group_wait_s:
+    if is_in_group_wait(route, now.incidents.changed_wall(subject), now.context.now.wall):
         return False
     return not (route or now.is_alertmanager(due.channel)) or now.wants_end(subject, due.channel)
 

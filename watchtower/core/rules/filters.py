@@ -16,6 +16,7 @@ from msgspec import Struct
 from watchtower.core.model import Level, Matcher, Severity
 from watchtower.core.rules import matching
 from watchtower.core.rules.action_links import label_key
+from watchtower.core.rules.aliases import Aliases
 from watchtower.core.schema import label_matchers
 from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.core.schema.passwords import masked
@@ -64,13 +65,13 @@ class Filters:
             "severity": {one.value: [] for one in Severity},
             "level": {one.value: [] for one in Level},
         }
-        self._aliases: dict[str, dict[str, None]] = {}
+        self._aliases = Aliases(
+            {name: (service.title, *service.formerly) for name, service in services.items()}
+        )
         for position, (name, service) in enumerate(services.items()):
             facts = matching.labels_of(service) | {"service": name, "severity": service.severity.value}
             for label, value in facts.items():
                 self._positions.setdefault(label, {}).setdefault(value, []).append(position)
-            for alias in filter(None, (name, service.title, *service.formerly)):
-                self._aliases.setdefault(alias.casefold(), {})[name] = None
         self._of_alerts: dict[str, set[str]] = {}
         if settings.prometheus:
             matching.add_alert_labels(self._of_alerts, matching.alert_labels(settings))
@@ -108,22 +109,19 @@ class Filters:
         for one in self._split(label, value):
             is_not = key.endswith("!") or one.startswith("!")
             pattern = one if key.endswith("!") else one.removeprefix("!")
-            patterns.setdefault(is_not, []).append(masked(self._meant(label, pattern)))
+            patterns.setdefault(is_not, []).append(masked(self._canonical(label, pattern)))
         for is_not, some in patterns.items():
             yield Matcher(label=label, patterns=tuple(dict.fromkeys(some)), is_not=is_not)
 
     def _split(self, label: str, value: str) -> Iterator[str]:
         """Split a value at line breaks, and at commas unless they are part of a title or a group."""
         for line in value.split("\n"):
-            is_whole = self._meant(label, line) in self._positions.get(label, ())
+            is_whole = self._canonical(label, line) in self._positions.get(label, ())
             yield from [line] if is_whole else map(str.strip, line.split(","))
 
-    def _meant(self, label: str, value: str) -> str:
-        """A service also goes by its title and its former names, in any case."""
-        if label != "service" or value in self._positions[label]:
-            return value
-        names = self._aliases.get(value.casefold(), {})
-        return next(iter(names)) if len(names) == 1 else value
+    def _canonical(self, label: str, value: str) -> str:
+        """The value itself, or the name of the service that has it as its title or former name."""
+        return (self._aliases.resolve(value) or value) if label == "service" else value
 
     def _values(self, label: str, pattern: str) -> Iterator[str]:
         return matching.values_like(pattern, self._positions.get(label, {}))
