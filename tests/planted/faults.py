@@ -47,7 +47,7 @@ from watchtower.core.model import (
     State,
 )
 from watchtower.core.model import Lease as LeaseRow
-from watchtower.core.quorum_loss import context as situation
+from watchtower.core.quorum_loss import context as loss_context
 from watchtower.core.quorum_loss import pending, retraction, turns, unconfirmed
 from watchtower.core.quorum_loss.peer_answers import PeerAnswers
 from watchtower.core.quorum_loss.sender import QuorumLoss
@@ -55,7 +55,6 @@ from watchtower.core.records import prometheus
 from watchtower.core.settings import Settings
 from watchtower.core.status import Content
 from watchtower.core.verdicts import evaluate, quorum, selfcheck
-from watchtower.core.verdicts import selfcheck as rules
 from watchtower.core.versions import (
     PAGE_OPENERS_SINCE,
 )
@@ -815,7 +814,7 @@ def _(patch):
 @fault("looks-well", PlanFile("without-being-loud"))
 def _(patch):
     """Nothing shows that no channel can be reached."""
-    for module in (rules, watchdog, status_api, health):
+    for module in (selfcheck, watchdog, status_api, health):
         patch(module, "nobody_reached", lambda _snap: "")
 
 
@@ -1042,7 +1041,7 @@ def _(patch):
 
 @fault("holds-alerts", PlanFile("without-alerts-by-one"))
 def _(patch):
-    """Without a quorum, only its loss is notified, and no outage."""
+    """Without a majority, only its loss is notified, and no outage."""
     wanted = pending.wanted
 
     def blind_only(*arguments):
@@ -1070,7 +1069,7 @@ def _(patch):
 
 @fault("has-one-way-out", PlanFile("without-a-second-way"))
 def _(patch):
-    """Without a quorum, only one channel is tried."""
+    """Without a majority, only one channel is tried."""
     way = unconfirmed.fallback_chain
     patch(unconfirmed, "fallback_chain", lambda context, channel: way(context, channel)[:1])
 
@@ -1089,7 +1088,7 @@ def _(patch):
 
 @fault("tells-no-ends", PlanFile("without-ends-by-one"))
 def _(patch):
-    """An alert sent without a quorum is never resolved."""
+    """An alert sent without a majority is never resolved."""
     patch(QuorumLoss, "_ends", lambda _self, _now: iter(()))
 
 
@@ -1108,20 +1107,20 @@ def _(patch):
 
 @fault("keeps-to-itself", PlanFile("without-sharing-alerts"))
 def _(patch):
-    """Peers do not share the alerts they sent without a quorum."""
+    """Peers do not share the alerts they sent without a majority."""
     patch(notices.Seal, "decrypt", lambda *_: ())
 
 
 @fault("begins-anew", PlanFile("without-taking-over"))
 def _(patch):
-    """Alerts sent without a quorum are sent again when it is back."""
+    """Alerts sent without a majority are sent again when it is back."""
     patch(QuorumLoss, "notified", property(lambda _self: {}))
 
 
 @fault("follows-no-ledger", PlanFile("open-before-the-loss"))
 def _(patch):
-    """An outage that was alerted before the loss of the quorum gets no recovery during it."""
-    patch(situation.Situation, "ended_in_ledger", lambda *_: ())
+    """An outage that was alerted before the loss of the majority gets no recovery during it."""
+    patch(loss_context.Situation, "ended_in_ledger", lambda *_: ())
 
 
 @fault("keeps-no-alerts", PlanFile("posted-without-a-majority"))
@@ -1144,20 +1143,20 @@ def _(patch):
 
 @fault("escalates-alone", PlanFile("acknowledged-before-the-loss"))
 def _(patch):
-    """Without a quorum, what was acknowledged is escalated."""
+    """Without a majority, what was acknowledged is escalated."""
     due_steps = announce.due_steps
     patch(announce, "due_steps", lambda incident, *rest: due_steps(replace(incident, ack=None), *rest))
 
 
 @fault("summarizes-nothing-alone", PlanFile("short-outages-alone"))
 def _(patch):
-    """Without a quorum, an outage that ends behind the rate limit is never mentioned."""
+    """Without a majority, an outage that ends behind the rate limit is never mentioned."""
     patch(QuorumLoss, "_summaries", lambda *_: iter(()))
 
 
 @fault("trusts-old-alerts", PlanFile("second-loss"))
 def _(patch):
-    """A peer that was away takes what it had sent for the last word."""
+    """A peer that was away takes what it had sent for the last message."""
     patch(turns, "AWAY_S", math.inf)
 
 
@@ -1205,7 +1204,7 @@ def _(patch):
 
 @fault("doubts-by-an-old-verdict", PlanFile("up-before-the-loss"))
 def _(patch):
-    """The verdict from before a loss of the quorum ends an alert from during it, which is then sent again."""
+    """The status from before a loss of the majority resolves a newer alert, which is then sent again."""
 
     def faulty_in_doubt(self, now, alert):
         up = (one for one in alert.subjects if self._has_quorum and now.is_agreed_up(one))
@@ -1231,7 +1230,7 @@ def _(patch):
     UnitTest("unit.core.test_quorum_loss", "test_an_alert_that_a_recovery_may_have_overtaken_is_retracted"),
 )
 def _(patch):
-    """A late recovery stays the last word about a new outage."""
+    """A late recovery stays the last message about a new outage."""
     patch(QuorumLoss, "_note_crossed", lambda *_: None)
 
 
@@ -1253,7 +1252,7 @@ def _(patch):
     ),
 )
 def _(patch):
-    """A peer takes a recovery in flight for the last word after the alerts that it retracts."""
+    """A peer takes a recovery in flight for the last message after the alerts that it retracts."""
     again = retraction.ended_again
 
     def faulty_again(state, alert):
@@ -1304,7 +1303,7 @@ def _(patch):
 
 @fault("forgets-its-recoveries", PlanFile("recovery-of-an-unknown-incident"))
 def _(patch):
-    """A peer that was cut off and restarts leaves its recovery as the last word about an open incident."""
+    """A peer that was cut off and restarts leaves its recovery as the last message about an open incident."""
     patch(QuorumLoss, "recoveries", property(lambda _self: ()))
 
 
@@ -1362,7 +1361,7 @@ def _(patch):
 
 @fault("goes-on-in-the-next-loss", PlanFile("alert-from-an-earlier-loss"))
 def _(patch):
-    """An alert that is still on its way through the fallbacks is sent in the next loss of the quorum."""
+    """An alert that is still on its way through the fallbacks is sent in the next loss of the majority."""
     is_wanted = notices.QuorumLossNotices._is_wanted
     patch(notices.QuorumLossNotices, "_is_wanted", lambda self, one, _: is_wanted(self, one, math.inf))
 
@@ -1415,7 +1414,7 @@ def _(patch):
 
 @fault("blames-the-job", PlanFile("refused-pings"))
 def _(patch):
-    """A ping that was refused during a short loss of the quorum counts as missing."""
+    """A ping that was refused during a short loss of the majority counts as missing."""
     patch(evaluate, "_awaits_refused_pings", lambda *_: False)
     patch(RefusedPings, "keep", lambda *_: None)
 
@@ -1425,7 +1424,7 @@ def _(patch):
     UnitTest("unit.core.test_view", "test_reports_that_begin_again_are_noticed"),
 )
 def _(patch):
-    """A peer that could not report without a quorum counts as dead when it is back."""
+    """A peer that could not report without a majority counts as dead when it is back."""
     patch(views, "STILL_S", float("inf"))
 
 

@@ -9,7 +9,7 @@ FOLDER: Final = Path(__file__).parent
 README: Final = FOLDER / "README.md"
 HEADING: Final = "## All scenarios, by the rule that they show"
 TOPICS: Final = {
-    "verdicts": "Verdicts",
+    "verdicts": "Statuses",
     "delivery": "Alerter and delivery",
     "routing": "Routes and severities",
     "escalation": "Escalation and reminders",
@@ -26,7 +26,7 @@ SCRIPTS: Final = sorted(FOLDER.rglob("*.txt"))
 
 
 def text() -> str:
-    """The list as it stands in README.md."""
+    """The list as it appears in README.md."""
     lines = [HEADING]
     for topic, title in TOPICS.items():
         paths = [path for path in SCRIPTS if path.parent.name == topic]

@@ -1,6 +1,6 @@
 """Every script in this folder against its golden trace, and what no scenario may ever show.
 
-WATCHTOWER_REWRITE=1 writes the traces anew; the difference is then reviewed line by line, because the
+WATCHTOWER_REWRITE=1 writes the traces again; the difference is then reviewed line by line, because the
 traces are the proof that the policy is sane.
 """
 
@@ -63,7 +63,7 @@ def check_promises(world: World) -> None:
 
 
 def test_every_scenario_stands_in_the_list() -> None:
-    """The list in README.md is what operators read; WATCHTOWER_REWRITE=1 writes it anew."""
+    """The list in README.md is what operators read; WATCHTOWER_REWRITE=1 writes it again."""
     assert {path.parent.name for path in index.SCRIPTS} == set(index.TOPICS)
     before, _, _ = (readme := index.README.read_text(encoding="utf-8")).partition(index.HEADING)
     wanted = before + index.text()
@@ -74,7 +74,6 @@ def test_every_scenario_stands_in_the_list() -> None:
 
 
 def test_a_line_that_is_not_understood_is_refused(tmp_path: Path) -> None:
-    """A script with a typing error does not pass in silence."""
     path = tmp_path / "broken.txt"
     path.write_text("peers a b c\nat 1s web explodes\n---\n")
     with pytest.raises(ValueError, match=r"broken.txt:2: not understood: at 1s web explodes"):

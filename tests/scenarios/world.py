@@ -1,6 +1,6 @@
 """The world of the pure core: an ideal log, virtual time in steps of 0.25 s, peers that run the real core.
 
-`apply`, verdicts and `decide` are the real ones. Probes, lease timing and dispatchers are ideal: a peer votes
+`apply`, statuses and `decide` are the real ones. Probes, lease timing and dispatchers are ideal: a peer votes
 at once as the script says, and what it submits is applied at once, unless it is cut off. Each `on_<word>`
 handles the event of that word in script.py.
 """
@@ -279,7 +279,7 @@ class World:
         return Vote(opinion=Opinion.DOWN, text="refused", since_wall=self.script.starts_wall + since_s)
 
     def observe(self, process: Process, now: Instant) -> None:
-        """Evaluate all verdicts, and trace those of the alerter that change."""
+        """Evaluate all statuses, and trace those of the alerter that change."""
         held_verdicts = process.observer.observe(process.state, process.settings, process.view, now)
         process.view = replace(process.view, held_verdicts=held_verdicts)
         if process.state.lease.holder != process.name or process.name in self.silent:
@@ -393,7 +393,7 @@ class World:
         self.submit(process, c.Leaving(for_s=event.number, at_wall=now.wall))
 
     def on_upgrades(self, event: Event) -> None:
-        """The peer is started anew with another program."""
+        """The peer is started again with another program."""
         self.on_starts(event)
         self.alive[event.subject].command_version = int(event.args[0])
 

@@ -128,7 +128,6 @@ class Walk:
             self.decide(loss=0.1)
 
     def decide(self, loss: float) -> None:
-        """One pass."""
         book, state = self.book, self.book.state
         view = listen(self.view, state, self.now)
         self.view = replace(view, held_verdicts=self.observer.observe(state, self.settings, view, self.now))

@@ -54,7 +54,7 @@ def lived(plan: list[Deed]) -> Book:
 
 
 def passed(book: Book, peer_view: View) -> tuple[tuple[Command, ...], View]:
-    """One pass at BOOT, keeping the held verdicts."""
+    """One pass at BOOT, keeping the held statuses."""
     held_verdicts = evaluate.observe(book.state, CONFIG, peer_view, instant(BOOT))
     peer_view = replace(peer_view, held_verdicts=held_verdicts)
     return decide(book.state, CONFIG, peer_view, instant(BOOT)), peer_view
@@ -65,7 +65,6 @@ heard_sets = st.sets(st.sampled_from(("b", "c"))).map(lambda some: ("a", *sorted
 
 @given(plans, heard_sets)
 def test_passes_come_to_rest(plan: list[Deed], reporting: tuple[str, ...]) -> None:
-    """What was applied is not proposed again, and after a few passes there is nothing left to propose."""
     book = lived(plan)
     early = view(boot=BOOT - 10, reporting=reporting)
     held_verdicts = evaluate.observe(book.state, CONFIG, early, instant(BOOT - 10))
@@ -101,7 +100,6 @@ def test_a_pass_is_a_function(plan: list[Deed], reporting: tuple[str, ...]) -> N
 
 @given(plans)
 def test_at_rest_nothing_is_without_a_living_sender(plan: list[Deed]) -> None:
-    """When passes have come to rest, whatever is unfinished waits for an eligible peer."""
     book = lived(plan)
     peer_view = view(boot=BOOT, reporting=("a",))
     for _ in range(ROUNDS_MAX):

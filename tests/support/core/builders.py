@@ -280,9 +280,9 @@ class Book:
     def decided(
         self, wanted: Settings, boot: float, peer_view: View | None = None
     ) -> tuple[tuple[Command, ...], View]:
-        """What the peer of `wanted` decides at `boot`, and its view with the verdicts of this pass.
+        """What the peer of `wanted` decides at `boot`, and its view with the statuses of this pass.
 
-        Without `peer_view` the verdicts of now have stood for ten seconds.
+        Without `peer_view` the statuses of now have stood for ten seconds.
         """
         seen = peer_view
         if seen is None:

@@ -29,7 +29,6 @@ class CheckedObserver(Observer):
         self._full: dict[str, HeldVerdict] = {}
 
     def observe(self, state: State, settings: Settings, view: View, now: Instant) -> dict[str, HeldVerdict]:
-        """The incremental result."""
         found = super().observe(state, settings, view, now)
         self._full = evaluate.observe(state, settings, replace(view, held_verdicts=self._full), now)
         for name in found | self._full:
@@ -49,7 +48,6 @@ class CheckedAgenda(Agenda):
         self._on_difference = on_difference
 
     def decide(self, state: State, settings: Settings, view: View, now: Instant) -> tuple[Command, ...]:
-        """The incremental result."""
         found = super().decide(state, settings, view, now)
         if not self.is_behind and found != (full := decide.decide(state, settings, view, now)):
             missing, more = (

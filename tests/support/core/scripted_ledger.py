@@ -1,4 +1,4 @@
-"""A ledger for the runner, with verdicts that a test dictates."""
+"""A ledger for the runner, with statuses that a test dictates."""
 
 from __future__ import annotations
 

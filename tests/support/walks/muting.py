@@ -126,14 +126,12 @@ class CheckedWorld(World):
             return super().run()
 
     def submit(self, process: Process, command: Command) -> Any:
-        """As ever; what was applied is remembered for as long as the step."""
         answer = super().submit(process, command)
         if answer is not None and answer.ok:
             self.applied.append(command)
         return answer
 
     def step(self, process: Process) -> None:
-        """As ever, and watched."""
         self.applied = []
         super().step(process)
         again = decide(process.state, process.settings, process.view, self.instant(process.name))

@@ -1,7 +1,7 @@
 """A walk of the real `QuorumLoss` while peers die and the network is partitioned.
 
 One peer of each partition notifies, nothing is sent twice, and every alert is resolved. There is no log
-without a quorum, so `Partitions` stands in for it, a second at a time.
+without a majority, so `Partitions` stands in for it, a second at a time.
 """
 
 from __future__ import annotations

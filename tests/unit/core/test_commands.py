@@ -146,7 +146,6 @@ def test_there_is_a_sample_of_every_command() -> None:
 
 @pytest.mark.parametrize("command", SAMPLES, ids=lambda command: type(command).__name__)
 def test_round_trip(command: Command) -> None:
-    """What is encoded is decoded to an equal entry, and to the same bytes again."""
     text = encode(entry(command))
     assert decode(text) == entry(command)
     assert encode(decode(text)) == text

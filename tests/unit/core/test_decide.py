@@ -50,7 +50,6 @@ def do_all(book: Book, config: Settings = CONFIG, boot: float = BOOT) -> None:
 
 
 def test_nothing_to_do() -> None:
-    """When all is well a pass proposes nothing."""
     assert kinds(Book()) == []
 
 
@@ -146,7 +145,7 @@ def test_a_process_that_has_just_started_declares_nobody_gone() -> None:
 
 @pytest.mark.parametrize(("stood_s", "expected"), [(0.25, []), (0.49, []), (0.5, ["Open"])])
 def test_an_incident_opens_only_on_a_verdict_that_stands(stood_s: float, expected: list[str]) -> None:
-    """A verdict that is not half a second old may be a report that its peer has already taken back."""
+    """A status that is not half a second old may be a report that its peer has already taken back."""
     book = Book()
     _, before = book.decided(CONFIG, BOOT)
     book.fails()
@@ -175,7 +174,6 @@ def test_what_an_open_says() -> None:
 
 
 def test_two_services_open_in_one_pass() -> None:
-    """Opens of one pass do not stand in each other's way, and their notifications are two."""
     book = Book()
     for name in ("web", "api"):
         book.fails(name)
@@ -205,7 +203,7 @@ def test_worse_is_notified() -> None:
 
 
 def test_up_closes() -> None:
-    """An up verdict that stands closes the incident; no verdict, or unknown, leaves it open."""
+    """An up status that stands closes the incident; no status, or unknown, leaves it open."""
     book = Book()
     book.fails()
     do_all(book)
@@ -232,7 +230,6 @@ def test_resolved_false_sends_no_recovery() -> None:
 
 
 def test_unknown_opens_nothing() -> None:
-    """A service of which nothing is known has no incident, however long."""
     book = Book()
     for peer in ("a", "b", "c"):
         book.report(peer, {"web": Vote(opinion=Opinion.UNKNOWN)})

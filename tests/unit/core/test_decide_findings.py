@@ -71,7 +71,6 @@ def test_findings_that_alternate_are_notified_once_they_last(book: Book) -> None
 
 
 def test_changes_under_a_silence_are_notified_once_after_it(book: Book) -> None:
-    """With the latest finding."""
     notified(book, "abc", "standby_down")
     silence = Silence(
         id="s",
@@ -90,7 +89,6 @@ def test_changes_under_a_silence_are_notified_once_after_it(book: Book) -> None:
 
 
 def test_a_late_failover_is_notified(book: Book) -> None:
-    """Although a lower level alone is not."""
     notified(book, "abc", "not_noticed", DOWN)
     assert notified(book, "abc", "failed_over") == ["firing", "changed"]
 

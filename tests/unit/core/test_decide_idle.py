@@ -34,7 +34,7 @@ def held_verdict(level: Level, verdict: Level | None) -> HeldVerdict:
 def test_not_idle_with_a_subject_that_is_neither_up_nor_unknown(
     level: Level, verdict: Level | None, is_idle: bool
 ) -> None:
-    """Its verdict has to stand for a while, and nobody but the clock says when it has."""
+    """Its status has to stand for a while, and nobody but the clock says when it has."""
     calm_one = held_verdict(Level.UP, Level.UP)
     assert (
         decide.is_idle(State(), {"a": calm_one, "b": held_verdict(level, verdict), "c": calm_one}) is is_idle

@@ -38,12 +38,11 @@ def reason(
 
 
 def test_a_healthy_peer_may() -> None:
-    """There is no reason against it."""
     assert reason(Book(), settings()) == ""
 
 
 def test_a_clock_that_is_off_bars_always() -> None:
-    """Its times would be wrong in every incident, so rather nobody."""
+    """Its times would be wrong in every incident, so it is better to have no alerter."""
     peer_view = view(clock_samples_s={"b": (60.0,), "c": (61.0,)})
     assert reason(Book(), settings(), peer_view) == "its clock is off"
 
@@ -131,7 +130,7 @@ def test_nobody_is_waited_for_who_leaves_the_lease_free() -> None:
 
 
 def test_a_free_lease_does_not_outvote_a_majority() -> None:
-    """One of them is alive or there is no quorum, which is also why reports may be missing."""
+    """One of them is alive or there is no majority, which is also why reports may be missing."""
     book, config = Book(), settings(me="b", config_hash="h2")
     book.report("b", config_hash="h2")
     book.must("a", c.Release(epoch=book.state.lease.epoch))

@@ -35,7 +35,7 @@ class Storm:
         self.view: View = self.seen(view("a", 90.0), 90.0)
 
     def seen(self, before: View, boot: float) -> View:
-        """The verdicts of a pass."""
+        """The statuses of a pass."""
         heard = replace(before, reported_boot=dict.fromkeys(PEERS, boot))
         held_verdicts = evaluate.observe(self.book.state, self.config, heard, instant(boot))
         return replace(heard, held_verdicts=held_verdicts)

@@ -1,7 +1,4 @@
-"""core/formatting.py: what foreign text may never carry on, whatever it is.
-
-Tables for each kind of poison, and hypothesis for the promises that hold of any text.
-"""
+"""Cleaning of untrusted text: a table for each kind of harmful input, and properties for any text."""
 
 from __future__ import annotations
 
@@ -58,7 +55,6 @@ def test_any_text_ends_up_on_one_visible_line(raw: str, limit: int) -> None:
 
 @given(st.text(max_size=400))
 def test_cleaning_twice_is_cleaning_once(raw: str) -> None:
-    """A cleaned text passes unchanged, so that evidence may be cleaned wherever it enters."""
     once = clean(raw)
     assert clean(once) == once
 

@@ -23,7 +23,7 @@ def hours_after(*walls: float) -> tuple[int, int]:
 
 @pytest.mark.parametrize("ahead_s", [2 * HOUR_S, 365 * 86_400.0])
 def test_an_hour_that_lies_far_ahead_is_forgotten(ahead_s: float) -> None:
-    """Else nothing would be counted, and no ceiling hold, until that hour has come."""
+    """Otherwise nothing would be counted, and no limit would apply, until that hour has come."""
     assert hours_after(WALL + ahead_s, WALL, WALL + 1) == (HOUR, 2)
 
 

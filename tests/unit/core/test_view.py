@@ -71,7 +71,7 @@ def test_reports_that_begin_again_are_noticed() -> None:
 
 
 def test_reports_begin_again_also_if_all_have_joined_before_the_first() -> None:
-    """That is no new cluster: the votes in them may date from the time without a quorum."""
+    """That is no new cluster: the votes in them may date from the time without a majority."""
     book = Book()
     book.state = replace(book.state, session_base=5)
     peer_view = listen(View(me="a", started_boot=1.0), book.state, instant(1.0))

@@ -1,7 +1,7 @@
 """Suppression over random histories: an incident is grouped under a notified one, or is notified in time.
 
-Services that need one another fail and recover as they like, under the real decide and the real apply; what
-is to be sent is delivered at once. After every pass the promises are looked at.
+Services that depend on each other fail and recover at random, under the real `decide` and `apply`. Messages
+are delivered at once. The guarantees are checked after every pass.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ def test_an_incident_is_grouped_or_notified_in_time(story: list[tuple[int, str, 
 @given(stories)
 @effort(max_examples=40, deadline=None)
 def test_a_pass_that_was_recorded_is_not_proposed_again(story: list[tuple[int, str, Opinion]]) -> None:
-    """Holding and folding come to rest at once: two passes at one instant settle everything."""
+    """Two passes at the same instant settle all holding and grouping."""
     world = Story()
     for wait, name, opinion in story:
         for _ in range(wait):

@@ -1,4 +1,4 @@
-"""Routing and follow-ups against plain readings of their rules, over random routes, times and deeds."""
+"""Compares routing and follow-ups with naive versions of their rules, on random routes and events."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_routes_are_read_as_they_are_written(routes: list[Route], facts: dict[st
 
 @given(routes=ROUTES, facts=FACTS)
 def test_what_is_explained_is_what_happens(routes: list[Route], facts: dict[str, str]) -> None:
-    """`route test` and the alerter agree: a route has a reason against it exactly when it does not answer."""
+    """`route test` gives a reason against a route exactly when the alerter does not use it."""
     given_settings = settings(routes=tuple(routes), channels=dict.fromkeys(CHANNELS, ""))
     answering = [trial for trial in routing.trials(facts, given_settings, WALL) if not trial.misfit]
     told = [name for trial in answering for name in trial.route.notify]
@@ -91,7 +91,7 @@ DEEDS = st.lists(
 @effort(max_examples=60)
 @given(deeds=DEEDS, repeat_s=st.sampled_from([0.0, 120.0, 600.0, 14_400.0]))
 def test_follow_ups_keep_their_promises(deeds: list[tuple[str, int]], repeat_s: float) -> None:
-    """Whoever acknowledges, whatever arrives: nothing while somebody works on it, nothing twice, no queue."""
+    """No follow-up is sent after an acknowledgement, none is sent twice, and none piles up."""
     given_settings = settings(
         service("web", alert=("oncall",)),
         *peer_services(),

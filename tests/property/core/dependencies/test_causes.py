@@ -1,4 +1,4 @@
-"""The graph of needs against brute force: every question is answered as one would by trying everything."""
+"""Compares the queries on the dependency graph with brute force."""
 
 from __future__ import annotations
 
@@ -63,7 +63,6 @@ def roots_of(file: Settings, bad: dict[str, Level], name: str, level: Level) -> 
 
 @given(files(), troubles, st.sampled_from(BAD))
 def test_the_roots_are_those_of_brute_force(file: Settings, bad: dict[str, Level], level: Level) -> None:
-    """For every service, at every level; a root fails, nothing explains it, and it is never the service."""
     bad = {name: how for name, how in bad.items() if name in file.services}
     causes = Causes(file.graph, bad)
     for name in file.services:
@@ -77,7 +76,6 @@ def test_the_roots_are_those_of_brute_force(file: Settings, bad: dict[str, Level
 
 @given(files())
 def test_reach_is_that_of_brute_force(file: Settings) -> None:
-    """Both ways, without repeats; what is needed stands lower than what needs it."""
     below = {name: {n for need in one.needs for n in need.names} for name, one in file.services.items()}
     closed = {name: set(some) for name, some in below.items()}
     for _ in file.services:
@@ -101,7 +99,6 @@ def state_with(bad: dict[str, Level]) -> State:
 
 @given(files(), troubles)
 def test_the_impact_is_that_of_brute_force(file: Settings, bad: dict[str, Level]) -> None:
-    """Losing one service takes along whatever then lacks a need, as long as that takes anything along."""
     bad = {name: how for name, how in bad.items() if name in file.services}
     for subject in file.services:
         gone = {subject}

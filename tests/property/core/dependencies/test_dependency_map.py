@@ -64,7 +64,6 @@ def loss(graph: DependencyMap, lost: set[str], failed: set[str]) -> Loss:
 @settings(max_examples=300, deadline=None)
 @given(maps(), st.data())
 def test_losses_equal_brute_force(graph: DependencyMap, data: st.DataObject) -> None:
-    """Any set, every single failure and every risk, on top of what has failed."""
     names = [*graph.parts, *graph.causes]
     failed, lost = (data.draw(st.sets(st.sampled_from(names), max_size=most)) for most in (2, 4))
     assert graph.without(lost, failed) == loss(graph, lost, failed)

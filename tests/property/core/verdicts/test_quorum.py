@@ -1,7 +1,6 @@
-"""Quorum against a brute force that enumerates majorities, for up to seven peers and any ages.
+"""Compares the majority rules with a brute force that enumerates majorities, for up to seven peers.
 
-The brute force knows no counting rule: it looks whether some set of q votes agrees. Beside it stand the
-two promises in words: missing peers make verdicts stricter, and votes are interchangeable.
+It also checks that missing peers make the rules stricter, and that votes are interchangeable.
 """
 
 from __future__ import annotations
@@ -52,14 +51,12 @@ def brute(votes: list[Vote], n: int) -> Level | None:
 
 @given(ballots)
 def test_against_brute_force(ballot: tuple[int, list[Vote]]) -> None:
-    """The counted verdict is the one that enumerating all majorities finds."""
     n, votes = ballot
     assert level(votes, n) is brute(votes, n)
 
 
 @given(ballots, st.randoms(use_true_random=False))
 def test_votes_are_interchangeable(ballot: tuple[int, list[Vote]], random: st.DrawFn) -> None:
-    """The order of votes is nothing."""
     n, votes = ballot
     shuffled = list(votes)
     random.shuffle(shuffled)  # type: ignore[attr-defined] # hypothesis hands in a Random
@@ -81,7 +78,6 @@ def test_a_missing_peer_never_makes_it_down(ballot: tuple[int, list[Vote]], data
 
 @given(ballots)
 def test_unknown_is_as_good_as_absent(ballot: tuple[int, list[Vote]]) -> None:
-    """A vote of unknown counts exactly as no vote at all."""
     n, votes = ballot
     known = [vote for vote in votes if vote.opinion is not Opinion.UNKNOWN]
     assert level(votes, n) is level(known, n)

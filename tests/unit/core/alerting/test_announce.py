@@ -54,7 +54,6 @@ def test_an_announcement_is_new_also_when_earlier_messages_are_pruned(stage: Sta
 
 @pytest.mark.parametrize("stage", [Stage.CANCELLED, Stage.SUPERSEDED])
 def test_a_step_that_was_withdrawn_gets_a_new_id(stage: Stage) -> None:
-    """Each time, also when only the latest that was withdrawn is kept."""
     (item,) = Book().opened()
     first = replace(item, kind=NoticeKind.ESCALATION, stage=stage, notice=notice(Level.DOWN))
     second = replace(first, id="second", order=9)
@@ -68,7 +67,6 @@ def test_a_step_that_was_withdrawn_gets_a_new_id(stage: Stage) -> None:
 
 
 def test_nobody_is_notified_of_what_is_well_again() -> None:
-    """The reason that has ended is recorded, and no more; and of what is no longer watched nothing either."""
     book = Book()
     book.opened(channels=())
     quiet = Muted(why=MuteReason.SILENCED, text="silenced")

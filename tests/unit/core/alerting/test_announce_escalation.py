@@ -117,7 +117,7 @@ class Story:
     ],
 )
 def test_when_reminders_are_due(repeat_s: float, expected_m: list[int]) -> None:
-    """After 30 minutes, 2 hours, then every `repeat`; a shorter one is kept from the beginning."""
+    """They are due after 30 minutes, 2 hours, then every `repeat`. A shorter one applies from the start."""
     assert [reminder_at(number, repeat_s) / MINUTE_S for number in range(1, 5)] == expected_m
     for number, due_m in enumerate(expected_m, 1):
         assert reminders_due(due_m * MINUTE_S - 0.1, repeat_s) == number - 1
@@ -135,7 +135,6 @@ def test_the_row_of_reminders_is_without_gap_or_haste(elapsed_s: float, repeat_s
 
 
 def test_never_is_never() -> None:
-    """`repeat: never` knows no reminder."""
     assert reminders_due(1e9, 0.0) == 0
     story = Story(config(repeat_s=0.0))
     assert story.at(OPENED_S + 30 * 86_400) == []
@@ -188,7 +187,7 @@ def test_what_proves_that_a_channel_was_notified_is_not_pruned() -> None:
 
 @pytest.mark.parametrize(("is_acknowledged", "sent"), [(False, [("boss", "firing", 0)]), (True, [])])
 def test_a_channel_that_a_route_gains_gets_the_open_alert(is_acknowledged: bool, sent: list[Any]) -> None:
-    """Unless somebody is working on it already."""
+    """It does not if the incident is acknowledged."""
     story = Story(config(Route(notify=("pager",))))
     if is_acknowledged:
         story.acknowledge()
@@ -208,7 +207,6 @@ def test_reminders_do_not_pile_up_where_nothing_arrives() -> None:
 
 
 def test_steps_are_sent_on_time() -> None:
-    """Each with its number, the same channel again where a later step names it again."""
     story = Story(config(Route(notify=("oncall",), repeat_s=0.0)))
     assert [item.channel for item in story.items] == ["chat"]
     assert story.at(OPENED_S + 599) == []
@@ -258,7 +256,7 @@ def test_another_rhythm_holds_from_its_reload_on() -> None:
 
 
 def test_an_acknowledgement_takes_back_what_waits_and_lets_it_go_on_when_it_is_withdrawn() -> None:
-    """What had left is out; what waits is withdrawn with the reason; both are made anew later on."""
+    """What had left is out; what waits is withdrawn with the reason; both are made again later on."""
     story = Story(config(Route(notify=("oncall",), repeat_s=600.0)))
     made = story.at(OPENED_S + 600, is_delivered=False)
     assert made == [("pager", "escalation", 1), ("chat", "reminder", 1)]
@@ -283,7 +281,6 @@ def test_an_acknowledgement_in_the_last_moment_wins() -> None:
 
 
 def test_a_notified_channel_gets_the_worsening_unless_off_duty() -> None:
-    """The audience of the new severity, and those notified before whose routes have hours that hold."""
     sundays = Hours(days=(6,), from_minute=0, until_minute=0, timezone="UTC")
     for active, expected in (((), ["pager", "chat"]), ((sundays,), ["pager"])):
         story = Story(config(Route(notify=("chat",))))
@@ -337,7 +334,7 @@ def test_what_was_withdrawn_again_and_again_is_notified_again() -> None:
 
 
 def test_no_step_is_sent_again_under_another_id() -> None:
-    """Ids change when the last peer is upgraded and when a backup is restored: who was called sleeps on."""
+    """Ids change when the last peer is upgraded and when a backup is restored. That must page nobody."""
     story = Story(config(Route(notify=("oncall",), repeat_s=0.0)))
     story.at(OPENED_S + 1_200)
     story.book.state = replace(story.book.state, gate=MARKED_IDS_SINCE)
@@ -452,7 +449,7 @@ def test_an_escalation_crosses_the_handover() -> None:
 
 @pytest.mark.parametrize(("named", "expected"), [(("duty",), {"bob"}), (("duty", "ann"), {"ann", "bob"})])
 def test_updates_go_to_who_is_on_call(named: tuple[str, ...], expected: set[str]) -> None:
-    """And to the previous person only if the step names her too."""
+    """The previous person gets them only if the step names her too."""
     story = Story(_rotating((0, ("chat",)), (600, named)))
     assert story.at(701) == [("ann", "escalation", 1)]
     state = story.book.state
@@ -462,7 +459,7 @@ def test_updates_go_to_who_is_on_call(named: tuple[str, ...], expected: set[str]
 
 
 def test_an_undelivered_step_goes_to_the_next_person() -> None:
-    """But not while it is merely on its way."""
+    """This does not happen while the step is merely in flight."""
     story = Story(_rotating((0, ("chat",)), (2_490, ("duty",))))
     story.at(1_901)
     assert story.at(HANDOVER_S - 1, is_delivered=False) == [("ann", "escalation", 1)]

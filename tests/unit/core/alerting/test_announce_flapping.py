@@ -22,7 +22,6 @@ def scene(turns: tuple[float, ...], name: str = "web", config: Settings = CONFIG
 
 
 def incident(name: str = "web", *, is_flapping: bool = True) -> Incident:
-    """Incident 1."""
     return Incident(
         number=1,
         service=name,
@@ -73,7 +72,6 @@ def test_fewer_than_five_changes_end_it() -> None:
 
 
 def test_the_shares_are_configured() -> None:
-    """`window: 10, high: 40%, low: 20%`: four begin it, one ends it."""
     config = settings(
         service("web"), *peer_services(), alerting=Alerting(flap=Flap(window=10, high=0.4, low=0.2))
     )
@@ -84,7 +82,6 @@ def test_the_shares_are_configured() -> None:
 
 
 def test_it_is_muted_only_after_the_flapping_notice() -> None:
-    """Before that message there is no reason to mute it."""
     peer_view = scene(tuple(range(9)))
     assert announce.flaps(peer_view, incident()) is None
     assert announce.flaps(peer_view, incident(is_flapping=False)) is None

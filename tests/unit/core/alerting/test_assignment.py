@@ -100,7 +100,7 @@ def test_what_waits_behind_a_refusal_falls_back_too() -> None:
 
 
 def test_what_is_urgent_pulls_what_is_older_along() -> None:
-    """Nobody reads "worse" before the beginning: a warning goes with the critical alert behind it."""
+    """An older warning goes with the critical alert behind it, so that the two stay in order."""
     book = Book()
     for peer in ("a", "b"):
         book.report(peer, {"web": Vote(opinion=Opinion.DEGRADED, since_wall=WALL)})
@@ -151,7 +151,6 @@ def test_every_worsening_falls_back() -> None:
 
 
 def test_a_fallback_of_a_fallback_is_none() -> None:
-    """What was sent instead of something else does not wander on."""
     config = settings(service("web"), *peer_services(), channels={"chat": "mail", "mail": "chat"})
     book = Book()
     refused(book)
@@ -163,7 +162,6 @@ def test_a_fallback_of_a_fallback_is_none() -> None:
 
 
 def test_no_fallback_to_a_channel_that_is_notified_anyway() -> None:
-    """A channel that is notified of the incident itself is not notified again as a fallback."""
     config = settings(service("web", alert=("chat", "mail")), *peer_services(), channels=CHANNELS)
     book = Book()
     book.fails()
@@ -269,7 +267,6 @@ def test_a_peer_whose_way_is_cut_is_not_asked() -> None:
 
 
 def test_a_sender_that_died_is_replaced() -> None:
-    """What waits for a dead peer is given to a living one at once."""
     book = Book()
     item = waiting(book)
     book.assign(item, "c")
@@ -324,7 +321,6 @@ def test_an_attempt_without_an_answer_is_repeated_by_another_peer(detail: str, s
 
 
 def test_a_restarted_peer_keeps_its_claim_if_it_alone_reaches_the_channel() -> None:
-    """Later is better than never."""
     book = Book()
     book.claim(waiting(book))
     book.join("a")
@@ -368,7 +364,6 @@ def test_a_live_claim_whose_successor_died_is_given_to_the_living() -> None:
 
 
 def test_finished_needs_no_sender() -> None:
-    """Nobody is named for what is delivered, whoever sent it."""
     book = Book()
     item = waiting(book)
     book.claim(item)

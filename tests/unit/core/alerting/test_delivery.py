@@ -91,7 +91,6 @@ def test_the_channel_may_ask_for_more(asked_s: float, wait_s: float, reason: str
     [("a", "b", 0), ("ab", "c", 0), ("abc", "a", 1), ("abca", "b", 1), ("abcabc", "a", 2), ("aa", "b", 0)],
 )
 def test_what_never_left_another_peer_tries_at_once(peers: str, sender: str, wait_s: float) -> None:
-    """Every peer once without a pause; then in turn again, each round with a longer one."""
     found = next_attempt(waiting(**unsent(*peers)), chat(), NOW)
     assert (found.peer, found.at_wall - NOW) == (sender, wait_s)
 
@@ -152,7 +151,6 @@ def test_a_bucket_of_tokens(ago_s: tuple[float, ...], wait_s: float) -> None:
 
 
 def test_no_rate_no_bucket() -> None:
-    """A channel without limits takes whatever comes."""
     row = ChannelRow(recent=(NOW,) * 20)
     assert when(waiting(), chat(row, Rate(every_s=0.0))) == (0.0, "first attempt")
 
@@ -208,7 +206,6 @@ def test_the_default_ceiling_slows_down(
 
 
 def test_what_does_not_wait_for_a_slow_channel() -> None:
-    """The message that says so, what somebody has just asked for, and what has failed: backoff is enough."""
     for fields in ({"kind": NoticeKind.CEILING}, {"kind": NoticeKind.TEST}, {"service": "drill/chat"}):
         assert when(waiting(**fields), slowed(1.0))[0] == 0.0
     assert when(waiting(failures=1, settled_wall=NOW), slowed(0.0))[0] == 1.0
@@ -236,7 +233,7 @@ def test_a_test_goes_to_a_misconfigured_channel_at_once() -> None:
 
 
 def test_breakers_name_another_peer() -> None:
-    """Where the way is cut nobody is asked; a way that may be tried comes before those that may not."""
+    """Peers with an open breaker are skipped, and a half-open breaker is preferred to an open one."""
     cut = "open: timed out"
     for closed, peer in (
         ({"a": cut}, "b"),
@@ -290,7 +287,6 @@ SAID = (Attempt(number=1, peer="a", outcome=Outcome.REJECTED, detail="413\u202e 
     ],
 )
 def test_the_reason_for_a_fallback(fields: dict[str, Any], reason: str) -> None:
-    """Refused, or kept waiting; never what only waits its turn, nor what the other knows already."""
     channel = chat(fallback="mail", dead=frozenset({"d1"}), elsewhere=frozenset({"known"}))
     found = next_attempt(waiting(created_wall=NOW - 90, **fields), channel, NOW)
     assert (found.channel, found.reason if reason else "") == ("mail" if reason else "chat", reason)
@@ -336,7 +332,6 @@ def test_a_misconfigured_channel_falls_back_at_once() -> None:
 
 
 def test_a_fallback_may_have_a_fallback() -> None:
-    """What was sent instead of something else wanders on when it fails there too."""
     item = waiting(failures=1, created_wall=NOW - 900)
     item = replace(item, notice=replace(item.notice, instead_of="pager"))
     assert next_attempt(item, chat(fallback="mail"), NOW).channel == "mail"

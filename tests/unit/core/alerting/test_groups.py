@@ -94,7 +94,6 @@ def test_the_wait_is_no_delay(tmp_path: Path) -> None:
 
 
 def test_a_removed_route_holds_nothing_back(tmp_path: Path) -> None:
-    """What was waiting leaves at once."""
     it = Alerter(tmp_path, FILE % "notify: hook")
     it.post("A")
     it.until(2).load(FILE.partition("routes:")[0] + "routes: [{notify: hook}]")
@@ -160,7 +159,6 @@ def test_dead_mans_switch(tmp_path: Path, keys: str) -> None:
 
 
 def test_an_alert_ends_in_the_group_that_its_receiver_knows(tmp_path: Path) -> None:
-    """Whatever a reload has done to its route."""
     text = FILE % "notify: hook, repeat: 60s"
     it = Alerter(tmp_path, text)
     it.post("A", lasts_s=90)
@@ -194,7 +192,7 @@ def test_route_test_shows_the_times(tmp_path: Path) -> None:
 
 
 def test_a_handover_during_the_wait(tmp_path: Path) -> None:
-    """Who has gone off duty is not woken."""
+    """The person who has gone off duty is not paged."""
     rotation = "rotations: {duty: {people: [pager, hook], every: monday 09:00}}"
     it = Alerter(tmp_path, FILE % "notify: duty" + rotation)
     swap = Swap(id="1", rotation="duty", person="hook", starts_wall=WALL + 30, ends_wall=WALL + 999)
@@ -206,7 +204,6 @@ def test_a_handover_during_the_wait(tmp_path: Path) -> None:
 
 
 def test_a_switch_is_not_the_default_channel(tmp_path: Path) -> None:
-    """Not even as the first in the file."""
     it = Alerter(
         tmp_path, 'notify: {ping: {url: "json://p.test", dead_mans_switch: true}, chat: "json://c.test"}'
     )
@@ -225,7 +222,7 @@ def test_a_switch_is_not_the_default_channel(tmp_path: Path) -> None:
     ],
 )
 def test_check_warns(tmp_path: Path, more: str, expected: str) -> None:
-    """Of a switch that swallows alerts, and of a rule that mutes more than it seems to."""
+    """It warns of a switch that swallows alerts, and of a rule that mutes more than it seems to."""
     text = """
 notify: {chat: "json://c.test", ping: {url: "json://p.test", dead_mans_switch: true}}
 services: {web: "http://web.test", db: "tcp://db.test:1"}
@@ -274,7 +271,6 @@ def test_a_group_keeps_to_the_hours_of_its_route(tmp_path: Path, hours: str, exp
 
 
 def test_a_drill_waits_for_no_group(tmp_path: Path) -> None:
-    """Although the route matches everything."""
     it = Alerter(tmp_path, FILE % "notify: chat")
     it.until(5).book.must("a", StartDrill(channel="chat", by="ops", at_wall=WALL + 5))
     assert it.until(9).messages("chat")[0].subject.startswith("[DRILL]")

@@ -74,7 +74,7 @@ def test_the_highest_severity_may_be_of_a_lower_level() -> None:
 
 
 def test_a_flapping_incident_is_not_remembered_as_up() -> None:
-    """It follows every verdict, so it is up when it settles."""
+    """It follows every status, so it is up when it settles."""
     book = outage(DOWN)
     book.must("a", book.shifting(Level.UP, is_flapping=True))
     book.closed()

@@ -37,7 +37,6 @@ BOTH = ("here", "S0PAYMENT")
 
 @pytest.fixture(scope="module")
 def settings(tmp_path_factory):
-    """Of FILE."""
     return load_text(tmp_path_factory.mktemp("mentions"), FILE)
 
 
@@ -60,7 +59,6 @@ def settings(tmp_path_factory):
     ],
 )
 def test_one_notification(settings, fields, expected):
-    """By kind, severity, time, route and channel."""
     item = notification(**fields)
     assert mentions.of_notification(item, state(item), settings) == expected
 
@@ -93,7 +91,6 @@ def test_a_digest_mentions_for_what_still_fires(settings, closed_wall, expected)
 
 @pytest.mark.parametrize(("channel", "expected"), [("chat", BOTH), ("spare", BOTH), ("bob", ())])
 def test_without_a_majority(settings, channel, expected):
-    """The same people as with one."""
     assert mentions.of_unconfirmed(channel, ["shop", "own"], settings, BEGAN_WALL) == expected
 
 
@@ -129,6 +126,5 @@ def test_pasted_forms(text, who):
     ],
 )
 def test_errors(tmp_path, value, words):
-    """Each says what to write."""
     with pytest.raises(ConfigError, match=words):
         load_text(tmp_path, f"notify:\n  chat:\n    url: slack://a/b/c\n    mention: {value}\n")

@@ -58,7 +58,6 @@ def scene(*silences: Silence, config: Settings = CONFIG, now_wall: float = NOON 
 
 
 def incident(name: str = "web", level: Level = Level.DOWN) -> Incident:
-    """Incident 1."""
     return Incident(number=1, service=name, level=level, reason="test", since_wall=NOON, opened_wall=NOON)
 
 
@@ -80,7 +79,6 @@ def words(found: Muted | None) -> str:
 
 
 def test_a_silence_is_named_with_author_end_and_reason() -> None:
-    """`silenced by ops-lead until 13:00 UTC: deploying`."""
     found = silenced(scene(silence()), incident())
     assert found == Muted(
         why=MuteReason.SILENCED,
@@ -90,14 +88,13 @@ def test_a_silence_is_named_with_author_end_and_reason() -> None:
 
 
 def test_the_end_stands_in_local_time_too() -> None:
-    """If a time zone is configured."""
     config = replace(CONFIG, alerting=Alerting(timezone="Europe/Berlin"))
     text = "silenced by ops-lead until 13:00 UTC (14:00 Europe/Berlin): deploying"
     assert words(silenced(scene(silence(), config=config), incident())) == text
 
 
 def test_an_end_after_more_than_a_day_has_its_date() -> None:
-    """The text stays the same while it lasts, or it would be recorded anew every day."""
+    """The text stays the same while it lasts, or it would be recorded again every day."""
     long = silence(ends_wall=NOON + 3 * 86_400)
     texts = {words(silenced(scene(long, now_wall=NOON + day * 86_400), incident())) for day in range(3)}
     assert texts == {"silenced by ops-lead until 2026-12-05 12:00 UTC: deploying"}
@@ -115,18 +112,16 @@ def test_it_holds_from_its_start_to_its_end(after_s: float, is_on: bool) -> None
     [("service=w*", True), ("team=shop", True), ("severity=warning", False), ("level=down", True)],
 )
 def test_it_hits_what_its_matchers_fit(match: str, is_hit: bool) -> None:
-    """Labels, the service, its severity, the level."""
     assert (silenced(scene(silence(match=match)), incident()) is not None) is is_hit
 
 
 def test_of_several_the_one_that_ends_last_is_named() -> None:
-    """So that the end shown is when notifications resume."""
+    """The end that is shown must be when notifications resume."""
     later = silence("s0", author="bob", ends_wall=NOON + 7200)
     assert words(silenced(scene(silence(), later), incident())).startswith("silenced by bob until 14:00")
 
 
 def test_maintenance_is_no_silence() -> None:
-    """Each kind answers for itself."""
     peer_view = scene(silence(kind=SilenceKind.MAINTENANCE))
     assert silenced(peer_view, incident()) is None
     text = "in maintenance by ops-lead until 13:00 UTC: deploying"
@@ -149,14 +144,12 @@ def test_planned_maintenance_is_named_in_its_own_time_zone() -> None:
 
 
 def test_a_window_without_a_reason_says_only_until_when() -> None:
-    """Nothing hangs after the end."""
     window = Window(match=(), start_wall=NOON, end_wall=NOON + 600)
     config = replace(CONFIG, maintenance=(window,))
     assert words(in_maintenance(scene(config=config), incident())) == "in maintenance until 12:10 UTC"
 
 
 def test_maintenance_is_named_before_a_silence() -> None:
-    """The order of the reasons."""
     peer_view = scene(silence(), silence("s2", kind=SilenceKind.MAINTENANCE, ends_wall=NOON + 120))
     found = announce.mute_reason(peer_view, incident())
     assert found is not None
@@ -164,7 +157,6 @@ def test_maintenance_is_named_before_a_silence() -> None:
 
 
 def test_a_silence_is_deleted_a_day_after_it_ends() -> None:
-    """And nothing else."""
     old = silence("s9", ends_wall=NOON + 1)
     gone = [*muting.expired_silences(scene(old, silence(), now_wall=NOON + SILENCE_KEPT_S + 2))]
     assert gone == [r.Sweep(epoch=1, silences=("s9",))]
@@ -172,7 +164,6 @@ def test_a_silence_is_deleted_a_day_after_it_ends() -> None:
 
 
 def test_decide_sweeps() -> None:
-    """It is one of the stages."""
     peer_view = scene(silence("s9"), now_wall=NOON + 2 * SILENCE_KEPT_S)
     commands = decide(peer_view.state, peer_view.settings, peer_view.view, peer_view.now)
     assert r.Sweep(epoch=1, silences=("s9",)) in commands
@@ -198,14 +189,13 @@ FIRING_LIKE = [kind for kind in NoticeKind if kind.is_of_incident and kind is no
 
 @pytest.mark.parametrize("kind", FIRING_LIKE)
 def test_a_silenced_alert_is_not_sent(kind: NoticeKind) -> None:
-    """Sender rule 5: between claim and sending somebody may have said so."""
+    """Somebody may set a silence between the claim and the sending (sender rule 5)."""
     assert notified(kind) == ""
     assert notified(kind, silences=(silence(),)) == "silenced by ops-lead until 13:00 UTC: deploying"
 
 
 @pytest.mark.parametrize("kind", [NoticeKind.RESOLVED, NoticeKind.TEST, NoticeKind.CEILING])
 def test_recoveries_and_messages_without_an_incident_are_sent(kind: NoticeKind) -> None:
-    """No silence mutes a recovery."""
     assert notified(kind, silences=(silence(),), ack=True) == ""
 
 
@@ -217,7 +207,6 @@ def test_an_acknowledgement_stops_reminders_and_escalation_alone(kind: NoticeKin
 
 
 def test_the_preview_names_services_and_open_incidents() -> None:
-    """Before anybody is silenced, who that would be; an incident only when it is hit as it is now."""
     book = Book()
     book.fails("db")
     book.must("a", book.opening("db", severity=Severity.WARNING))

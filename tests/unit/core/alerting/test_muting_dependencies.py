@@ -48,7 +48,6 @@ def scene(*incidents: Incident, boot: float = 10.0, **levels: Level) -> Context:
 
 
 def test_several_causes_are_counted_and_the_oldest_is_the_root() -> None:
-    """Unless another has it already."""
     shop = about(3, "shop")
     now = scene(about(1, "db"), about(2, "auth"), db=Level.DOWN, auth=Level.DOWN, shop=Level.DOWN)
     assert suppressed(now, shop) == Muted(
@@ -66,7 +65,7 @@ def test_several_causes_are_counted_and_the_oldest_is_the_root() -> None:
 
 
 def test_a_cause_without_an_open_incident_is_none() -> None:
-    """A verdict alone groups nothing: the cause must have an incident."""
+    """A status alone groups nothing: the cause must have an incident."""
     assert suppressed(scene(db=Level.DOWN, shop=Level.DOWN), about(1, "shop")) is None
     closed = about(1, "db", closed_wall=WALL + 1)
     assert suppressed(scene(closed, db=Level.DOWN, shop=Level.DOWN), about(2, "shop")) is None
@@ -92,7 +91,6 @@ def test_what_is_notified_after_all_says_why_it_was_not_before() -> None:
 
 
 def test_only_what_has_needs_is_held() -> None:
-    """And a service that left the configuration is neither held nor grouped."""
     assert held(scene(), about(1, "db")) is None
     assert held(scene(), about(1, "shop")) == Muted(
         why=MuteReason.HELD, text="waiting up to 5 s for its cause", until_wall=WALL + 15.0
@@ -101,6 +99,5 @@ def test_only_what_has_needs_is_held() -> None:
 
 
 def test_what_was_notified_is_not_held_any_more() -> None:
-    """Not even when a need gets suspect a moment later."""
     shop = about(1, "shop")
     assert held(scene(shop, boot=2.0, shop=Level.DOWN), shop) is None

@@ -1,4 +1,4 @@
-"""Routing: who is notified of a subject, by which rule, and why the other routes do not answer."""
+"""Routing: who is notified of a subject, by which rule, and why the other routes do not apply."""
 
 from __future__ import annotations
 
@@ -108,7 +108,6 @@ def test_continue_asks_the_next_routes_too() -> None:
 
 
 def test_an_escalation_is_notified_step_by_step() -> None:
-    """Its first step at once beside the channels of the route, the others later, in order."""
     found = asked("web", config(route(notify=("oncall", "mail"), repeat_s=0.0)))
     assert [(call.channel, call.after_s, call.escalation) for call in found.calls] == [
         ("chat", 0.0, "oncall"),
@@ -121,14 +120,12 @@ def test_an_escalation_is_notified_step_by_step() -> None:
 
 
 def test_a_route_out_of_its_hours_does_not_answer() -> None:
-    """By day one route, by night the next one."""
     given = config(route(notify=("chat",), active=(OFFICE,)), route(notify=("pager",)))
     assert asked("web", given).at_once == ("chat",)
     assert asked("web", given, MONDAY_NIGHT).at_once == ("pager",)
 
 
 def test_why_a_route_does_not_answer() -> None:
-    """Each route in order with the first thing that does not fit, until one answers for good."""
     given = config(
         route("team=search"),
         route("owner=me"),
@@ -150,7 +147,6 @@ def test_why_a_route_does_not_answer() -> None:
 
 
 def test_the_repeat_of_alerting_holds_where_a_route_says_nothing() -> None:
-    """Own lists and defaults have no other."""
     given = config(route("team=shop"), alerting=Alerting(repeat_s=120.0))
     assert {call.repeat_s for name in ("web", "own", "api") for call in asked(name, given).calls} == {120.0}
 

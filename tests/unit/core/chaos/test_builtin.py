@@ -86,7 +86,6 @@ def test_a_run_is_judged_by_the_guarantees(changed: Notification, outcome: str, 
 
 
 def test_distant_peers_have_three_times_as_long() -> None:
-    """With `profile: wan`."""
     snap = after(sent(2, NoticeKind.FIRING, 17))
     settings = replace(snap.settings, cluster=replace(snap.settings.cluster, timing=WAN))
     assert progress(RUN, replace(snap, settings=settings)).outcome is RunOutcome.HELD
@@ -98,14 +97,12 @@ def test_a_fault_that_nobody_noticed_fails() -> None:
 
 
 def test_a_real_outage_aborts() -> None:
-    """Even if every expectation is met."""
     assert progress(RUN, after(subjects=("peer/b", TEST_OUTAGE, "shop"))).outcome is RunOutcome.ABORTED
 
 
 @pytest.mark.parametrize("kind", [one for one in NoticeKind if one.is_of_incident])
 @pytest.mark.parametrize("subject", ["shop", "alert/DiskFull", "peer/c", "channel/mail", "cluster"])
 def test_any_real_message_repairs_its_channel(kind: NoticeKind, subject: str) -> None:
-    """Also one from before the run, and one in a digest."""
     run = replace(RUN, experiment="break-channel", target="chat")
     waiting = sent(9, kind, -9, service=subject, stage=Stage.PENDING, created_wall=FAULT - 10)
     digest = sent(0, NoticeKind.DIGEST, 0, stage=Stage.PENDING)
@@ -187,7 +184,6 @@ def test_refusals(name: str, target: str, members: str, refusal: str) -> None:
 def test_only_the_thawed_peer_may_be_degraded_without_an_alert(
     peer: str, opinion: Opinion, after_fault_s: float, *, is_opened: bool
 ) -> None:
-    """And only for half a minute."""
     book, boot = Book(), 1_000.0
     for voter in "abc".replace(peer, ""):
         book.report(voter, {f"peer/{peer}": replace(down(), opinion=opinion)})

@@ -92,13 +92,13 @@ def test_alerts(tmp_path: Path, expect: str, alerts: list[dict[str, Any]], *, he
     [("", "inconclusive"), ("login=unknown", "inconclusive"), ("redis=down login=down", "held")],
 )
 def test_a_run_can_hold_and_prove_nothing(tmp_path: Path, changes: str, outcome: str) -> None:
-    """The action did nothing, or took along a service that `expect` leaves out."""
+    """The action did nothing, or affected a service that `expect` leaves out."""
     found = _judged(tmp_path, "shop is up", seen(changes)).result()
     assert (found.outcome, found.proves) == (outcome, ())
 
 
 def test_a_dependent_that_was_not_probed_is_no_proof(tmp_path: Path) -> None:
-    """Its verdict may be older than the fault."""
+    """Its status may be older than the fault."""
     settings = shop_settings(tmp_path, expect="no alerts", deadline="10s")
     judge = Judge(settings.chaos["trial"], settings, seen())
     judge.see(5, seen("redis=down"))
@@ -161,7 +161,7 @@ def test_an_alert_to_a_rotation(tmp_path: Path, created_wall: float, *, held: bo
 
 @pytest.mark.parametrize(("service", "aborts"), [("blog", True), ("alert/DiskFull", True), ("login", False)])
 def test_a_real_alert_that_cannot_be_sent_aborts(tmp_path: Path, service: str, *, aborts: bool) -> None:
-    """Unless the experiment has caused the alert, or the channel was failing before."""
+    """It does not if the experiment has caused the alert, or the channel was failing before."""
     settings = shop_settings(tmp_path)
     now = seen(notifications=(replace(_ALERT, service=service, stage=Stage.PENDING, failures=1),))
     assert bool(abort_reason(settings.chaos["trial"], settings, seen(), now)) is aborts

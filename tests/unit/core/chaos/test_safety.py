@@ -77,7 +77,6 @@ def test_aborts(
 
 
 def test_the_plan_warns_of_a_wrong_hypothesis(tmp_path: Path) -> None:
-    """From the map alone."""
     settings = shop_settings(tmp_path, expect="login is up")
     assert plan_lines(settings.chaos["trial"], settings)[-2:] == [
         "predicted by the map: shop degraded, login DOWN",
@@ -86,7 +85,6 @@ def test_the_plan_warns_of_a_wrong_hypothesis(tmp_path: Path) -> None:
 
 
 def test_the_snapshot_has_what_the_rules_need(tmp_path: Path) -> None:
-    """From the state of a peer."""
     made = lose_replica(shop(tmp_path))
     for name in ("blog", "peer/b"):
         fail(made, name, "refused", Level.DOWN)

@@ -1,4 +1,4 @@
-"""The graph of needs: what explains a failure, the deepest cause, and what a failure takes along."""
+"""The dependency graph: what explains a failure, the deepest cause, and what a failure affects."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from watchtower.core.settings import Settings
 
 
 def one(*names: str, at_least: int = 1, degraded: str = "") -> Need:
-    """A need."""
     return Need(names=names, at_least=at_least, degraded=degraded)
 
 
@@ -62,14 +61,12 @@ def test_a_group_explains_when_too_few_are_left() -> None:
 
 
 def test_the_graph_is_made_once() -> None:
-    """For the same settings, and anew for others."""
     assert SHOP.graph is SHOP.graph
     assert not replace(SHOP, services={}).graph.needs
     assert drawn(a=(), b=(one("a"),)).graph.dependents == {"a": ("b",)}
 
 
 def test_depths_and_reach() -> None:
-    """How deep a service stands, and all that is above and below it, the nearest first."""
     assert SHOP.graph.depths == {"orders": 1, "shop": 2}
     assert dependencies_of(SHOP, "shop") == ("orders", "pay_a", "pay_b", "pay_c", "db", "disk")
     assert dependents_of(SHOP, "db") == ("orders", "shop")

@@ -37,7 +37,6 @@ def _alert(made: World, number: int = 1) -> Message:
 
 @pytest.mark.parametrize("level", [Level.DEGRADED, Level.DOWN])
 def test_the_last_replica(tmp_path: Path, level: Level) -> None:
-    """Under `warn:` or `expect:`; the risk ends with the incident."""
     made = shop(tmp_path)
     assert risk_of(made.snap.state, made.snap.settings).single_points("search") == ("nat", "zone:eu-west-1a")
     assert not _exposed(made)
@@ -63,7 +62,6 @@ def test_the_last_replica(tmp_path: Path, level: Level) -> None:
     ],
 )
 def test_findings(tmp_path: Path, finding: str, *, is_exposed: bool, in_subject: bool) -> None:
-    """Of a service that nothing needs."""
     made = shop(tmp_path)
     fail(made, "blog", "text", Level.DEGRADED, finding=finding)
     assert _exposed(made) == ({"blog"} if is_exposed else set())

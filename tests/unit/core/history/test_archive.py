@@ -77,7 +77,6 @@ def test_notifications_stay_and_a_note_follows(monkeypatch: pytest.MonkeyPatch) 
 
 @pytest.mark.parametrize("kind", NOISE)
 def test_noise_displaces_only_noise(kind: str) -> None:
-    """Not a short outage of the same day, the long one of the noisy service, or noise with a note."""
     outages = [ended(n, f"real{n}", for_s=1) for n in range(1, 101)]
     archive = holding(*outages, *map(NOISE[kind], range(101, 2_000)))
     archive.take((ended(2_000, "flaps", for_s=3_600), replace(NOISE[kind](2_001), notes=(NOTE,))))
@@ -87,7 +86,6 @@ def test_noise_displaces_only_noise(kind: str) -> None:
 
 
 def test_alerts_of_many_names_go_before_the_outage_of_a_service() -> None:
-    """Even if they are critical, routed and longer."""
     archive = holding(*(ended(n, f"alert/Name{n}/0") for n in range(1, 300)), ended(300, for_s=1))
     archive.trim(0, (200, 100))
     assert (archive.units, archive.numbers()[-1]) == (200, 300)

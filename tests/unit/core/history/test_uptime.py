@@ -30,7 +30,6 @@ from watchtower.errors import ConfigError
     ],
 )
 def test_percent_and_status(days: int, seconds: dict[str, int], percent: str, status: str) -> None:
-    """Never rounded up, and not given for a new service."""
     period = Period(0, days * DAY_S, **seconds)
     assert (period.percent, period.status) == (percent, status)
 
@@ -79,6 +78,5 @@ def test_objectives_are_read(tmp_path: Path, text: str, shown: str) -> None:
     ],
 )
 def test_wrong_objectives_are_refused(tmp_path: Path, text: str, hint: str) -> None:
-    """With what to write instead."""
     with pytest.raises(ConfigError, match=hint):
         read(tmp_path, text)

@@ -25,7 +25,6 @@ def test_the_state_keeps_its_bytes_before_the_gate() -> None:
 
 
 def test_the_next_run_waits_until_the_fault_is_gone() -> None:
-    """And no entry does anything when it is applied a second time."""
     book = RunBook()
     for command in (
         starting("1"),
@@ -88,7 +87,6 @@ def test_no_run_starts_while_a_revision_is_being_applied() -> None:
 
 
 def test_a_run_that_nothing_saw_clears_no_failure_and_blocks_no_run() -> None:
-    """However many there are."""
     book = RunBook()
     book.ran(RunOutcome.FAILED)
     for _ in range(20):

@@ -1,7 +1,7 @@
-"""The incident table cell by cell, and what each move writes into the ledger.
+"""The table of incident transitions, and what each transition writes into the ledger.
 
-Which verdict asks for which move is a table of 5 x 5 cells here, written out by hand against the one in
-the code. Who is told of a move is tested with the outbox and with decide.
+The table is written out here independently of the one in the code. Notifications are tested with the outbox
+and with `decide`.
 """
 
 from __future__ import annotations
@@ -26,13 +26,11 @@ CELLS = {
 @pytest.mark.parametrize("verdict", VERDICTS)
 @pytest.mark.parametrize("current", CELLS)
 def test_every_cell(current: Level | None, verdict: Level) -> None:
-    """Each level of an incident and each verdict ask for the move of the table, or for none."""
     expected = CELLS[current][VERDICTS.index(verdict)]
     assert move(current, verdict) == (Move(expected) if expected else None)
 
 
 def test_unknown_moves_nothing() -> None:
-    """No cell has unknown: it neither opens nor resolves anything, and no incident stands at it."""
     assert not any(Level.UNKNOWN in cell for cell in incidents.MOVES)
 
 
@@ -106,7 +104,6 @@ def test_old_incidents_go_unless_they_are_busy(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_resolved_is_sent_by_whoever_closes() -> None:
-    """The wanted sender of a resolved notice is the alerter that closed the incident."""
     book = Book()
     book.fails()
     (item,) = book.opened()

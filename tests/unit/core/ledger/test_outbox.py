@@ -1,7 +1,6 @@
-"""The outbox: claims, settlements, closing, limits, when to try again, ids.
+"""The outbox: claims, settlements, closing, limits, retries and ids.
 
-The tables are the rows `claim` and `settle` of protocol.md section 3. The counterexamples that made these
-rules stand in test_state_machine_counterexamples.py.
+The counterexamples that led to these rules are in test_state_machine_counterexamples.py.
 """
 
 from __future__ import annotations
@@ -138,7 +137,6 @@ def test_a_late_accepted_is_never_lost(last: Outcome | None) -> None:
 
 @pytest.mark.parametrize("end", [Outcome.ACCEPTED, Outcome.DEAD])
 def test_finished_stays_finished(end: Outcome) -> None:
-    """Delivered and dead notifications are never left, whatever arrives late."""
     book, (item,) = firing()
     book.claim(item)
     book.settle(item, end)

@@ -56,7 +56,6 @@ def test_a_digest_stands_for_its_members() -> None:
 
 
 def test_who_may_join() -> None:
-    """Nothing that is under way or over, nothing twice, nothing unknown, nothing of another channel."""
     book, items = waiting(*NAMES)
     book.claim(items[0])
     assert not gather(book, items).ok
@@ -83,7 +82,6 @@ def test_what_is_resolved_is_taken_out() -> None:
 
 
 def test_what_is_withdrawn_is_taken_out() -> None:
-    """A silence, a cause that explains it: out of the digest with it, with the reason."""
     book, items = waiting("web", "api")
     gather(book, items)
     book.must("a", c.Drop(epoch=1, id=items[0].id, reason="silenced"))

@@ -30,7 +30,6 @@ def refused(reason: str) -> Answer:
 
 
 def test_a_refusal_is_a_plain_no() -> None:
-    """Assign, claim and settle answer what they refuse with False and the reason, nothing in between."""
     book, (item,) = firing()
     assign = c.Assign(epoch=1, id="?", sender="b")
     assert book.do("a", assign) == refused("no such unfinished notification")
@@ -54,7 +53,6 @@ def test_the_room_is_counted_within_one_opening(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_orders_follow_one_another() -> None:
-    """The orders of notifications are counted up by one, whatever incident they belong to."""
     book, items = firing("chat", "mail")
     items += book.opened("api")
     assert [item.order for item in items] == [1, 2, 3]

@@ -18,7 +18,6 @@ def test_an_older_release_computes_the_same() -> None:
 
 
 def test_ids_differ_in_every_part() -> None:
-    """Each part makes another id, and parts cannot run into one another."""
     ids = {
         notification_id(replace(OLD, cluster=cluster), service, kind, number, channel)
         for cluster in ("t", "te")
@@ -39,7 +38,6 @@ def test_what_was_lost_and_founded_anew_has_other_names() -> None:
 
 
 def test_what_was_announced_by_an_older_release_ends_under_its_name() -> None:
-    """And so does what was announced before the ledger was restored from a backup."""
     book = Book()
     (item,) = book.opened()
     book.claim(item)

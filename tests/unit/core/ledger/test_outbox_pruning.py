@@ -73,7 +73,6 @@ def test_a_full_outbox_takes_a_digest(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_tests_keep_no_alert_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They are not counted, and there are at most so many."""
     monkeypatch.setattr(outbox, "UNFINISHED_MAX", 2)
     book = Book()
     many = TryChannels(

@@ -60,7 +60,6 @@ def remind(book: Book, name: str, number: str = "again") -> Notification:
 
 @pytest.mark.parametrize("order", list(permutations(NAMES))[::5], ids="-".join)
 def test_only_the_last_recovery_closes_the_page_of_a_digest(order: tuple[str, ...]) -> None:
-    """Whichever member that is, and under the key that was opened."""
     book, key = paged()
     ends = [[one for one in book.closed(name) if one.kind is NoticeKind.RESOLVED] for name in order]
     assert [len(some) for some in ends] == [0, 0, 0, 1]
@@ -74,7 +73,6 @@ def test_before_all_peers_know_pages_a_digest_has_the_key_of_a_member() -> None:
 
 
 def test_reminders_join_the_open_page_and_new_alerts_open_their_own() -> None:
-    """Alone or in a digest."""
     book, key = paged()
     assert deliver(book, remind(book, "s2", "alone")) == key
     for name in NAMES:

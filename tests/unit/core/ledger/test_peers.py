@@ -52,7 +52,6 @@ def test_one_peer_less() -> None:
 
 
 def test_a_peer_may_remove_itself() -> None:
-    """Whoever has a live session may propose any change, also its own removal."""
     book = confirmed()
     book.must("c", resize(book, "a", "b"))
     assert book.state.members == ("a", "b")
@@ -77,7 +76,6 @@ def test_anything_but_one_at_a_time_is_refused(members: tuple[str, ...]) -> None
 
 
 def test_the_last_member_stays() -> None:
-    """A cluster of nobody cannot be made."""
     book = confirmed(("a",))
     assert not book.do("a", resize(book)).ok
 
@@ -135,7 +133,7 @@ def test_a_name_that_comes_back_meets_nothing_of_its_earlier_session() -> None:
 
 
 def test_who_is_no_member_cannot_be_declared_gone() -> None:
-    """Or a row would come back that nobody removes."""
+    """Otherwise a row would come back that nobody removes."""
     book = confirmed()
     book.must("a", resize(book, "a", "b"))
     assert not book.do("a", c.Gone(epoch=1, peer="c", peer_session=0)).ok

@@ -83,7 +83,6 @@ def test_gate_and_limit() -> None:
     ("since_s", "last_s", "level"), [(0, 999, Level.UP), (0, 9, Level.DOWN), (900, 999, Level.DOWN)]
 )
 def test_expiry(since_s: float, last_s: float, level: Level) -> None:
-    """Not while, or just after, resends could not be received."""
     state = State(alerts={SUBJECT: _sent(0)}, services={SUBJECT: ServiceRow(open=True)})
     watch = Watch(since_wall=WALL + since_s, last_wall=WALL + last_s)
     assert alert_verdict(state, SUBJECT, watch, WALL + 1000).level is level
@@ -91,7 +90,6 @@ def test_expiry(since_s: float, last_s: float, level: Level) -> None:
 
 @pytest.mark.parametrize("text", ["service=api", f"service={SUBJECT}", "severity=page", "severity=critical"])
 def test_both_values_match(text: str) -> None:
-    """The alert's own label, and the built-in one of that name."""
     facts = matching.facts(SUBJECT, Level.DOWN, Severity.CRITICAL, settings(), _sent(0))
     rows = map(matching.read_text, (text, text.replace("=", "!=")))
     assert matching.Index(rows).fitting(facts) == [0]

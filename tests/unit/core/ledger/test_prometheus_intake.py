@@ -106,7 +106,6 @@ def test_an_image_is_shown_and_keeps_its_released_subject() -> None:
 
 
 def test_the_receiving_peer_cleans_the_reason() -> None:
-    """Only once every peer knows the field."""
     sent = _alert("a", summary="full\x1b.")
     states = EMPTY, State(gate=ORIGINAL_LABELS_SINCE - 1)
     assert [Reception(one, [b"k"]).stored(sent)[1].reason for one in states] == ["full", ""]
@@ -114,7 +113,6 @@ def test_the_receiving_peer_cleans_the_reason() -> None:
 
 @pytest.mark.parametrize(("gate", "last"), [(ORIGINAL_LABELS_SINCE - 1, 10), (ORIGINAL_LABELS_SINCE, 30)])
 def test_a_later_end_brings_the_last_texts(gate: int, last: int) -> None:
-    """But only soon after the first."""
     state = _put(State(gate=gate), [b"k"], _alert("a"))
     for wall in (10, 30, 50):
         state = _put(state, [b"k"], replace(_alert("a", at=str(wall)), ends_wall=wall, received_wall=wall))

@@ -55,7 +55,6 @@ def test_one_revision_for_each_base(book: Book) -> None:
 
 
 def test_late_commands_do_not_touch_the_next_revision(book: Book) -> None:
-    """Nor does a copy of a refused proposal bring it back."""
     book.must("a", REFUSE)
     assert not book.do("b", PROPOSAL).ok
     book.must("b", replace(PROPOSAL, id="2"))

@@ -1,7 +1,6 @@
-"""The ledger's table, row by row: what each command needs, what it does, and what refuses it.
+"""The preconditions and effects of each command outside the outbox.
 
-Each row of protocol.md section 3 outside the outbox stands here as a precondition (table of refusals) and
-an effect. A refused entry leaves the very same state; Book checks that for every command it is given.
+A refused entry leaves the state unchanged; Book checks that for every command.
 """
 
 from __future__ import annotations
@@ -84,7 +83,6 @@ REFUSALS: list[tuple[str, str, Command, str]] = [
 
 @pytest.mark.parametrize(("by", "command", "reason"), [pytest.param(*x[1:], id=x[0]) for x in REFUSALS])
 def test_a_false_precondition_is_a_no_op(by: str, command: Command, reason: str) -> None:
-    """A command whose precondition does not hold changes nothing and says why."""
     answer = Book().do(by, command)
     assert not answer.ok
     assert answer.reason.startswith(reason)
@@ -111,7 +109,6 @@ def test_another_session_may_not_propose(command: Command, session: int) -> None
 
 
 def test_every_command_has_an_effect() -> None:
-    """Nothing that can be decoded is without a row in the table of effects."""
     assert set(state_machine._EFFECTS) == set(Command.__args__)
 
 
@@ -164,7 +161,7 @@ def test_leaving_excuses_and_takes_the_votes() -> None:
 
 
 def test_who_stays_after_all_counts_again() -> None:
-    """Leaving for no time at all takes the goodbye back: the votes are those of before, and counted anew."""
+    """Leaving for no time at all takes the goodbye back: the votes are those of before, and counted again."""
     book = Book()
     book.report("b", {"web": down()})
     book.must("b", c.Leaving(for_s=60, at_wall=WALL))
@@ -410,7 +407,7 @@ def test_only_a_ping_from_the_future_is_replaced(gate: int, first_s: int, second
 
 
 def test_a_late_ping_replaces_no_newer_one() -> None:
-    """Just after a long loss of the quorum, the reports are as old as a ping that was kept from its start."""
+    """Just after a long loss of the majority, the reports are as old as a ping kept from its start."""
     book = Book()
     book.state = replace(book.state, gate=6)
     for after_s in (300, 10):
@@ -439,7 +436,6 @@ def test_an_end_counts_although_its_peers_clock_is_behind() -> None:
 
 
 def test_messages_are_truncated_before_they_are_kept() -> None:
-    """Whatever a peer proposes, the ledger keeps one line's worth."""
     for signal in (Signal.SUCCESS, Signal.FAIL, Signal.LOG):
         assert len(_after((signal, 0.0, 0, "x" * 5000)).text) == EVIDENCE_TEXT_MAX
 

@@ -75,7 +75,6 @@ def test_the_first_ping_has_none_before_it() -> None:
 
 @pytest.mark.parametrize("late_s", [0, 1])
 def test_a_ping_that_is_no_news_is_answered_well(late_s: int) -> None:
-    """A repeated or older ping is answered with success."""
     book = Book()
     book.must("a", c.Ping(service="backup", at_wall=WALL))
     answer = book.do("b", c.Ping(service="backup", at_wall=WALL - late_s))

@@ -104,7 +104,6 @@ def test_silences_have_limits() -> None:
 
 
 def test_expired_silences_make_room() -> None:
-    """The one that has been over for longest, and only for one that is new."""
     book = Book()
     full = {
         f"s{number}": silence(f"s{number}", ends_wall=WALL + number + 1) for number in range(SILENCES_MAX)
@@ -120,7 +119,6 @@ def test_expired_silences_make_room() -> None:
 
 
 def test_a_silence_does_not_become_maintenance() -> None:
-    """Under the id of the one nobody may set the other."""
     book = Book()
     book.must("a", r.SetSilence(silence=silence()))
     refused = book.do("a", r.SetSilence(silence=silence(kind=SilenceKind.MAINTENANCE)))
@@ -146,7 +144,6 @@ def test_the_same_acknowledgement_again_says_nothing_new() -> None:
 
 
 def test_an_acknowledgement_is_taken_over_withdrawn_and_gone_when_it_worsens() -> None:
-    """Each with a line in the timeline; what is easier keeps it."""
     book = Book()
     book.fails()
     book.must("a", book.opening(level=Level.DEGRADED))

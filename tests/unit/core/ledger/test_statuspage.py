@@ -84,14 +84,12 @@ def test_all_pages_and_their_queue_are_bounded() -> None:
 
 
 def test_no_default_chooses_a_public_channel() -> None:
-    """Although it is the first, and the only other one."""
     assert routing.of_service(SETTINGS.services["web"], SETTINGS, WALL).at_once == ("chat",)
     assert selfcheck.listeners("chat", SETTINGS) == ()
     assert selfcheck.listeners("list", SETTINGS) == ("chat",)
 
 
 def test_a_queued_alert_moves_when_its_channel_becomes_public() -> None:
-    """As after a reload."""
     book = _book()
     book.fails()
     (alert,) = book.opened(channels=("list",))

@@ -117,7 +117,6 @@ DNS_FACTS: dict[str, object] = {
     ],
 )
 def test_conditions_that_hold(line: str) -> None:
-    """What holds is None, whatever field, op and way of writing."""
     assert judge(parse_condition(line, "http"), FACTS) is None
 
 
@@ -328,7 +327,7 @@ def test_values_compare_as_what_they_are(line: str, kind: str, fact: object) -> 
 
 
 def test_what_is_just_over_the_limit_says_by_how_much() -> None:
-    """Nobody reads "answered in 2 s (limit 2 s)" twice without doubting it."""
+    """ "answered in 2 s (limit 2 s)" would look like a bug."""
     found = judge(parse_condition("time < 2s", "http"), {"time": 2.0004})
     assert found == "answered in 2000.4 ms (limit 2 s)"
 
@@ -341,7 +340,6 @@ def test_what_lies_beyond_any_calendar_is_no_time(at: object) -> None:
 
 
 def test_the_age_of_a_time_is_shown() -> None:
-    """And what is no time says so."""
     newer = parse_condition("json.at newer 5m", "http")
     found = [judge(newer, {"json": {"at": at}, "now": 1767226200.0}) for at in ("2026-01-01", "soon")]
     assert found == [

@@ -1,4 +1,4 @@
-"""The verdict table of a failover, as sequences of probes."""
+"""The status table of a failover, as sequences of probes."""
 
 from __future__ import annotations
 
@@ -64,10 +64,8 @@ def test_a_dead_active_side_must_stay_out_of_the_answers() -> None:
 
 
 def test_another_active_side_down_is_another_finding() -> None:
-    """So that it is notified."""
     assert last_of("0 p +-", is_pair=False).finding != last_of("0 s -+", is_pair=False).finding
 
 
 def test_every_problem_has_advice() -> None:
-    """Messages say what to do."""
     assert [finding for finding in Finding if not advice(finding)] == [Finding.OK, Finding.UNKNOWN]

@@ -1,4 +1,4 @@
-"""When a majority with a leader still counts as no quorum, and cases that only resemble that."""
+"""When a majority with a leader still counts as no majority, and cases that only resemble that."""
 
 from __future__ import annotations
 
@@ -150,7 +150,7 @@ def test_a_kind_that_is_not_tried_again_holds_nothing_up() -> None:
 
 
 def test_failed_decisions_count_while_no_alerter_keeps_the_lease() -> None:
-    """Otherwise peers that all fail would take turns, each with a quorum. They still try again."""
+    """Otherwise peers that all fail would take turns, each with a majority. They still try again."""
     peer = Watcher()
     assert peer.live(8, late=["Open"], renews=False) == WRITES
     assert (peer.live(9, renews=False), peer.progress.refusal) == (WRITES, WRITES)

@@ -104,7 +104,6 @@ class Peers(Alerter):
 
 @pytest.fixture
 def peers(tmp_path: Path) -> Peers:
-    """At second 0."""
     return Peers(tmp_path)
 
 
@@ -122,7 +121,6 @@ def test_an_alert_and_its_end_are_sent_once(peers: Peers, severity: str, to: str
 
 @pytest.mark.parametrize("back_s", [25, 37, 45, 200])
 def test_an_alert_that_ends_before_any_peer_may_send_is_summarized_once(peers: Peers, back_s: int) -> None:
-    """Whenever the majority returns."""
     peers.live(10, WELL).keep("A", team="chat")
     peers.live(13).keep("A", team="chat", lasts_s=0)
     peers.live(back_s).live(300, WELL)
@@ -279,7 +277,6 @@ def test_the_next_sender_goes_on_with_a_group(peers: Peers) -> None:
 
 
 def test_an_alert_fires_again_after_a_declined_end(peers: Peers) -> None:
-    """Whether the ledger or this peer has sent it."""
     peers.post("A", team="endless")
     peers.live(10, WELL)
     for at_s in (50, 100):
@@ -338,7 +335,6 @@ def test_people_get_many_groups_in_one_message(peers: Peers) -> None:
 
 
 def test_at_the_limit_known_alerts_go_on_and_ended_ones_make_room() -> None:
-    """As in the ledger."""
     kept, state = KeptAlerts(), State()
     assert kept.receive(alerts(*map(str, range(ALERTS_MAX))), state, WALL)
     assert not kept.receive(alerts("New"), state, WALL)

@@ -1,4 +1,4 @@
-"""What one peer sends without a quorum, to which channel, and how the ledger takes over again."""
+"""What one peer sends without a majority, to which channel, and how the ledger takes over again."""
 
 from __future__ import annotations
 
@@ -117,7 +117,6 @@ LOSS = ("chat", Content.NO_MAJORITY, CLUSTER_SUBJECT)
 
 
 def test_the_loss_an_outage_and_both_ends_are_notified_once() -> None:
-    """In this order, each when it is due; the majority must stay for a while before it counts."""
     peer = Peer(config())
     assert peer.live(10) == []
     assert peer.live(30) == [LOSS]
@@ -261,7 +260,6 @@ def test_when_nothing_answers_it_probes_again_once_a_channel_does() -> None:
 
 
 def test_hold_notifies_of_nothing_but_the_loss() -> None:
-    """Who wants no unconfirmed alerts gets none."""
     wanted = config()
     quorum = replace(wanted.cluster.without_quorum, policy="hold")
     peer = Peer(replace(wanted, cluster=replace(wanted.cluster, without_quorum=quorum)))
@@ -269,14 +267,13 @@ def test_hold_notifies_of_nothing_but_the_loss() -> None:
 
 
 def test_short_returns_of_the_majority_do_not_start_the_time_anew() -> None:
-    """Eight seconds without a quorum and four with one, all day: it is notified once."""
+    """Eight seconds without a majority and four with one, all day: it is notified once."""
     peer = Peer(config())
     notified = [one for _ in range(100) for one in (*peer.live(8), *peer.live(4, WELL))]
     assert notified == [LOSS]
 
 
 def test_a_cluster_that_is_being_set_up_has_lost_nothing() -> None:
-    """A peer that never saw a majority says nothing."""
     new = replace(ALONE, had_quorum=False)
     assert Peer(config()).live(500, new, "web") == []
 
@@ -421,7 +418,7 @@ def test_an_alert_that_another_peer_has_claimed_is_marked_as_a_possible_repeat()
 
 
 def announced(wanted: Settings, *names: str) -> tuple[Peer, Book]:
-    """A peer with a quorum, whose ledger has alerted chat of these services."""
+    """A peer with a majority, whose ledger has alerted chat of these services."""
     book = Book()
     book.state = replace(book.state, gate=RETRACTIONS_SINCE)
     for name in names:
@@ -459,7 +456,7 @@ def test_an_alert_that_another_peer_may_have_ended_stands_for_no_new_outage() ->
 
 
 def test_an_alert_that_the_majority_sends_after_its_end_is_not_retracted() -> None:
-    """It is the last word then, and needs the ledger's recovery."""
+    """It is the last message then, and needs the ledger's recovery."""
     book = Book()
     book.state = replace(book.state, gate=RETRACTIONS_SINCE)
     (item,) = book.opened("web")
@@ -549,7 +546,7 @@ def test_an_alert_that_an_unanswered_recovery_may_have_followed_is_retracted(res
 def test_an_unknown_alert_that_a_recovery_may_have_followed_is_retracted_and_ended(
     settled_s: int, took_s: int, is_doubted: bool
 ) -> None:
-    """Either may be the channel's last word, and the outage ends before a new alert is sent."""
+    """Either may be the channel's last message, and the outage ends before a new alert is sent."""
     book = Book()
     book.state = replace(book.state, gate=ATTEMPT_DURATIONS_SINCE)
     (item,) = book.opened("web")
@@ -587,7 +584,7 @@ def crossing_on_a_pager() -> tuple[Peer, Book]:
 
 
 def returns(peer: Peer, book: Book) -> None:
-    """It has a quorum again, and retracts."""
+    """It has a majority again, and retracts."""
     peer.state = book.state
     peer.live(1, WELL, "web")
     book.must("a", peer.loss.retraction(instant(peer.now)))
@@ -695,7 +692,7 @@ def test_an_alert_whose_sender_has_died_is_ended_again() -> None:
 
 
 def test_a_second_end_waits_for_a_slow_alert() -> None:
-    """Or that alert would be the last word: its retraction cancels the ledger's own recovery."""
+    """Otherwise the alert would arrive last, and its retraction cancels the ledger's own recovery."""
     peer, book, (web, db) = crossing_two_alerts()
     book.settle(web, Outcome.ACCEPTED, at_wall=WALL + 1, took_s=2.0)
     peer.state = book.state
@@ -883,7 +880,6 @@ def test_a_peer_that_answers_late_is_still_heard() -> None:
 
 
 def test_each_step_of_an_escalation_is_sent_once_and_no_reminder() -> None:
-    """Also a second step to the same channel."""
     steps = tuple(EscalationStep(after_s=after_s, notify=("team",)) for after_s in (0.0, 30.0))
     wanted = config(
         replace(WEB, alert=("duty",)), channels={"chat": "", "team": ""}, escalations={"duty": steps}
@@ -902,7 +898,6 @@ def test_each_step_of_an_escalation_is_sent_once_and_no_reminder() -> None:
     ids=["no route", "milder", "explains"],
 )
 def test_a_cause_mutes_by_the_usual_rules(cause: Any, fails: tuple[str, ...], notified: set[str]) -> None:
-    """And only up to the limit."""
     wanted = config(replace(WEB, needs=(Need(names=("db",)),)), cause)
     peer = Peer(replace(wanted, alerting=replace(wanted.alerting, suppress_s=100.0)))
     peer.live(20)
@@ -991,7 +986,7 @@ def test_an_outage_that_ends_while_its_alert_is_sent_is_not_called_missed() -> N
 
 
 def test_a_summary_from_before_a_restart_knows_what_fails_again() -> None:
-    """It waits for the first probes, or "has ended" would be the last word on what is down."""
+    """It waits for the first probes, or "has ended" would be the last message on what is down."""
     peer, _ = behind_the_rate_limit()
     restart(peer)
     peer.live(20, WELL)
@@ -1155,13 +1150,11 @@ def test_a_peer_with_an_empty_disk_keeps_nobody_silent() -> None:
 
 
 def test_every_severity_is_notified() -> None:
-    """A warning is sent like anything else that has a route."""
     peer = Peer(config(replace(WEB, severity=Severity.WARNING)))
     assert peer.live(60, ALONE, "web") == [LOSS, ("chat", Content.DOWN, "web")]
 
 
 def test_a_channel_of_a_status_page_is_never_tried() -> None:
-    """Not as the first channel, and not as the last resort."""
     usual = config(WEB)
     channels = {"list": replace(usual.channels["chat"], name="list"), **usual.channels}
     pages = {"customers": StatusPage(title="Shop", notify=("list",))}

@@ -56,7 +56,6 @@ services:
     ],
 )
 def test_the_old_recipients_are_notified(old: str, new: str, notified: str) -> None:
-    """Only those whom the edit concerns."""
     assert old in FILE
     before, after = (configured(text, "a", PEERS, "h") for text in (FILE, FILE.replace(old, new)))
     assert channels_to_notify(before, after) == tuple(notified.split())
@@ -112,7 +111,6 @@ def _edited(old: str, new: str) -> tuple[Settings, Settings]:
     ],
 )
 def test_the_plan_names_what_goes_elsewhere(old: str, new: str, line: str, notified: str) -> None:
-    """And those who had it get the notice."""
     assert line in lines(rerouted(*_edited(old, new)))
     assert channels_to_notify(*_edited(old, new)) == tuple(notified.split())
 

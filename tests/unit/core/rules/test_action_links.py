@@ -18,7 +18,6 @@ def _with(*secrets: Secret, **http: object) -> Settings:
 
 
 def test_a_code_fits_its_incident_and_no_other() -> None:
-    """Neither for the next incident, nor a shorter, longer or malformed code."""
     made = _with(OLD)
     word = action_links.code(made, 17, "")
     assert len(word) == action_links.CODE_CHARS
@@ -30,7 +29,7 @@ def test_a_code_fits_its_incident_and_no_other() -> None:
 
 
 def test_every_secret_of_the_ring_is_accepted_and_the_first_one_makes() -> None:
-    """A rotation voids no link that is already in somebody's pocket; a secret that left voids them."""
+    """Rotating the secret keeps links valid that were already sent. Removing the old secret revokes them."""
     before, during, after = _with(OLD), _with(NEW, OLD), _with(NEW)
     word = action_links.code(before, 17, "")
     assert action_links.is_code(during, 17, "", word)
@@ -46,7 +45,6 @@ def test_other_clusters_with_the_same_secret_make_other_codes() -> None:
 
 
 def test_without_a_cluster_secret_the_tokens_that_may_act_make_the_code() -> None:
-    """And where nobody may act there is no link."""
     assert action_links.is_code(_with(), 17, "", action_links.code(_with(), 17, ""))
     nobody = _with(tokens=())
     assert action_links.code(nobody, 17, "") == ""

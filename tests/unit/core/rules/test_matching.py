@@ -21,7 +21,6 @@ FACTS = facts("shop-api", Level.DOWN, Severity.CRITICAL, CONFIG)
 
 
 def test_the_facts_are_the_labels_and_what_everybody_has() -> None:
-    """Labels of the service, its name and group, and how bad it is; what it lacks is not there."""
     assert FACTS == {
         "team": "payments",
         "zone": "eu [1]",
@@ -75,7 +74,6 @@ def test_all_must_fit_and_the_first_that_does_not_is_named() -> None:
 
 
 def test_a_list_may_hold_both_what_is_wanted_and_what_is_not() -> None:
-    """One of the plain values, and none of those with a `!`."""
     assert read("service", ["shop-*", "api", "!shop-test"]) == (
         Matcher(label="service", patterns=("shop-*", "api")),
         Matcher(label="service", patterns=("shop-test",), is_not=True),
@@ -102,7 +100,7 @@ def test_a_list_may_hold_both_what_is_wanted_and_what_is_not() -> None:
     ],
 )
 def test_an_error_comes_with_a_suggestion(text: str, words: str) -> None:
-    """A matcher that could never fit is a mistake, because its route or silence would be dead in silence."""
+    """A matcher that can never match would disable its route or silence unnoticed."""
     with pytest.raises(NoMatcher) as caught:
         read_text(text, known(CONFIG))
     assert words in str(caught.value)
@@ -115,7 +113,6 @@ def test_what_could_fit_one_day_is_taken(text: str) -> None:
 
 
 def test_shown_is_what_can_be_read_again() -> None:
-    """Matchers are shown as they are written."""
     matchers = (*read_text("team=a,b*"), *read_text("severity!=info"))
     assert shown(matchers) == "team=a,b* severity!=info"
     assert shown(()) == "everything"
@@ -123,7 +120,6 @@ def test_shown_is_what_can_be_read_again() -> None:
 
 
 def test_too_many_values_are_refused() -> None:
-    """A matcher has a size."""
     with pytest.raises(NoMatcher, match="1 to 20 values"):
         read("team", [str(number) for number in range(21)])
 

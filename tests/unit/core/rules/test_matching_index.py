@@ -25,14 +25,12 @@ FACTS = st.dictionaries(LABELS, st.text("ab", max_size=4))
 def test_what_fits_is_found_and_nothing_else(
     rows: list[tuple[Matcher, ...]], facts: list[dict[str, str]]
 ) -> None:
-    """As if each were tried."""
     index = Index(rows)
     for found in facts:
         assert index.fitting(found) == [place for place, row in enumerate(rows) if fits(row, found)]
 
 
 def test_few_are_tried(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Of five hundred services by name, by a beginning or by an end: those that may fit."""
     rows = [
         (Matcher(label="service", patterns=(text.format(number),)),)
         for number in range(100, 266)

@@ -80,7 +80,6 @@ def test_swaps_in_the_ledger() -> None:
 
 
 def test_experiments_may_name_a_rotation(tmp_path: Path) -> None:
-    """In an expectation, and as the channel to break."""
     chaos = """chaos:
   break-channel: {action: break-channel web}
   trial: {action: 'true', restore: 'true', check: 'true', expect: [1 alert to web]}
@@ -89,7 +88,6 @@ def test_experiments_may_name_a_rotation(tmp_path: Path) -> None:
 
 
 def test_a_revision_of_a_rotation_notifies_its_people(tmp_path: Path) -> None:
-    """As every change of who is notified."""
     assert channels_to_notify(_load(tmp_path), _load(tmp_path, f"{WEEKLY}, tz: UTC")) == ("ann", "bob")
 
 
@@ -109,7 +107,6 @@ def test_a_revision_of_a_rotation_notifies_its_people(tmp_path: Path) -> None:
     ],
 )
 def test_mistakes_are_refused(tmp_path: Path, keys: str, extra: str, error: str) -> None:
-    """With the cause."""
     with pytest.raises(ConfigError, match=error):
         _load(tmp_path, keys, extra)
 

@@ -21,7 +21,6 @@ def served(queue: str) -> str:
 
 
 def test_the_most_severe_goes_first_and_recoveries_last() -> None:
-    """Whatever the order of arrival."""
     assert served("riwwA") == "Awwir"
 
 
@@ -40,7 +39,6 @@ def test_every_severity_keeps_a_share_however_few_are_taken_at_once() -> None:
 
 
 def test_a_cause_moves_up_to_what_it_explains() -> None:
-    """Also through a service that is not waiting."""
     needs = {"shop": (Need(names=("api",)),), "api": (Need(names=("db",)),)}
     order = ["mail", "shop", "wiki", "db"]
     assert list(causes_first(order, set(order), needs)) == ["mail", "db", "shop", "wiki"]

@@ -112,7 +112,6 @@ def test_the_longest_wait(cron: str, zone: str, hours: int) -> None:
     "cron", ["* * * *", "0 0 30 2 *", "60 * * * *", "* * * * * *", "", "@daily", "0 0 * * 8"]
 )
 def test_what_is_no_schedule(cron: str) -> None:
-    """Wrong fields, too few, too many, and times that never come."""
     with pytest.raises(ScheduleError):
         check(cron, "UTC")
 

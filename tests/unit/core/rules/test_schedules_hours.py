@@ -59,7 +59,6 @@ def wall(text: str, zone: str, fold: int = 0) -> float:
     ],
 )
 def test_hours_of_the_week(text: str, at: str, expected: bool, zone: str) -> None:
-    """Days, times, over midnight, over the end of the week; the same in every zone."""
     assert is_active((read_hours(f"{text} {zone}"),), wall(at, zone)) is expected
 
 
@@ -160,7 +159,6 @@ def test_days_share_out_the_week(days: tuple[int, ...], one: Hours, at_wall: int
     ),
 )
 def test_shown_is_what_can_be_read_again(days: tuple[int, ...], one: Hours) -> None:
-    """Hours are shown as they are written."""
     written = Hours(
         days=days, from_minute=one.from_minute, until_minute=one.until_minute, timezone=one.timezone
     )
@@ -189,7 +187,6 @@ def test_the_next_change_is_the_first_minute_of_it() -> None:
     ],
 )
 def test_what_is_written_otherwise_is_read_too(text: str, expected: str) -> None:
-    """Upper case, full names, one digit, rows over the end of the week, any order."""
     read = read_hours(text)
     assert shown(read).removesuffix(read.timezone).strip() == expected
 
@@ -211,7 +208,6 @@ def test_what_is_written_otherwise_is_read_too(text: str, expected: str) -> None
     ],
 )
 def test_what_is_wrong_is_pointed_at(text: str, what: str, fix: str) -> None:
-    """The very word, and the nearest right one."""
     with pytest.raises(InvalidValue) as caught:
         read_hours(text)
     assert what in caught.value.what

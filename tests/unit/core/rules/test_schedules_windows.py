@@ -37,7 +37,6 @@ def span(window: Window, near: str, zone: str) -> tuple[str, str]:
 
 
 def test_once() -> None:
-    """From its start on, up to but not including its end."""
     window = Window(match=(), start_wall=100.0, end_wall=200.0)
     assert [open_until(window, now) for now in (99.0, 100.0, 199.9, 200.0)] == [0.0, 200.0, 200.0, 0.0]
 

@@ -56,13 +56,11 @@ def test_invalid_matchers(text: str, capfd: pytest.CaptureFixture[str]) -> None:
 
 @given(st.text(min_size=1), st.text())
 def test_printed_and_read_again(label: str, value: str) -> None:
-    """Whatever the name and the value hold."""
     assert parse(text_of(one := make(label, "!=", value))) == (one,)
 
 
 @given(st.lists(st.sampled_from(PARTS), max_size=6).map("".join), st.text("abAä*\n", max_size=3))
 def test_the_index_misses_nothing(regex: str, value: str) -> None:
-    """Not even an expression that matches a missing label."""
     try:
         row = (make("x", "=~", regex),)
     except NoMatcher:
@@ -115,7 +113,6 @@ def test_filters_of_the_status(tmp_path: Path, text: str, names: tuple[str, ...]
 
 
 def test_a_silence_follows_a_rename(tmp_path: Path) -> None:
-    """As one with globs does."""
     assert matching.fits(
         matching.after_renames(parse('service="store"'), _load(tmp_path, "")), {"service": "shop"}
     )

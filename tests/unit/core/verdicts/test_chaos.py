@@ -45,7 +45,6 @@ def test_a_failed_experiment_warns_until_a_run_holds() -> None:
 
 
 def test_a_failed_restore_is_critical_until_the_fault_is_gone() -> None:
-    """Even if the hypothesis held."""
     book = RunBook()
     book.ran(RunOutcome.HELD, restored=Restored.FAILED, restore_detail="exit 1")
     assert _sent(book) == [
@@ -57,7 +56,7 @@ def test_a_failed_restore_is_critical_until_the_fault_is_gone() -> None:
 
 
 def test_it_is_overdue_a_day_after_it_was_due_until_it_has_a_result() -> None:
-    """Neither an aborted run nor a new configuration ends that; a failure is notified anew."""
+    """Neither an aborted run nor a new configuration ends that; a failure is notified again."""
     book, late = RunBook(), DAY_S + 5 * 3600
     assert _sent(book, DAY_S - 100) == []
     (alert,) = _sent(book, late)

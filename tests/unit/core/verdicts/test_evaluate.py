@@ -1,6 +1,6 @@
-"""Held verdicts from eligible votes, and the verdict on the cluster itself.
+"""Statuses from eligible votes, and the status of the cluster itself.
 
-The quorum rules have their own table; here stands who is counted, what is remembered, and for how long.
+The majority rules have their own table. These tests cover who is counted and what is remembered.
 """
 
 from __future__ import annotations
@@ -24,17 +24,16 @@ CONFIG = settings(service("web"), service("api"), *peer_services())
 def look(
     book: Book, boot: float = 100.0, old: dict[str, HeldVerdict] | None = None, config: Settings = CONFIG
 ) -> dict[str, HeldVerdict]:
-    """The held verdicts at `boot`, when every peer has just reported."""
+    """The held statuses at `boot`, when every peer has just reported."""
     return evaluate.observe(book.state, config, view(boot=boot, held_verdicts=old or {}), instant(boot))
 
 
 def level(book: Book, name: str = "web", peer_view: View | None = None) -> Level | None:
-    """What the verdict itself says of a service, without memory."""
+    """What the status itself says of a service, without memory."""
     return evaluate.observe(book.state, CONFIG, peer_view or view(), instant(100.0))[name].verdict.level
 
 
 def test_every_subject_has_a_verdict() -> None:
-    """Services, peers and the cluster: each is judged in every pass."""
     assert list(look(Book())) == ["web", "api", "peer/a", "peer/b", "peer/c", "cluster"]
 
 
@@ -46,7 +45,6 @@ def test_exceptions_are_counted() -> None:
 
 
 def test_a_peer_that_is_not_eligible_does_not_count() -> None:
-    """The votes of a silent peer are as if it had none."""
     book = Book()
     book.fails()
     assert level(book, peer_view=view(reporting=("a", "c"))) is None
@@ -145,7 +143,6 @@ def test_holding_begins_anew_with_every_rule_that_holds() -> None:
 
 
 def test_what_was_never_judged_is_unknown() -> None:
-    """At first sight, without a rule that holds, a service is unknown."""
     book = Book()
     book.fails("web", ("a",))
     book.report("b", {"web": Vote(opinion=Opinion.UNKNOWN)}, full=False)
@@ -182,7 +179,6 @@ def test_foreign_data_or_slow_disks_on_all_peers_leave_the_cluster_up(prefix: st
 
 
 def test_an_unhealthy_majority_is_down() -> None:
-    """When most peers are unhealthy nobody watches: that is the cluster's own incident."""
     book = Book()
     book.report("b", unhealthy_reason="no reference answers")
     book.report("c", unhealthy_reason="loop lag")
@@ -307,7 +303,7 @@ def test_only_members_have_a_vote() -> None:
 
 
 def test_idle_services_share_their_verdicts() -> None:
-    """A thousand services in which nothing happens cost a handful of verdicts a pass, whatever their past.
+    """A thousand services in which nothing happens cost a handful of statuses a pass, whatever their past.
 
     What is equal becomes one object; a service of which something is reported keeps one of its own.
     """

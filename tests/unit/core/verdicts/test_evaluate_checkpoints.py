@@ -19,7 +19,7 @@ def reporting(book: Book, **marks: tuple[int, str] | None) -> Book:
 
 
 def verdict(book: Book) -> Verdict:
-    """The verdict on the cluster."""
+    """The status of the cluster."""
     held_verdicts = evaluate.observe(book.state, settings(), view(), instant(100.0))
     return held_verdicts[CLUSTER_SUBJECT].verdict
 
@@ -32,14 +32,12 @@ def found() -> Book:
 
 
 def test_equal_hashes_say_nothing() -> None:
-    """All equal, or at different entries, or not there at all: no verdict."""
     assert evaluate.judge_checkpoints(Book().state) is None
     assert evaluate.judge_checkpoints(reporting(Book(), a=(512, "aa"), b=(512, "aa")).state) is None
     assert evaluate.judge_checkpoints(reporting(Book(), a=(1024, "aa"), b=(512, "bb")).state) is None
 
 
 def test_a_difference_is_down_and_names_peers_entry_and_hashes() -> None:
-    """The reason names both peers and the entry."""
     judged = verdict(reporting(Book(), a=(512, "aa" * 32), c=(512, "cc" * 32)))
     assert judged.level is Level.DOWN
     assert judged.reason == (
@@ -48,7 +46,7 @@ def test_a_difference_is_down_and_names_peers_entry_and_hashes() -> None:
 
 
 def test_it_comes_before_everything_else() -> None:
-    """Also before a majority that unhealthy: nothing in the ledger can be trusted."""
+    """It even outranks an unhealthy majority, because nothing in the ledger can be trusted."""
     book = Book()
     for peer in ("a", "b", "c"):
         book.report(

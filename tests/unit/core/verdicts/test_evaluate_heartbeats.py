@@ -19,7 +19,7 @@ TARGET = HeartbeatTarget(period_s=60, grace_s=10)
 
 
 def judged(age_s: float, *, since_s: float = -1000.0, last_s: float | None = None) -> Verdict:
-    """The verdict `age_s` after the last ping, in a watch from `since_s` to `last_s`."""
+    """The status `age_s` after the last ping, in a watch from `since_s` to `last_s`."""
     last = age_s if last_s is None else last_s
     watch = Watch(since_wall=WALL + since_s, last_wall=WALL + last)
     return evaluate.judge_heartbeat(Heartbeat(at_wall=WALL), TARGET, watch, WALL + age_s)
@@ -49,7 +49,6 @@ def test_a_missing_ping_is_missing_since_it_was_due() -> None:
 
 
 def test_a_job_that_never_pinged_is_unknown() -> None:
-    """A heartbeat that was never received is not missing: it may not be set up yet."""
     verdict = evaluate.judge_heartbeat(None, TARGET, Watch(), WALL)
     assert (verdict.level, verdict.reason) == (None, "no ping was ever received")
 
@@ -82,7 +81,6 @@ def test_an_alerter_that_has_not_reported_yet_is_blind(
 
 
 def test_a_ping_in_time_needs_no_watch() -> None:
-    """A ping that is not due yet is up, whoever watches."""
     assert judged(50, since_s=45, last_s=0).level is Level.UP
 
 
@@ -143,7 +141,6 @@ def test_a_schedule_missed_while_nobody_watched() -> None:
     ],
 )
 def test_a_failure_is_down_at_once(ping: Heartbeat, reason: str) -> None:
-    """Without any grace, since the first of them, and a new start takes nothing back."""
     verdict = evaluate.judge_heartbeat(ping, TARGET, Watch(last_wall=WALL + 9), WALL + 9)
     assert verdict.level is Level.DOWN
     assert verdict.reason.endswith(reason)
@@ -188,7 +185,6 @@ def test_a_run_that_may_have_ended_in_a_gap_is_not_too_long() -> None:
 
 
 def test_signals_from_the_future_are_not_believed() -> None:
-    """Whichever it is."""
     for ping in (
         Heartbeat(at_wall=WALL + 60),
         Heartbeat(started_wall=WALL + 60),

@@ -22,7 +22,7 @@ DOWN = Verdict(level=Level.DOWN, reason="2 of 2 peers see it down", since_wall=W
 def judged(
     book: Book, votes: Verdict = UP, peer_view: View | None = None, boot: float = 100.0
 ) -> tuple[Level | None, str]:
-    """Level and reason of the verdict on b."""
+    """Level and reason of the status of b."""
     verdict = evaluate.judge_peer("b", votes, book.state, peer_view or view(boot=boot), instant(boot))
     return verdict.level, verdict.reason
 
@@ -83,7 +83,7 @@ def test_a_peer_that_never_joined(age_s: float, level: Level | None) -> None:
 
 
 def test_nothing_is_expected_of_a_peer_that_is_no_member() -> None:
-    """In the file and not (or no longer) in the cluster: no verdict, whatever the others see of it."""
+    """In the file and not (or no longer) in the cluster: no status, whatever the others see of it."""
     assert judged(Book(peers=("a", "c")), DOWN, boot=1000.0) == (None, "not a member of the cluster")
 
 
@@ -97,7 +97,7 @@ def test_silence_is_down_since_the_last_report() -> None:
 
 
 def test_the_verdict_of_the_votes_is_preferred() -> None:
-    """When the others see it down too, their verdict is used: it has a reason and an earlier start."""
+    """When the others see it down too, their status is used: it has a reason and an earlier start."""
     verdict = evaluate.judge_peer(
         "b", DOWN, Book().state, view(boot=116.0, reporting=("a", "c")), instant(116.0)
     )
@@ -114,7 +114,7 @@ def test_a_gone_peer_is_down() -> None:
 
 
 def test_a_planned_stop_is_excused_for_its_time() -> None:
-    """A peer that said goodbye is no verdict for as long as it asked, whatever the probes say; then down."""
+    """A peer that said goodbye is no status for as long as it asked, whatever the probes say; then down."""
     book = Book()
     book.must("b", c.Leaving(for_s=60, at_wall=WALL + 100))
     assert judged(book, DOWN) == (None, "drained until 13:49:20 UTC")
@@ -123,7 +123,6 @@ def test_a_planned_stop_is_excused_for_its_time() -> None:
 
 
 def test_bad_health_or_a_wrong_clock_is_degraded() -> None:
-    """A peer that is unhealthy, or whose clock is off, is degraded with that reason."""
     book = Book()
     book.report("b", unhealthy_reason="no reference answers")
     assert judged(book) == (Level.DEGRADED, "unhealthy: no reference answers")
@@ -142,7 +141,7 @@ def test_down_is_worse_than_unhealthy() -> None:
 
 
 def test_no_report_yet() -> None:
-    """A process that has just started has no verdict on peers that have not reported yet."""
+    """A process that has just started has no status of peers that have not reported yet."""
     fresh = View(me="a", started_boot=0.0)
     assert judged(Book(), peer_view=fresh, boot=10.0) == (None, "no report yet")
     assert judged(Book(), peer_view=replace(fresh, reported_boot={"a": 16.0}), boot=16.0)[0] is Level.DOWN
@@ -201,7 +200,7 @@ def test_votes_against_a_peer_that_reports_wait_after_any_loss(back_s: float, le
 
 @pytest.mark.parametrize("reported_boot", [dict.fromkeys("abc", 80.0), {}], ids=["long ago", "never"])
 def test_nothing_is_held_against_a_peer_before_the_first_report(reported_boot: dict[str, float]) -> None:
-    """The first alerter after a loss of quorum has seen no reports, not even its own."""
+    """The first alerter after a loss of majority has seen no reports, not even its own."""
     silent = replace(view(), reported_boot=reported_boot)
     assert judged(Book(), peer_view=silent) == (None, "no peer has reported lately")
     assert judged(Book(), peer_view=replace(silent, alone_boot=99.0)) == (None, quorum.RESUMING)

@@ -54,7 +54,6 @@ def test_the_majority_recovers_however_old_the_last_vote_is(partial_after_s: flo
 
 @pytest.mark.parametrize("is_flapping", [False, True])
 def test_a_vote_that_is_left_over_counts_from_the_recovery(*, is_flapping: bool) -> None:
-    """And only when its peer must have probed again."""
     book = recovered_but_for_c()
     flaps = book.shifting(Level.UP, at_wall=WALL + 900, is_flapping=True)
     book.must("a", flaps if is_flapping else book.closing(at_wall=WALL + 900))

@@ -1,6 +1,6 @@
-"""The quorum table: every combination of three peers' votes as a golden file, and each rule.
+"""The majority table: every combination of three peers' votes as a golden file, and each rule.
 
-The golden file is the policy of verdicts for a reader; WATCHTOWER_REWRITE=1 writes it anew, and the
+The golden file is the policy of statuses for a reader; WATCHTOWER_REWRITE=1 writes it again, and the
 difference is then reviewed. What it must satisfy for any number of peers stands in tests/property.
 """
 
@@ -22,7 +22,7 @@ PARTIAL_AFTER_S = 120.0
 
 
 def judged(opinions: tuple[str, ...], n: int, age_s: float) -> Verdict:
-    """The verdict when `opinions` (absent ones have no vote) have stood for `age_s`."""
+    """The status when `opinions` (absent ones have no vote) have stood for `age_s`."""
     votes = [
         Vote(opinion=Opinion(opinion), since_wall=WALL - age_s) for opinion in opinions if opinion != "absent"
     ]
@@ -30,7 +30,7 @@ def judged(opinions: tuple[str, ...], n: int, age_s: float) -> Verdict:
 
 
 def table() -> str:
-    """All verdicts of three peers: votes younger, and votes older than partial_after."""
+    """All statuses of three peers: votes younger, and votes older than partial_after."""
     lines = [f"{'a':9}{'b':9}{'c':9}{'young':10}{'old':10}reason when old"]
     for opinions in itertools.product(CHOICES, repeat=3):
         young, old = (judged(opinions, 3, age_s) for age_s in (0.0, PARTIAL_AFTER_S))
@@ -40,7 +40,6 @@ def table() -> str:
 
 
 def test_all_votes_of_three_peers() -> None:
-    """The verdicts for three peers are those of the golden file."""
     if os.environ.get("WATCHTOWER_REWRITE"):
         GOLDEN.write_text(table())
     assert table() == GOLDEN.read_text()
@@ -48,7 +47,6 @@ def test_all_votes_of_three_peers() -> None:
 
 @pytest.mark.parametrize("opinions", sorted(itertools.product(CHOICES, repeat=3)))
 def test_the_order_of_votes_is_nothing(opinions: tuple[str, str, str]) -> None:
-    """Who votes what makes no difference, only how many do."""
     verdicts = {judged(order, 3, 0.0).level for order in itertools.permutations(opinions)}
     assert len(verdicts) == 1
 
@@ -73,7 +71,7 @@ def test_the_order_of_votes_is_nothing(opinions: tuple[str, str, str]) -> None:
 def test_a_majority_is_of_all_configured_peers(
     opinions: tuple[str, ...], n: int, level: Level | None
 ) -> None:
-    """Peers that do not vote make a verdict harder to reach, never easier."""
+    """Peers that do not vote make a status harder to reach, never easier."""
     assert judged(opinions, n, 0.0).level is level
 
 
@@ -97,7 +95,6 @@ def test_trouble_began_with_the_first_failing_vote() -> None:
 
 
 def test_the_reason_of_no_verdict_counts_the_votes() -> None:
-    """Where no rule holds, the reason says how the votes stand."""
     assert judged(("down", "up"), 3, 0.0).reason == "the 3 peers do not agree: 1 up, 1 down"
 
 

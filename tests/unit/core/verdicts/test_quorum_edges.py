@@ -1,4 +1,4 @@
-"""The quorum at its edges: votes that nobody counted, and a verdict without trouble.
+"""The majority at its edges: votes that nobody counted, and a status without trouble.
 
 Beside the table of test_quorum.py; each case here is one that a changed line of the code would get wrong.
 """
@@ -37,6 +37,5 @@ def test_half_is_no_majority(level: Level, n: int) -> None:
 
 
 def test_without_trouble_there_is_no_beginning() -> None:
-    """A verdict of good votes alone says nothing of when trouble began."""
     good = [Vote(opinion=Opinion.UP, since_wall=WALL)] * 2
     assert quorum.judge(good, 3, now_wall=WALL, partial_after_s=120.0).since_wall == 0.0

@@ -23,7 +23,6 @@ def reason(book: Book, peer_view: View | None = None, now: Instant | None = None
 
 
 def test_a_peer_of_which_nothing_is_wrong_votes() -> None:
-    """A live session, a fresh report, the config in force and a sane clock: eligible."""
     assert reason(Book()) is None
 
 
@@ -95,7 +94,6 @@ def test_the_odd_clock_may_be_ones_own() -> None:
     ],
 )
 def test_the_first_reason_is_named(spoilt: dict[str, Any], expected: Ineligible) -> None:
-    """Of several reasons the first in the list is named."""
     book = Book()
     peers = {**book.state.peers, "b": replace(book.state.row("b"), **spoilt)}
     assert ineligible(replace(book.state, peers=peers), "b", view(), instant(100.0)) is expected

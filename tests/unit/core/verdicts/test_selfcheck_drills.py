@@ -65,7 +65,6 @@ def test_one_drill_however_many_were_missed() -> None:
 
 
 def test_without_a_schedule_nothing_is_due() -> None:
-    """Nobody asked for drills."""
     assert selfcheck.due_drill(since(0.0), settings(), at(9e9)) is None
 
 
@@ -140,7 +139,7 @@ def test_no_drill_starts_while_the_incident_of_another_is_open() -> None:
 
 
 def test_the_verdicts_of_a_drill() -> None:
-    """Down while it runs; a finished drill without an incident has no verdict."""
+    """Down while it runs; a finished drill without an incident has no status."""
     state = since(0.0, drilled(Drill(), "chat", "sue", 1000.0, is_planned=False))
     ((subject, verdict),) = selfcheck.drill_verdicts(state, drilling(), at(1001.0))
     assert (subject, verdict.level) == ("drill/chat", Level.DOWN)

@@ -21,7 +21,6 @@ def reason(state: State = BOOK, status: ClusterStatus = LINKED, me: str = "a", *
 
 
 def test_ready() -> None:
-    """Linked to a majority with a leader, and joined."""
     assert reason() == ""
 
 
@@ -50,6 +49,6 @@ def test_no_member() -> None:
 
 
 def test_no_majority_and_not_joined() -> None:
-    """Without a leader there is no quorum; without a session it is joining."""
+    """Without a leader there is no majority; without a session it is joining."""
     assert reason(status=ClusterStatus(links={"b": True})) == "no quorum"
     assert reason(session=0) == "joining"

@@ -32,7 +32,6 @@ def well(**fields: Any) -> Snapshot:
 
 
 def test_a_healthy_alerter_may_ping() -> None:
-    """There is no reason against it."""
     assert (selfcheck.watchdog_failure(well()), selfcheck.peer_watchdog_failure(well())) == ("", "")
 
 
@@ -46,7 +45,6 @@ def test_a_healthy_alerter_may_ping() -> None:
     ],
 )
 def test_a_peer_that_is_not_well_is_silent(fields: dict[str, Any], word: str) -> None:
-    """Both the cluster's ping and its own."""
     assert word in selfcheck.peer_watchdog_failure(well(**fields))
     assert word in selfcheck.watchdog_failure(well(**fields))
 
@@ -63,13 +61,12 @@ def test_a_stall_holds_the_ping() -> None:
 
 
 def test_a_log_that_stands_still_holds_the_ping() -> None:
-    """Reading works without a quorum, confirmed alerts do not."""
+    """Reading works without a majority, confirmed alerts do not."""
     stuck = replace(well().cluster, last_commit_age_s=11.0)
     assert "committed" in selfcheck.watchdog_failure(well(cluster=stuck))
 
 
 def test_only_the_alerter_pings_for_the_cluster() -> None:
-    """One ping of the cluster, not three."""
     other = well(is_alerter=False)
     assert selfcheck.watchdog_failure(replace(other, state=State())) == "no peer is the alerter yet"
     held = replace(other, state=replace(other.state, lease=Lease(holder="b", released=False)))
