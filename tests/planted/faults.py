@@ -500,7 +500,7 @@ def _(patch):
     def joining(_context: object, _channel: object, items):
         return [item for item in items if outbox.is_waiting(item) and item.kind.is_of_incident]
 
-    patch(digest_rules, "_joining", joining)
+    patch(digest_rules, "_joinable", joining)
 
 
 @fault("digests are overtaken", Walk("digests-bad-channel", 9))
@@ -543,7 +543,7 @@ def _(patch):
     def joining(_context: object, _channel: object, items):
         return [item for item in items if item.kind.is_of_incident]
 
-    patch(digest_rules, "_joining", joining)
+    patch(digest_rules, "_joinable", joining)
 
 
 # ---- reports, votes and verdicts
@@ -705,7 +705,7 @@ def _(patch):
 @fault("counts-no-crashes", Scenario("peers/peer_crashes_again_and_again"))
 def _(patch):
     """A peer in a crash loop counts as healthy."""
-    patch(evaluate, "_crashes", lambda *_: "")
+    patch(evaluate, "_crash_loop_reason", lambda *_: "")
 
 
 # ---- configurations that differ or change
@@ -761,7 +761,7 @@ def _(patch):
 @fault("hides-other-files", PlanFile("without-word-of-other-files"))
 def _(patch):
     """No notification says that a peer runs another file."""
-    patch(evaluate, "_another_file", lambda *_: "")
+    patch(evaluate, "_other_config_reason", lambda *_: "")
 
 
 @fault("keeps-the-old-life", PlanFile("without-a-new-life"), Scenario("verdicts/heartbeat_instead_of_probe"))
@@ -773,13 +773,13 @@ def _(patch):
 @fault("keeps-old-beats", Scenario("verdicts/probe_instead_of_heartbeat"))
 def _(patch):
     """A service that becomes a heartbeat again is judged by its ping of long ago."""
-    patch(deciding, "_is_outlived", lambda context_, name: name not in context_.state.heartbeats)
+    patch(deciding, "_is_obsolete", lambda context_, name: name not in context_.state.heartbeats)
 
 
 @fault("forgets-old-channels", Scenario("channels/channel_is_renamed"))
 def _(patch):
     """A channel that replaces another is not notified of open incidents."""
-    patch(announce, "_is_lost", lambda *_: False)
+    patch(announce, "_is_on_removed_channel", lambda *_: False)
     patch(announce, "_sent_without", lambda *_: None)
 
 
@@ -823,7 +823,7 @@ def _(patch):
 )
 def _(patch):
     """An unreachable channel opens no incident while outages are short."""
-    patch(selfcheck, "_cut", lambda *_: None)
+    patch(selfcheck, "_unreachable_since", lambda *_: None)
 
 
 @fault(
@@ -862,7 +862,7 @@ def _(patch):
 @fault("gathers-no-more", Scenario("channels/dead_channel_leaves_room"))
 def _(patch):
     """Notifications for a dead channel are not grouped and fill the outbox."""
-    patch(digest_rules, "_behind", lambda _joining, _count: [])
+    patch(digest_rules, "_without_first", lambda _joining, _count: [])
 
 
 # ---- muting and escalation
@@ -895,7 +895,7 @@ def _(patch):
 @fault("flaps-for-ever", Scenario("flapping/flapping_settles_down"))
 def _(patch):
     """A service that flapped and then stays down still counts as flapping."""
-    patch(announce, "_lasts", lambda *_: False)
+    patch(announce, "_is_lasting_outage", lambda *_: False)
 
 
 @fault(
@@ -1033,7 +1033,7 @@ def _(patch):
 @fault("excuses-by-the-wall", Scenario("peers/planned_stop_by_a_clock_ahead"))
 def _(patch):
     """A peer that was stopped with its clock ahead is excused for that much longer."""
-    patch(evaluate, "_is_excused", lambda _peer, row, _view, now: row.leaving_until_wall > now.wall)
+    patch(evaluate, "_is_in_planned_stop", lambda _peer, row, _view, now: row.leaving_until_wall > now.wall)
 
 
 # ---- loss of quorum
@@ -1042,23 +1042,23 @@ def _(patch):
 @fault("holds-alerts", PlanFile("without-alerts-by-one"))
 def _(patch):
     """Without a majority, only its loss is notified, and no outage."""
-    wanted = pending.wanted
+    wanted = pending.pending_messages
 
     def blind_only(*arguments):
         return (one for one in wanted(*arguments) if one.content is Content.NO_MAJORITY)
 
-    patch(pending, "wanted", blind_only)
+    patch(pending, "pending_messages", blind_only)
 
 
 @fault("speaks-without-ledger", PlanFile("without-word-of-the-ledger"))
 def _(patch):
     """A peer with an empty disk offers to notify, and cannot."""
-    look = turns.Standing.observe
+    look = turns.SenderTurns.observe
 
     def faulty_observe(self, context_, status, *rest):
         look(self, context_, replace(status, had_quorum=True, quarantine=""), *rest)
 
-    patch(turns.Standing, "observe", faulty_observe)
+    patch(turns.SenderTurns, "observe", faulty_observe)
 
 
 @fault("trusts-no-service", PlanFile("without-proof-by-services"))
@@ -1081,7 +1081,7 @@ def _(patch):
 
     def faulty_sent(self, *arguments, **named):
         sent(self, *arguments, **named)
-        self._standing.is_refused = False
+        self._turns.is_refused = False
 
     patch(QuorumLoss, "sent", faulty_sent)
 
@@ -1089,7 +1089,7 @@ def _(patch):
 @fault("tells-no-ends", PlanFile("without-ends-by-one"))
 def _(patch):
     """An alert sent without a majority is never resolved."""
-    patch(QuorumLoss, "_ends", lambda _self, _now: iter(()))
+    patch(QuorumLoss, "_due_recoveries", lambda _self, _now: iter(()))
 
 
 @fault("forgets-who-may-know", PlanFile("without-ends-for-who-may-know"))
@@ -1120,7 +1120,7 @@ def _(patch):
 @fault("follows-no-ledger", PlanFile("open-before-the-loss"))
 def _(patch):
     """An outage that was alerted before the loss of the majority gets no recovery during it."""
-    patch(loss_context.Situation, "ended_in_ledger", lambda *_: ())
+    patch(loss_context.StepContext, "recovered_ledger_alerts", lambda *_: ())
 
 
 @fault("keeps-no-alerts", PlanFile("posted-without-a-majority"))
@@ -1132,7 +1132,7 @@ def _(patch):
 @fault("retracts-nothing", PlanFile("fails-again-during-the-loss"))
 def _(patch):
     """The ledger does not learn that a peer has reported the end of its alert."""
-    patch(retraction, "remaining", lambda _state, alert: replace(alert, replaces=()))
+    patch(retraction, "without_settled_ids", lambda _state, alert: replace(alert, replaces=()))
 
 
 @fault("retraction-ends-any-ack", PlanFile("acknowledged-after-a-false-recovery"))
@@ -1163,7 +1163,7 @@ def _(patch):
 @fault("misses-the-end-of-another", PlanFile("ended-by-another-peer"))
 def _(patch):
     """An alert without a majority stands for a new outage, though another peer has just ended it."""
-    patch(QuorumLoss, "_in_doubt", lambda _self, _now, alert: alert)
+    patch(QuorumLoss, "_with_possible_recoveries", lambda _self, _now, alert: alert)
 
 
 @fault(
@@ -1175,7 +1175,7 @@ def _(patch):
 )
 def _(patch):
     """An alert whose recovery a cut-off peer could not send stands for the next outage."""
-    in_doubt, sent = QuorumLoss._in_doubt, QuorumLoss.sent
+    in_doubt, sent = QuorumLoss._with_possible_recoveries, QuorumLoss.sent
 
     def faulty_sent(self, message, taken_by, *rest):
         sent(self, message, taken_by, *rest)
@@ -1186,7 +1186,7 @@ def _(patch):
     def faulty_in_doubt(self, now, alert):
         return in_doubt(self, now, alert) if self._has_quorum else alert
 
-    patch(QuorumLoss, "_in_doubt", faulty_in_doubt)
+    patch(QuorumLoss, "_with_possible_recoveries", faulty_in_doubt)
     patch(QuorumLoss, "sent", faulty_sent)
 
 
@@ -1210,7 +1210,7 @@ def _(patch):
         up = (one for one in alert.subjects if self._has_quorum and now.is_agreed_up(one))
         return unconfirmed.with_ending(alert, up)
 
-    patch(QuorumLoss, "_in_doubt", faulty_in_doubt)
+    patch(QuorumLoss, "_with_possible_recoveries", faulty_in_doubt)
 
 
 @fault(
@@ -1241,7 +1241,7 @@ def _(patch):
 )
 def _(patch):
     """An alert is taken for ended by a recovery that arrived before it, but is dated after it."""
-    patch(retraction, "ended_again", lambda *_: None)
+    patch(retraction, "second_recovery", lambda *_: None)
 
 
 @fault(
@@ -1253,12 +1253,12 @@ def _(patch):
 )
 def _(patch):
     """A peer takes a recovery in flight for the last message after the alerts that it retracts."""
-    again = retraction.ended_again
+    again = retraction.second_recovery
 
     def faulty_again(state, alert):
-        return None if alert.subjects else again(state, retraction.remaining(state, alert))
+        return None if alert.subjects else again(state, retraction.without_settled_ids(state, alert))
 
-    patch(retraction, "ended_again", faulty_again)
+    patch(retraction, "second_recovery", faulty_again)
 
 
 @fault(
@@ -1270,7 +1270,7 @@ def _(patch):
 )
 def _(patch):
     """After a retraction every follow-up names a new page, and the recovery may close the wrong one."""
-    patch(pagers, "standing_key", lambda *_: None)
+    patch(pagers, "opening_key", lambda *_: None)
 
 
 @fault(

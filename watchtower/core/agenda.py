@@ -99,7 +99,7 @@ class Agenda:
         room = outbox.UNFINISHED_MAX - len(queued(context))
         for count, subject in enumerate(islice(self._urgent.drain(), URGENT_MAX), 1):
             yield subject
-            if _is_moving(context, subject):
+            if _needs_transition(context, subject):
                 room -= 2 * len(self._priority(context, subject)[1])  # half is left for the next passes
                 if room <= 0 and count >= URGENT_MIN:
                     break
@@ -114,13 +114,13 @@ class Agenda:
             self._sources = Sources(settings, {}) if settings.inhibitions else None
             before = Context(State(), settings, replace(context.view, held_verdicts={}), context.now)
         judged, written = (
-            list(_judged(before, context)),
+            list(_with_changed_status(before, context)),
             dict.fromkeys(_with_changed_rows(before.state, state)),
         )
         for subject in judged:
             if _levels(before, subject) != _levels(context, subject):
                 self._priorities.pop(subject, None)
-        moving = (subject for subject in judged if _is_moving(context, subject))
+        moving = (subject for subject in judged if _needs_transition(context, subject))
         for subject in (*moving, *self._deadlines.advance(context.now)):
             self._add(context, subject, self._urgent)
         rest = [
@@ -157,7 +157,7 @@ class Agenda:
 
     def _queue_after_change(self, context: Context, subject: str) -> SubjectQueue:
         incident = context.state.open_incident(subject)
-        if _is_moving(context, subject) or (
+        if _needs_transition(context, subject) or (
             incident and incident.muted and incident.muted.why is MuteReason.HELD
         ):
             return self._urgent
@@ -176,13 +176,13 @@ class Agenda:
         return self._priorities[subject]
 
 
-def _is_moving(context: Context, subject: str) -> bool:
+def _needs_transition(context: Context, subject: str) -> bool:
     """True if the subject's status differs from that in the ledger."""
     incident, held = context.state.open_incident(subject), context.view.held_verdicts.get(subject)
     return held is not None and held.level not in (incident.level if incident else Level.UP, Level.UNKNOWN)
 
 
-def _judged(before: Context, context: Context) -> Iterator[str]:
+def _with_changed_status(before: Context, context: Context) -> Iterator[str]:
     """The subjects with new votes, pings or statuses. A heartbeat whose age has merely grown is ignored."""
     yield from changed(before.state.heartbeats, context.state.heartbeats)
     for subject in changed(before.view.held_verdicts, context.view.held_verdicts):

@@ -212,12 +212,12 @@ def _removed_services(context: Context) -> Iterator[Command]:
     channels = {f"{CHANNEL_PREFIX}{name}" for name in context.settings.channels}
     unjudged = (name for name in filterfalse(known.__contains__, state.services) if name not in channels)
     names = dict.fromkeys((*unjudged, *state.heartbeats))
-    unknown = [name for name in names if not state.service(name).open and _is_outlived(context, name)]
+    unknown = [name for name in names if not state.service(name).open and _is_obsolete(context, name)]
     if unknown:
         yield Forget(epoch=state.lease.epoch, gen=state.config.gen, services=tuple(unknown[:FORGOTTEN_MAX]))
 
 
-def _is_outlived(context: Context, name: str) -> bool:
+def _is_obsolete(context: Context, name: str) -> bool:
     """False for the pings of a configured heartbeat service, and for a run that is still awaited."""
     heartbeats, run_of = context.state.heartbeats, service_of(name)
     service = context.settings.services.get(run_of or name)

@@ -14,7 +14,6 @@ from msgspec import Struct
 from support.core.builders import WALL, notice
 
 from watchtower.core import commands as c
-from watchtower.core import commands as r
 from watchtower.core.commands import Command, Draft, Entry
 from watchtower.core.ledger.outbox import notification_id
 from watchtower.core.model import (
@@ -113,18 +112,18 @@ commands: st.SearchStrategy[Command] = st.one_of(
               digest=st.none() | drafts),
     st.builds(c.Split, epoch=small, id=ids, parts=st.lists(drafts, max_size=2).map(tuple)),
     st.builds(c.AddNote, incident=small, note=st.builds(Note, by=texts, text=texts, at_wall=walls)),
-    st.builds(r.SetSilence, silence=silences),
-    st.builds(r.EndSilence, id=ids, by=texts, at_wall=walls),
-    st.builds(r.Sweep, epoch=small, silences=st.lists(ids, max_size=2).map(tuple)),
+    st.builds(c.SetSilence, silence=silences),
+    st.builds(c.EndSilence, id=ids, by=texts, at_wall=walls),
+    st.builds(c.Sweep, epoch=small, silences=st.lists(ids, max_size=2).map(tuple)),
     st.builds(
-        r.Acknowledge, incident=small, by=texts, at_wall=walls,
+        c.Acknowledge, incident=small, by=texts, at_wall=walls,
         ack=st.none() | st.builds(Acknowledgement, by=texts, note=texts, at_wall=walls),
     ),
     st.builds(
-        r.TryChannels, id=ids, channels=st.lists(st.sampled_from(CHANNELS), max_size=2).map(tuple),
+        c.TryChannels, id=ids, channels=st.lists(st.sampled_from(CHANNELS), max_size=2).map(tuple),
         senders=st.lists(names, max_size=2).map(tuple), by=texts, at_wall=walls,
     ),
-    st.builds(r.StartDrill, channel=st.sampled_from(CHANNELS), by=texts, at_wall=walls, seen_wall=walls),
+    st.builds(c.StartDrill, channel=st.sampled_from(CHANNELS), by=texts, at_wall=walls, seen_wall=walls),
     st.builds(c.Assign, epoch=small, id=ids, sender=names),
     st.builds(c.Claim, id=ids, attempt=small, hold_ms=small, claim_id=ids),
     st.builds(
@@ -161,13 +160,13 @@ KINDS = (
     *(c.Report,) * 4, *(c.Open,) * 5, *(c.Shift,) * 2, *(c.Close,) * 3, *(c.Claim,) * 8, *(c.Settle,) * 8,
     c.Join, c.Gone, c.Activate, c.ClaimLease, c.ClaimLease, c.Renew, c.Release, c.Enqueue, c.Assign,
     c.Ping, c.Leaving, c.Resize, c.Gate, c.Forget,
-    c.Mute, c.Drop, *(c.Coalesce,) * 2, r.SetSilence, r.EndSilence, *(r.Acknowledge,) * 2, r.TryChannels,
+    c.Mute, c.Drop, *(c.Coalesce,) * 2, c.SetSilence, c.EndSilence, *(c.Acknowledge,) * 2, c.TryChannels,
 )  # fmt: skip
 OFFICE = (
     c.Gone, c.Activate, c.Renew, c.Release, c.Open, c.Shift, c.Close, c.Enqueue, c.Assign, c.Gate, c.Forget,
     c.Mute, c.Drop, c.Coalesce,
 )  # fmt: skip
-SAID = (c.Mute, c.Drop, c.Coalesce, r.SetSilence, r.EndSilence, r.Acknowledge, r.TryChannels)
+SAID = (c.Mute, c.Drop, c.Coalesce, c.SetSilence, c.EndSilence, c.Acknowledge, c.TryChannels)
 FLAWS = (*("",) * 18, "session", "epoch", "seq", "rev", "incident", "id", "by")
 
 
@@ -329,15 +328,15 @@ def _policy(state: State, deed: Deed, identifier: str) -> Command:  # noqa: PLR0
         return c.Drop(epoch=epoch, id=identifier, reason="because", policy_rev=rev)
     if deed.kind is c.Coalesce:
         return _coalescing(state, deed, epoch)
-    if deed.kind is r.Acknowledge:
+    if deed.kind is c.Acknowledge:
         ack = Acknowledgement(by="ops", note="", at_wall=at_wall) if deed.pick else None
-        return r.Acknowledge(incident=number, ack=ack, by="ops", at_wall=at_wall, by_link=deed.pick % 2 == 0)
-    if deed.kind is r.TryChannels:
-        return r.TryChannels(id=f"t{deed.pick}", channels=("chat",), senders=PEERS, by="ops", at_wall=at_wall)
-    if deed.kind is r.EndSilence:
-        return r.EndSilence(id=f"s{deed.pick % 2}", by="ops", at_wall=at_wall)
+        return c.Acknowledge(incident=number, ack=ack, by="ops", at_wall=at_wall, by_link=deed.pick % 2 == 0)
+    if deed.kind is c.TryChannels:
+        return c.TryChannels(id=f"t{deed.pick}", channels=("chat",), senders=PEERS, by="ops", at_wall=at_wall)
+    if deed.kind is c.EndSilence:
+        return c.EndSilence(id=f"s{deed.pick % 2}", by="ops", at_wall=at_wall)
     matchers = (Matcher(label="service", patterns=(deed.service,)),)
-    return r.SetSilence(
+    return c.SetSilence(
         silence=Silence(
             id=f"s{deed.pick % 2}",
             kind=SilenceKind.SILENCE,

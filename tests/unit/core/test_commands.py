@@ -12,7 +12,6 @@ import pytest
 from support.core.builders import WALL, Book, down, notice
 
 from watchtower.core import commands as c
-from watchtower.core import commands as r
 from watchtower.core.commands import ENTRY_BYTES_MAX, Command, Entry, NewerVersion, decode, encode
 from watchtower.core.model import (
     COMMAND_VERSION,
@@ -61,12 +60,12 @@ SAMPLES: list[Command] = [
     c.Flush(epoch=1, members=("n",), at_wall=1.0),
     c.Split(epoch=1, id="d", parts=()),
     c.Batch(commands=(c.Assign(epoch=1, id="d", sender="b"),)),
-    r.SetSilence(silence=QUIET),
-    r.EndSilence(id="s1", by="ops-lead", at_wall=WALL),
-    r.Sweep(epoch=1, silences=("s1",)),
-    r.Acknowledge(incident=1, ack=Acknowledgement(by="x", note="on it", at_wall=WALL), by="x", at_wall=WALL),
-    r.TryChannels(id="t1", channels=("chat",), senders=("a", "b"), by="x", at_wall=WALL),
-    r.StartDrill(channel="chat", by="schedule", at_wall=WALL),
+    c.SetSilence(silence=QUIET),
+    c.EndSilence(id="s1", by="ops-lead", at_wall=WALL),
+    c.Sweep(epoch=1, silences=("s1",)),
+    c.Acknowledge(incident=1, ack=Acknowledgement(by="x", note="on it", at_wall=WALL), by="x", at_wall=WALL),
+    c.TryChannels(id="t1", channels=("chat",), senders=("a", "b"), by="x", at_wall=WALL),
+    c.StartDrill(channel="chat", by="schedule", at_wall=WALL),
     c.Found(cluster="x", members=("a", "b"), at_wall=WALL),
     c.Join(boot_id="b1", version="1", command_version=1, at_wall=WALL),
     c.Gone(epoch=1, peer="b", peer_session=2),

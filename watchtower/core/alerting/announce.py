@@ -59,7 +59,7 @@ LASTING_MIN_S: Final = 60.0
 LASTING_MAX_S: Final = 600.0
 _INTERVAL_S: Final = 30.0
 """The probe interval that is assumed for subjects that are not services."""
-UNKNOWN_BELIEVED_S: Final = 120.0
+UNKNOWN_WAIT_S: Final = 120.0
 """An incident whose subject is unknown for longer is notified with its last known status."""
 _TRANSITIONS: Final = (
     NoticeKind.FIRING,
@@ -89,7 +89,7 @@ def mute_reason(context: Context, incident: Incident) -> Muted | None:
         or muting.inhibited(context, incident)
         or muting.suppressed(context, incident)
         or muting.held(context, incident)
-        or flaps(context, incident)
+        or flapping_mute(context, incident)
         or _unrouted(context, incident)
     )
 
@@ -124,7 +124,7 @@ def _of_incident(
         is_held = item.is_held and outbox.is_waiting(item)
         if is_held and item.channel not in routing.in_charge(context, incident, item):
             yield context.drop(item, "somebody else came on call while it waited for its group")
-    missing = tuple(_missing(context, incident, items))
+    missing = tuple(_missing_notifications(context, incident, items))
     for channel, kind in missing:
         # The channel's latest notification makes the id unique, however many were pruned.
         before = max((item.order for item in items if item.channel == channel), default=0)
@@ -143,13 +143,13 @@ def is_supported(context: Context, incident: Incident) -> bool:
     if held is None:
         return False
     if held.level is Level.UNKNOWN:
-        return context.now.boot - held.since_boot > UNKNOWN_BELIEVED_S
+        return context.now.boot - held.since_boot > UNKNOWN_WAIT_S
     if held.verdict.level is None and quorum.is_resuming(context.view, context.now):
         return False
     return incident.is_flapping or held.level is not Level.UP
 
 
-def _missing(
+def _missing_notifications(
     context: Context, incident: Incident, items: list[Notification]
 ) -> Iterator[tuple[str, NoticeKind]]:
     """The channels that are not up to date, each with the kind of notification it needs.
@@ -157,7 +157,7 @@ def _missing(
     A transition normally brings its own notifications; these replace what was withdrawn, muted or shed.
     """
     ordered = sorted(items, key=lambda item: item.order)
-    lost = {item.id for item in items if _is_lost(context, item)}
+    lost = {item.id for item in items if _is_on_removed_channel(context, item)}
     announced = (item for item in ordered if outbox.announces(context.state, item))
     latest = {
         channel: item
@@ -200,7 +200,7 @@ def _sent_without(
     return other if channel in then.at_once else None
 
 
-def _is_lost(context: Context, item: Notification) -> bool:
+def _is_on_removed_channel(context: Context, item: Notification) -> bool:
     """True for a finished alert on a channel that was removed: its replacement must be notified."""
     if item.channel in context.settings.alert_channels or not outbox.announces(context.state, item):
         return False
@@ -235,7 +235,7 @@ def _has_grown(context: Context, incident: Incident, item: Notification) -> bool
     verdict = context.view.held_verdicts[incident.service].verdict
     if incident.service != CLUSTER_SUBJECT or verdict.level is not incident.level:
         return False
-    return evaluate.unjudged(verdict.reason) > 2 * evaluate.unjudged(item.notice.reason)
+    return evaluate.unknown_count(verdict.reason) > 2 * evaluate.unknown_count(item.notice.reason)
 
 
 def channels_to_update(context: Context, incident: Incident, items: list[Notification]) -> tuple[str, ...]:
@@ -286,13 +286,16 @@ def _page(context: Context, incident: Incident, channel: str, items: list[Notifi
     state = context.state
     mine = [item for item in items if item.channel == channel]
     if any(item.is_retracted for item in mine):
-        if (key := pagers.standing_key(state, mine)) is not None:
+        if (key := pagers.opening_key(state, mine)) is not None:
             return key  # it must lead to the same page if the first is retracted too
         # The peer that has reported the recovery may close the old page at any time.
         return f"{outbox.incident_key(narrowed(context), incident.number)}-{state.last_order}"
     # A renamed pager still has the page that was opened under its old name.
     return next(
-        filter(None, (pagers.shared_key(state, item) for item in items if _is_lost(context, item))), ""
+        filter(
+            None, (pagers.shared_key(state, item) for item in items if _is_on_removed_channel(context, item))
+        ),
+        "",
     )
 
 
@@ -321,11 +324,11 @@ def follow_ups(
     steps = tuple(_steps(context, incident, audience, first=first, items=items))
     yield from steps
     skipped = just_notified | {step.draft.channel for step in steps}
-    others = tuple(call for call in followed_up(context, incident) if call.channel not in skipped)
+    others = tuple(call for call in follow_up_recipients(context, incident) if call.channel not in skipped)
     yield from _reminders(context, incident, others, first=first, items=items)
 
 
-def followed_up(context: Context, incident: Incident) -> list[Recipient]:
+def follow_up_recipients(context: Context, incident: Incident) -> list[Recipient]:
     """The recipients of the incident's follow-ups.
 
     After an acknowledgement these are only dead man's switches, which would fire if the messages stopped.
@@ -349,7 +352,7 @@ def _is_only_seen_up(context: Context, incident: Incident) -> bool:
     )
     opinions = {peer: context.state.row(peer).vote(incident.service).opinion for peer in reporting}
     failing = {Opinion.DOWN, Opinion.DEGRADED}
-    now_seen = {opinions.get(one.peer) for one in incident.evidence if one.opinion in failing}
+    now_seen = {opinions.get(vote.peer) for vote in incident.evidence if vote.opinion in failing}
     return Opinion.UP in now_seen and failing.isdisjoint(opinions.values())
 
 
@@ -382,7 +385,9 @@ def next_step(context: Context, incident: Incident) -> tuple[float, list[Recipie
     """The wall time of the next escalation step if nothing changes, and who is on duty for it then."""
     now, items = context.now, notifications_of(context, incident)
     first = first_alert(context, incident, items)
-    held = [groups.due_wall(context, row_of(one)) for one in items if one.is_held and outbox.is_waiting(one)]
+    held = [
+        groups.due_wall(context, row_of(item)) for item in items if item.is_held and outbox.is_waiting(item)
+    ]
     if not (first or held) or incident.muted or not is_supported(context, incident):
         return None
     elapsed_s = elapsed_since_s(context, first) if first else now.wall - min(held)
@@ -411,7 +416,7 @@ def _steps(
         ):
             continue
         number = f"{incident.number}.{first.created_wall}.{call.after_s:g}"
-        number += _again(context, items, NoticeKind.ESCALATION, channel, step)
+        number += _repeat_suffix(context, items, NoticeKind.ESCALATION, channel, step)
         yield from enqueued(context, incident, NoticeKind.ESCALATION, number, channel, items=items, step=step)
 
 
@@ -438,7 +443,7 @@ def _reminders(
             continue
         # The id uses the reminder's time, because the meaning of its step changes with `repeat`.
         number = f"{incident.number}.{first.created_wall}.{reminder_at(step, call.repeat_s):g}"
-        number += _again(context, mine, NoticeKind.REMINDER, channel, step)
+        number += _repeat_suffix(context, mine, NoticeKind.REMINDER, channel, step)
         yield from enqueued(context, incident, NoticeKind.REMINDER, number, channel, items=items, step=step)
 
 
@@ -501,7 +506,9 @@ def _is_redundant(
     return not _is_spaced(step, call.repeat_s, notified_s)
 
 
-def _again(context: Context, items: list[Notification], kind: NoticeKind, channel: str, step: int) -> str:
+def _repeat_suffix(
+    context: Context, items: list[Notification], kind: NoticeKind, channel: str, step: int
+) -> str:
     """A suffix that makes the id unique after an acknowledgement or a silence withdrew the same follow-up."""
     withdrawn = [
         item.order
@@ -565,16 +572,18 @@ def starts_flapping(context: Context, subject: str) -> bool:
     if fault is not None and subject in (fault.subject, fault.outage):
         return False  # otherwise an experiment would fail when it is repeated
     flap = context.settings.alerting.flap
-    return _turns(context, subject) + 1 >= flap.high * flap.window
+    return _recent_changes(context, subject) + 1 >= flap.high * flap.window
 
 
 def has_settled(context: Context, incident: Incident) -> bool:
     """True if a flapping subject has rarely changed state of late, or is down continuously."""
     flap = context.settings.alerting.flap
-    return _turns(context, incident.service) < flap.low * flap.window or _lasts(context, incident.service)
+    return _recent_changes(context, incident.service) < flap.low * flap.window or _is_lasting_outage(
+        context, incident.service
+    )
 
 
-def _lasts(context: Context, subject: str) -> bool:
+def _is_lasting_outage(context: Context, subject: str) -> bool:
     """True if the subject has been down for several probes in a row, which is an outage and not flapping."""
     held, service = context.view.held_verdicts.get(subject), context.settings.services.get(subject)
     if held is None or held.level is not Level.DOWN:
@@ -583,14 +592,14 @@ def _lasts(context: Context, subject: str) -> bool:
     return context.now.boot - held.since_boot >= min(max(lasting_s, LASTING_MIN_S), LASTING_MAX_S)
 
 
-def _turns(context: Context, subject: str) -> int:
+def _recent_changes(context: Context, subject: str) -> int:
     """The state changes within the window, except those that a wrong clock put in the future."""
     now_wall = context.now.wall
     since_wall = now_wall - flap_window_s(subject, context.settings)
     return sum(since_wall < turn <= now_wall for turn in context.state.service(subject).turns)
 
 
-def flaps(context: Context, incident: Incident) -> Muted | None:
+def flapping_mute(context: Context, incident: Incident) -> Muted | None:
     """Mute a flapping incident once the flapping has been announced."""
     if not incident.is_flapping or not is_flapping_announced(context, incident):
         return None

@@ -151,7 +151,9 @@ def successors(context: Context) -> Iterator[Command]:
     """Send the recoveries of a removed channel to the incident's current audience."""
     state, settings = context.state, context.settings
     items, configured = narrowed(context).notifications.values(), settings.alert_channels
-    recoveries = [one for one in items if one.channel not in configured and _is_recent_recovery(context, one)]
+    recoveries = [
+        item for item in items if item.channel not in configured and _is_recent_recovery(context, item)
+    ]
     if not recoveries:
         return
     known = {outbox.transition_key(item, item.channel) for item in items}
@@ -162,13 +164,15 @@ def successors(context: Context) -> Iterator[Command]:
             key = outbox.transition_key(item, name)
             if key in known or is_full(context, name) or pagers.stays_open(closed, item.incident, name):
                 continue
-            if not routing.wants_end(context, incident, name, replace(item.notice, level=incident.level)):
+            if not routing.wants_recovery(
+                context, incident, name, replace(item.notice, level=incident.level)
+            ):
                 continue
             known.add(key)
             found = NextAttempt(peer=context.view.me, channel=name, at_wall=context.now.wall, reason=reason)
             # If that is the same pager under a new name, it has the page of the old one.
-            mine = (one for one in notifications_of(context, incident) if one.channel == item.channel)
-            page = next(filter(None, (pagers.shared_key(state, one) for one in mine)), UNSET)
+            mine = (other for other in notifications_of(context, incident) if other.channel == item.channel)
+            page = next(filter(None, (pagers.shared_key(state, item) for item in mine)), UNSET)
             paged = replace(item, notice=replace(item.notice, page=page))
             yield context.enqueue(item.incident, _copy(state, paged, found, 0))
 
@@ -177,7 +181,9 @@ def stranded_channel_alerts(context: Context) -> Iterator[Command]:
     """Notify a working channel of a broken one, if that alert is stuck on another broken one."""
     state, broken = context.state, routing.broken_channels(context)
     # Alerts that are stuck on a channel with a fallback are copied to the fallback anyway.
-    last = [name for name, one in context.settings.channels.items() if name in broken and not one.fallback]
+    last = [
+        name for name, channel in context.settings.channels.items() if name in broken and not channel.fallback
+    ]
     for name in broken if last else ():
         incident = state.open_incident(f"{CHANNEL_PREFIX}{name}")
         if incident is None or announce.mute_reason(context, incident) is not None:

@@ -107,8 +107,10 @@ def open_incidents(context: Context) -> list[Incident]:
     """The open incidents of the subjects of this pass, oldest first."""
     state = context.state
     if context.subjects is None:
-        return [one for one in state.incidents.values() if one.is_open]
-    return sorted(filter(None, map(state.open_incident, context.subjects)), key=lambda one: one.number)
+        return [incident for incident in state.incidents.values() if incident.is_open]
+    return sorted(
+        filter(None, map(state.open_incident, context.subjects)), key=lambda incident: incident.number
+    )
 
 
 def is_full(context: Context, channel: str) -> bool:
@@ -163,7 +165,7 @@ def agreed_finding(context: Context, subject: str) -> str:
         return ""
     seen = evaluate.evidence(service, context.state, context.view, context.now)
     finding = finding_of(seen)
-    confirmed = sum(finding_of((one,)) == finding and not one.suspect for one in seen)
+    confirmed = sum(finding_of((vote,)) == finding and not vote.suspect for vote in seen)
     return finding if 2 * confirmed > len(seen) else ""
 
 

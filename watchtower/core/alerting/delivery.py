@@ -108,7 +108,7 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     dead: frozenset[str] = frozenset()
     elsewhere: frozenset[str] = frozenset()
     is_pager: bool = False
-    copies_ends: bool = True
+    copies_recoveries: bool = True
 
     def opens_wall(self, now_wall: float) -> float:
         """When the next message can be sent; not before `now_wall`."""
@@ -117,8 +117,8 @@ class ChannelState(Struct, frozen=True, kw_only=True):
 
 def next_attempt(item: Notification, channel: ChannelState, now_wall: float) -> NextAttempt:
     """The next attempt for an unfinished, dead or digested notification."""
-    peer = _peer(item, channel)
-    gates = [_own_gate(item, peer, now_wall), channel.gate]
+    peer = _next_sender(item, channel)
+    gates = [_backoff(item, peer, now_wall), channel.gate]
     if not _tests_channel(item):
         gates.append(channel.repair)
     if item.kind is not NoticeKind.CEILING:
@@ -140,7 +140,7 @@ def _tests_channel(item: Notification) -> bool:
     return item.kind is NoticeKind.TEST or (_is_drill(item) and not item.failures)
 
 
-def _peer(item: Notification, channel: ChannelState) -> str:
+def _next_sender(item: Notification, channel: ChannelState) -> str:
     """The next sender among the peers that are not known to be cut off from the channel.
 
     After a failure to connect, or a timeout, it is the one that tried least recently. Rejections are due to
@@ -151,7 +151,9 @@ def _peer(item: Notification, channel: ChannelState) -> str:
         or [peer for peer in channel.turns if channel.closed[peer].startswith(TRIAL)]
         or list(channel.turns)
     )
-    row = takewhile(lambda one: one.outcome is Outcome.NOT_SENT or is_unanswered(one), item.attempts[::-1])
+    row = takewhile(
+        lambda attempt: attempt.outcome is Outcome.NOT_SENT or is_unanswered(attempt), item.attempts[::-1]
+    )
     tried = {attempt.peer: place for place, attempt in enumerate(list(row)[::-1])}
     if tried:
         return min(peers, key=lambda peer: tried.get(peer, -1))
@@ -175,7 +177,7 @@ def _unsent(item: Notification) -> list[Attempt]:
 # Backoff and limits
 
 
-def _own_gate(item: Notification, peer: str, now_wall: float) -> Delay:
+def _backoff(item: Notification, peer: str, now_wall: float) -> Delay:
     """The item's backoff. If nothing was sent, a peer that has not tried yet does not wait."""
     if not item.failures:
         return Delay(min(item.created_wall, now_wall), "first attempt")
@@ -271,7 +273,10 @@ def is_in_the_way(state: State, item: Notification) -> bool:
 
 def copies(item: Notification) -> int:
     """How many of the latest consecutive attempts may each have delivered a copy."""
-    return sum(1 for _ in takewhile(lambda one: is_copy(one.outcome, one.detail), reversed(item.attempts)))
+    return sum(
+        1
+        for _ in takewhile(lambda attempt: is_copy(attempt.outcome, attempt.detail), reversed(item.attempts))
+    )
 
 
 def is_copy(outcome: Outcome, detail: str) -> bool:
@@ -298,10 +303,10 @@ def _fallback_reason(item: Notification, channel: ChannelState, latest: Delay, n
         return ""
     if _is_unacceptable(item) or item.digest in channel.dead:
         did = "confirmed no copy of it" if copies(item) else "rejected it"
-        return _because(f"{channel.name} {did}", _last_error(item).removeprefix(REFUSED))
+        return _reason_text(f"{channel.name} {did}", _last_error(item).removeprefix(REFUSED))
     is_gated = latest.at_wall > now_wall
     if channel.trouble and is_gated:
-        return _because(f"{channel.name} cannot work as configured", channel.trouble)
+        return _reason_text(f"{channel.name} cannot work as configured", channel.trouble)
     return _overdue_reason(item, channel, latest.reason if is_gated else "", now_wall)
 
 
@@ -310,7 +315,7 @@ def can_fall_back(item: Notification, channel: ChannelState) -> bool:
 
     A pager gets its own recovery if it has a page to close.
     """
-    return channel.copies_ends or item.kind is not NoticeKind.RESOLVED
+    return channel.copies_recoveries or item.kind is not NoticeKind.RESOLVED
 
 
 def _overdue_reason(item: Notification, channel: ChannelState, gated: str, now_wall: float) -> str:
@@ -322,10 +327,12 @@ def _overdue_reason(item: Notification, channel: ChannelState, gated: str, now_w
     is_delayed = bool(gated) or item.failures > 0 or item.lane in channel.stuck
     since_wall = outbox.waits_since_wall(item, now_wall)
     if is_delayed and now_wall - since_wall > after_s:
-        return _because(f"{channel.name} has not accepted it for {after_s:g} s", _last_error(item) or gated)
+        return _reason_text(
+            f"{channel.name} has not accepted it for {after_s:g} s", _last_error(item) or gated
+        )
     will_be_late = channel.opens_wall(now_wall) > since_wall + after_s
     if gated and will_be_late and item.notice.severity is Severity.CRITICAL:
-        return _because(f"{channel.name} cannot accept it within {after_s:g} s", gated)
+        return _reason_text(f"{channel.name} cannot accept it within {after_s:g} s", gated)
     return ""
 
 
@@ -333,7 +340,7 @@ def _last_error(item: Notification) -> str:
     return item.attempts[-1].detail if item.attempts else ""
 
 
-def _because(what: str, why: str) -> str:
+def _reason_text(what: str, why: str) -> str:
     return clean(f"{what}: {why}" if why else what, BECAUSE_MAX)
 
 
@@ -386,7 +393,7 @@ def channel_states(
         for item in (items if has_fallbacks else ())
         if item.kind.is_of_incident and not outbox.is_withdrawn(state, item)
     }
-    stuck = frozenset(_stuck(state))
+    stuck = frozenset(_stuck_lanes(state))
     dead = frozenset(item.id for item in items if _is_unacceptable(item))
     fallbacks = {
         name: oncall.fallback_of(name, settings, state.swaps, now_wall) for name in settings.channels
@@ -415,7 +422,7 @@ def channel_states(
         found[name] = replace(
             alone,
             fallback=fallbacks.get(name, ""),
-            copies_ends=other is None or (other.resolved and not other.is_pager),
+            copies_recoveries=other is None or (other.resolved and not other.is_pager),
             stuck=stuck,
             dead=dead,
             elsewhere=frozenset(elsewhere.get(name, ())),
@@ -426,14 +433,16 @@ def channel_states(
 def _notified_on_call(state: State, settings: Settings) -> dict[tuple[str, int], set[str]]:
     """Who was notified while on call, by fallback rotation and incident. A handover does not repeat this."""
     found: dict[tuple[str, int], set[str]] = {}
-    for name in sorted(settings.rotations.keys() & {one.fallback for one in settings.channels.values()}):
+    for name in sorted(
+        settings.rotations.keys() & {channel.fallback for channel in settings.channels.values()}
+    ):
         for item in state.notifications.values():
             if oncall.went_to(name, item, settings, state.swaps):
                 found.setdefault((name, item.incident), set()).add(item.channel)
     return found
 
 
-def _stuck(state: State) -> Iterator[str]:
+def _stuck_lanes(state: State) -> Iterator[str]:
     """Lanes in which something fails, by itself or in a digest, or waits for its group."""
     yield from (item.lane for item in state.held())
     for item in state.notifications.values():

@@ -57,7 +57,7 @@ def digests(context: Context) -> Iterator[Command]:
         queues.setdefault(item.channel, []).append(item)
     for name, items in queues.items():
         if name in context.settings.channels:
-            yield from _outdated(context, items)
+            yield from _drop_outdated(context, items)
         if name in context.settings.alert_channels:
             channel = channels(context)[name]
             yield from _limit_notice(context, channel)
@@ -71,18 +71,18 @@ def _digest(context: Context, channel: ChannelState, items: list[Notification]) 
     apart = [item for item in items if item.is_singled_out]
     if 0 < len(apart) <= APART_MAX:
         # A digest with these items would be refused too, and later items of their lanes would block it.
-        held = _held(context.state, apart)
+        held = _blocked_lanes(context.state, apart)
         items = [item for item in items if item.lane not in held and item not in apart]
         known = None if known is None or held & lanes(context.state, known) else known
-    joining = _joining(context, channel, items)
+    joining = _joinable(context, channel, items)
     refused = [item.id for item in items if item.kind is NoticeKind.DIGEST and item.failures >= FAILURES_MAX]
     if refused and (channel.trouble or len(apart) > APART_MAX):
         # The digest itself may be what is rejected, so a few alerts are tried singly. The rest is still
         # grouped, because the outbox is limited and shared by all channels.
-        joining = _behind(joining, WAITING_MAX)
+        joining = _without_first(joining, WAITING_MAX)
         known = None if known is not None and known.id == refused[0] else known
     for page, some in _by_page(context, channel, joining, known):
-        is_known = known is not None and len(known.members) < MEMBERS_MAX and _opens(known) == page
+        is_known = known is not None and len(known.members) < MEMBERS_MAX and _existing_page(known) == page
         if is_known or _is_storm(some, channel, items, context.now.wall):
             yield _coalesced(context, channel, some, known if is_known else None, page)
             return
@@ -141,17 +141,21 @@ def _split(context: Context, channel: ChannelState, items: list[Notification]) -
     if not filtered or len(alone) > APART_MAX:
         return
     untried = (
-        one for one in items if is_part(one) and not is_filtered(one) and one.stage is not Stage.UNCERTAIN
+        item
+        for item in items
+        if is_part(item) and not is_filtered(item) and item.stage is not Stage.UNCERTAIN
     )
-    held, pending = _held(state, alone), (item for item in items if item.stage is Stage.PENDING)
+    held, pending = _blocked_lanes(state, alone), (item for item in items if item.stage is Stage.PENDING)
     several = [
-        one for one in pending if can_split(state, one) and (is_filtered(one) or held & lanes(state, one))
+        item
+        for item in pending
+        if can_split(state, item) and (is_filtered(item) or held & lanes(state, item))
     ]
-    if not several or any(outbox.head_of_lane(state, one) for one in untried):
+    if not several or any(outbox.head_of_lane(state, item) for item in untried):
         return
     digest = min(several, key=lambda item: len(item.members))
     # If the digest may have opened a page, its parts share that page.
-    page = _opens(digest) if outbox.is_waiting(digest) else digest.notice.page or ""
+    page = _existing_page(digest) if outbox.is_waiting(digest) else digest.notice.page or ""
     members = outbox.worth_sending(state, digest)
     in_order = list(dict.fromkeys(item.lane for item in members))
     middle, parts = len(in_order) // 2, []
@@ -190,9 +194,9 @@ def _by_page(
         found.setdefault(page, []).append(item)
     if known is not None and (waiting := lanes(state, known)):
         # Items that follow a member of the known digest can only join that one.
-        fits = _opens(known) if len(known.members) + len(joining) <= MEMBERS_MAX else None
+        fits = _existing_page(known) if len(known.members) + len(joining) <= MEMBERS_MAX else None
         found = {
-            page: [one for one in some if page == fits or one.lane not in waiting]
+            page: [item for item in some if page == fits or item.lane not in waiting]
             for page, some in found.items()
         }
     return [(page, some) for page, some in found.items() if some]
@@ -204,12 +208,12 @@ def _is_ahead(state: State, item: Notification, known: Notification | None) -> b
     return is_other and outbox.is_unfinished(state, item)
 
 
-def _held(state: State, messages: list[Notification]) -> set[str]:
+def _blocked_lanes(state: State, messages: list[Notification]) -> set[str]:
     """The lanes that these messages block."""
     return {lane for item in messages for lane in lanes(state, item) or {item.lane}}
 
 
-def _opens(digest: Notification) -> str:
+def _existing_page(digest: Notification) -> str:
     """The page that was open before the digest, if it is about one."""
     page = digest.notice.page or ""
     return "" if page == outbox.digest_page(digest.id) else page
@@ -232,7 +236,7 @@ def _tracks_groups(context: Context, channel: ChannelState) -> bool:
     return configured is not None and configured.is_alertmanager
 
 
-def _joining(context: Context, channel: ChannelState, items: list[Notification]) -> list[Notification]:
+def _joinable(context: Context, channel: ChannelState, items: list[Notification]) -> list[Notification]:
     """The unsent alerts that can join a digest without overtaking anything in their lane."""
     is_merging = merges_groups(context, channel, len(items))
     if not is_merging and _tracks_groups(context, channel):
@@ -256,10 +260,10 @@ def _joining(context: Context, channel: ChannelState, items: list[Notification])
 @per_pass
 def _first_held(context: Context) -> dict[str, int]:
     """By lane, the `order` of the oldest notification that waits for its group."""
-    return {item.lane: item.order for item in sorted(context.state.held(), key=lambda one: -one.order)}
+    return {item.lane: item.order for item in sorted(context.state.held(), key=lambda item: -item.order)}
 
 
-def _behind(joining: list[Notification], count: int) -> list[Notification]:
+def _without_first(joining: list[Notification], count: int) -> list[Notification]:
     """The items without the first `count`, and without later items in the lanes of those."""
     first = {item.lane for item in joining[:count]}
     return [item for item in joining if item.lane not in first]
@@ -268,7 +272,7 @@ def _behind(joining: list[Notification], count: int) -> list[Notification]:
 def _unsent_digest(context: Context, channel: str) -> Notification | None:
     """The latest digest of the channel, if alerts can still join it."""
     digests = [
-        one for one in notifications_by_subject(context).get(DIGEST_SUBJECT, ()) if one.channel == channel
+        item for item in notifications_by_subject(context).get(DIGEST_SUBJECT, ()) if item.channel == channel
     ]
     latest = max(digests, key=lambda item: item.order, default=None)
     if latest is None or is_part(latest) or latest.notice.group:
@@ -299,7 +303,7 @@ def _notice(context: Context, channel: ChannelState, alerts: list[Notification])
         reason=f"grouped: {reason}",
         since_wall=min(item.notice.since_wall for item in alerts),
         at_wall=context.now.wall,
-        severity=min((item.notice.severity for item in alerts), key=lambda one: one.rank),
+        severity=min((item.notice.severity for item in alerts), key=lambda severity: severity.rank),
     )
 
 
@@ -334,7 +338,7 @@ def _limit_notice(context: Context, channel: ChannelState) -> Iterator[Command]:
     yield context.enqueue(0, draft)
 
 
-def _outdated(context: Context, items: list[Notification]) -> Iterator[Command]:
+def _drop_outdated(context: Context, items: list[Notification]) -> Iterator[Command]:
     """Withdraw outdated limit notices and audits, deleted posts, and alerts for a public channel."""
     state = context.state
     for item in items:

@@ -35,7 +35,7 @@ def _deadlines_s(context: Context, subject: str) -> Iterator[float]:
     held, items = context.view.held_verdicts.get(subject), notifications_by_subject(context).get(subject, [])
     if held is not None:
         lasting_s = (
-            announce.UNKNOWN_BELIEVED_S if held.level is Level.UNKNOWN else incidents.stands_s(subject, held)
+            announce.UNKNOWN_WAIT_S if held.level is Level.UNKNOWN else incidents.debounce_s(subject, held)
         )
         yield held.since_boot + lasting_s - context.now.boot
     for item in items:
@@ -62,7 +62,7 @@ def _follow_ups_s(context: Context, incident: Incident, items: list[Notification
         return
     elapsed_s, now_wall = announce.elapsed_since_s(context, first), context.now.wall
     yield first.created_wall - CLOCKS_DIFFER_S - now_wall
-    for call in announce.followed_up(context, incident):
+    for call in announce.follow_up_recipients(context, incident):
         yield call.after_s - elapsed_s
         if (due_wall := groups.reminder_wall(context, incident, call, items)) is not None:
             yield due_wall - now_wall

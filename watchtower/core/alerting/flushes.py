@@ -67,7 +67,7 @@ def _is_due(context: Context, row: str, items: list[Notification]) -> bool:
 def _lanes(context: Context) -> dict[str, list[Notification]]:
     """The unfinished notifications of each lane, oldest first."""
     found: dict[str, list[Notification]] = {}
-    for item in sorted(outbox.unfinished(context.state), key=lambda one: one.order):
+    for item in sorted(outbox.unfinished(context.state), key=lambda item: item.order):
         found.setdefault(item.lane, []).append(item)
     return found
 
@@ -75,7 +75,7 @@ def _lanes(context: Context) -> dict[str, list[Notification]]:
 def _of_group(context: Context, items: list[Notification], *, is_crowded: bool) -> Iterator[Command]:
     wanted = []
     for item in items:
-        if reason := _needless(context, item):
+        if reason := _drop_reason(context, item):
             yield context.drop(item, reason)
         elif not _page_sharers(context, item):
             wanted.append(item)
@@ -90,11 +90,11 @@ def _of_group(context: Context, items: list[Notification], *, is_crowded: bool) 
         yield from _combined(context, wanted[:MEMBERS_MAX])
 
 
-def _needless(context: Context, item: Notification) -> str:
+def _drop_reason(context: Context, item: Notification) -> str:
     """Why the item is withdrawn instead of flushed, or "". Its incident's rules may not have run yet."""
     state = context.state
     if not item.kind.is_alert:
-        is_shared = any(not outbox.is_unfinished(state, one) for one in _page_sharers(context, item))
+        is_shared = any(not outbox.is_unfinished(state, other) for other in _page_sharers(context, item))
         return "another alert of its group keeps the page open" if is_shared else ""
     channel = context.settings.channels.get(item.channel)
     if item.kind is NoticeKind.REMINDER and channel and not (channel.is_pager or channel.dead_mans_switch):
@@ -111,8 +111,8 @@ def _combined(context: Context, items: list[Notification], page: str = "") -> It
     ids, lanes = {item.id for item in items}, _lanes(context)
     free, alone = list[Notification](), list[Notification]()
     for item in items:
-        older = (one for one in lanes[item.lane] if one.order < item.order and not one.digest)
-        (free if item.kind.is_of_incident and all(one.id in ids for one in older) else alone).append(item)
+        older = (other for other in lanes[item.lane] if other.order < item.order and not other.digest)
+        (free if item.kind.is_of_incident and all(item.id in ids for item in older) else alone).append(item)
     if len(free) < 2:
         yield _flush(context, items, page)
         return
@@ -139,7 +139,9 @@ def _by_page(context: Context, items: list[Notification]) -> dict[str, list[Noti
     found, new = dict[str, list[Notification]](), []
     for item in items:
         opened = _pages(context).opened(item.incident, item.channel)
-        follows = any(one.incident == item.incident and not one.is_held for one in _lanes(context)[item.lane])
+        follows = any(
+            other.incident == item.incident and not other.is_held for other in _lanes(context)[item.lane]
+        )
         if not item.kind.is_alert or item.notice.page or follows:
             found.setdefault("", []).append(item)
         elif opened:
@@ -153,13 +155,13 @@ def _by_page(context: Context, items: list[Notification]) -> dict[str, list[Noti
 
 def _page_to_join(context: Context, new: list[Notification]) -> str:
     state, first, rank = context.state, new[0], min(item.notice.severity.rank for item in new)
-    earlier = sorted(groups.flushed(context).get(row_of(first), ()), key=lambda one: -one.order)
+    earlier = sorted(groups.flushed(context).get(row_of(first), ()), key=lambda item: -item.order)
     for page in dict.fromkeys(item.notice.page or "" for item in earlier):
         alerts = _on_pages(context).get((first.channel, page), ())
         is_as_severe = any(
-            outbox.has_arrived(state, one) and one.notice.severity.rank <= rank for one in alerts
+            outbox.has_arrived(state, item) and item.notice.severity.rank <= rank for item in alerts
         )
-        if is_as_severe and not any(state.incidents[one.incident].ack for one in alerts):
+        if is_as_severe and not any(state.incidents[item.incident].ack for item in alerts):
             return page
     return ""
 
@@ -185,7 +187,7 @@ def _on_pages(context: Context) -> dict[tuple[str, str], list[Notification]]:
         if (
             pagers.is_of_group(page)
             and outbox.is_open(state, item)
-            and pagers.standing_key(state, [item]) == page
+            and pagers.opening_key(state, [item]) == page
         ):
             found.setdefault((item.channel, page), []).append(item)
     return found

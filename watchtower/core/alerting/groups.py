@@ -41,7 +41,7 @@ def key_of(route: Route | None, subject: str, facts: Facts, settings: Settings) 
     if not settings.is_monitored(subject, with_services=route.group_probes):
         return ""
     values = [
-        subject if one == ALL_LABELS else matching.value_of(one, facts) for one in sorted(route.group_by)
+        subject if name == ALL_LABELS else matching.value_of(name, facts) for name in sorted(route.group_by)
     ]
     return f"{route.group_id}-{hashlib.sha256(msgspec.json.encode(values)).hexdigest()[:16]}"
 
@@ -62,9 +62,9 @@ def of(context: Context, incident: Incident, channel: str) -> str:
     settings = context.settings
     if channel in settings.channels and settings.channels[channel].is_alertmanager:
         # Keep the first group. The receiver would never see a group resolve that the incident has left.
-        mine = [one for one in notifications_of(context, incident) if one.channel == channel]
-        if known := [one for one in mine if outbox.announces(context.state, one)]:
-            return min(known, key=lambda one: one.order).notice.group or ""
+        mine = [item for item in notifications_of(context, incident) if item.channel == channel]
+        if known := [item for item in mine if outbox.announces(context.state, item)]:
+            return min(known, key=lambda item: item.order).notice.group or ""
     if not settings.grouping_routes or context.state.gate < GROUPS_SINCE:
         return ""
     route = routing.of(context, incident).route_to(channel, settings)
@@ -84,9 +84,11 @@ def shared_by(items: Iterable[Notification]) -> str:
 
 def still_firing(state: State, key: str, channel: str) -> list[Notification]:
     """The latest alert of each open, unmuted incident that the channel has received as part of the group."""
-    mine = (one for one in state.notifications.values() if one.notice.group == key and one.channel == channel)
-    sent = (one for one in mine if outbox.is_open(state, one) and outbox.has_left(state, one))
-    latest = {one.incident: one for one in sorted(sent, key=lambda one: one.order)}
+    mine = (
+        item for item in state.notifications.values() if item.notice.group == key and item.channel == channel
+    )
+    sent = (item for item in mine if outbox.is_open(state, item) and outbox.has_left(state, item))
+    latest = {item.incident: item for item in sorted(sent, key=lambda item: item.order)}
     return [
         item
         for number, item in latest.items()
@@ -101,7 +103,7 @@ def still_firing(state: State, key: str, channel: str) -> list[Notification]:
 def held(context: Context) -> dict[str, list[Notification]]:
     """The held notifications of each group, oldest first, keyed by `row_of`."""
     found: dict[str, list[Notification]] = {}
-    for item in sorted(context.state.held(), key=lambda one: one.order):
+    for item in sorted(context.state.held(), key=lambda item: item.order):
         found.setdefault(row_of(item), []).append(item)
     return found
 

@@ -24,12 +24,12 @@ from watchtower.core.verdicts import evaluate, quorum
 from watchtower.core.versions import GROUPS_SINCE
 from watchtower.core.view import HeldVerdict
 
-STANDS_S: Final = 0.5
+DEBOUNCE_S: Final = 0.5
 """How long a status must last before it changes an incident."""
 GONE: Final = "no longer configured"
 PAUSED: Final = "paused"
 """GONE and PAUSED begin the reason when an incident ends without a recovery."""
-DEGRADED_STANDS_S: Final = 5.0
+DEGRADED_DEBOUNCE_S: Final = 5.0
 """Replaces DEBOUNCE_S for a degraded peer or cluster, because peers are often unhealthy for a moment."""
 
 
@@ -39,11 +39,13 @@ def transitions(context: Context) -> Iterator[Command]:
     names = verdicts if subjects is None else filter(subjects.__contains__, verdicts if subjects else ())
     found = {name: command for name in names for command in _of_subject(context, name, verdicts[name])}
     ordered = list(routing.in_order(context, found))
-    yield from (drop for one in ordered if isinstance(one, Close) for drop in _too_brief(context, one))
+    yield from (
+        drop for one in ordered if isinstance(one, Close) for drop in _drop_brief_alerts(context, one)
+    )
     yield from ordered
 
 
-def _too_brief(context: Context, close: Close) -> Iterator[Command]:
+def _drop_brief_alerts(context: Context, close: Close) -> Iterator[Command]:
     """Withdraw the alerts of an incident shorter than `group_wait`, so that they do not count as missed."""
     for item in notifications_of(context, context.state.incidents[close.incident]):
         if groups.is_within_wait(context, item):
@@ -60,7 +62,7 @@ def _of_subject(context: Context, subject: str, held: HeldVerdict) -> Iterator[C
     move = incidents.move(incident.level if incident else None, held.level)
     if incident is not None and _has_other_finding(context, incident, held):
         yield _shift(context, incident, held)  # announce.py sends the notification
-    if move is None or not _stands(subject, held, context.now):
+    if move is None or not _is_stable(subject, held, context.now):
         return
     if incident is None:
         yield _open(context, subject, held)
@@ -87,7 +89,7 @@ def _has_other_finding(context: Context, incident: Incident, held: HeldVerdict) 
 def _of_flapping(context: Context, incident: Incident, held: HeldVerdict) -> Iterator[Command]:
     """A flapping incident follows the statuses without notifications until it has settled."""
     level = held.level
-    if level is Level.UNKNOWN or not _stands(incident.service, held, context.now):
+    if level is Level.UNKNOWN or not _is_stable(incident.service, held, context.now):
         return
     if not announce.has_settled(context, incident):
         if level is not incident.level:
@@ -99,16 +101,16 @@ def _of_flapping(context: Context, incident: Incident, held: HeldVerdict) -> Ite
         yield _shift(context, replace(incident, is_flapping=False), held, kind)
 
 
-def _stands(subject: str, held: HeldVerdict, now: Instant) -> bool:
+def _is_stable(subject: str, held: HeldVerdict, now: Instant) -> bool:
     """True when a rule supports the status right now, and has for long enough."""
-    return held.verdict.level is held.level and now.boot - held.since_boot >= stands_s(subject, held)
+    return held.verdict.level is held.level and now.boot - held.since_boot >= debounce_s(subject, held)
 
 
-def stands_s(subject: str, held: HeldVerdict) -> float:
+def debounce_s(subject: str, held: HeldVerdict) -> float:
     """How long the status must last before it changes an incident."""
     is_ours = subject == CLUSTER_SUBJECT or subject.startswith(PEER_PREFIX)
     is_mild = held.level in (Level.DEGRADED, Level.PARTIAL)
-    return DEGRADED_STANDS_S if is_ours and is_mild else STANDS_S
+    return DEGRADED_DEBOUNCE_S if is_ours and is_mild else DEBOUNCE_S
 
 
 def _lacks_votes(context: Context, incident: Incident, held: HeldVerdict) -> bool:
@@ -246,15 +248,17 @@ def _close(context: Context, incident: Incident, reason: str) -> Close:
         at_wall=context.now.wall,
         policy_rev=state.policy_rev,
         notice=content if context.settings.alerting.resolved else None,
-        declined=_declining(context, incident) or UNSET,
+        declined=_channels_without_recovery(context, incident) or UNSET,
     )
 
 
-def _declining(context: Context, incident: Incident) -> tuple[str, ...]:
+def _channels_without_recovery(context: Context, incident: Incident) -> tuple[str, ...]:
     """The channels that want no recovery for any of the incident's alerts."""
     items = notifications_of(context, incident) if context.state.gate >= GROUPS_SINCE else []
-    wanting = {one.channel for one in items if routing.wants_end(context, incident, one.channel, one.notice)}
-    return tuple(sorted({one.channel for one in items} - wanting))
+    wanting = {
+        item.channel for item in items if routing.wants_recovery(context, incident, item.channel, item.notice)
+    }
+    return tuple(sorted({item.channel for item in items} - wanting))
 
 
 def orphans(context: Context) -> Iterator[Command]:

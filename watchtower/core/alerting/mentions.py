@@ -34,9 +34,9 @@ def of_notification(item: Notification, state: State, settings: Settings) -> tup
     """
     alerts = _still_firing(item, state) if item.kind is NoticeKind.DIGEST else [item]
     copies = {
-        (one.incident, one.kind, one.notice.at_wall, one.channel): one.notice.instead_of
-        for one in state.notifications.values()
-        if one.notice.instead_of
+        (other.incident, other.kind, other.notice.at_wall, other.channel): other.notice.instead_of
+        for other in state.notifications.values()
+        if other.notice.instead_of
     }
     return _merged(who for alert in alerts for who in _of_alert(alert, state, settings, copies))
 
@@ -61,7 +61,7 @@ def of_unconfirmed(
         ).calls
         meant = [settings.cluster.without_quorum.notify, *(call.channel for call in calls)]
         # Any other channel gets the alert only as a fallback.
-        failed = [one for one in meant if channel not in meant and channel in reached([one], settings)]
+        failed = [name for name in meant if channel not in meant and channel in reached([name], settings)]
         found = matching.facts(name, level, weight, settings, alert)
         named += of_facts(found, [channel, *failed], settings, at_wall, swaps)
     return _merged(named)
@@ -76,7 +76,9 @@ def of_facts(
     """
     if any(map(settings.is_public, channels)):
         return ()
-    rules = [rule for one in channels if one in settings.channels for rule in settings.channels[one].mention]
+    rules = [
+        rule for name in channels if name in settings.channels for rule in settings.channels[name].mention
+    ]
     has_any = any(route.mention for route in settings.routes)
     if has_any and routing.by_subject(found.get("service", ""), settings) is None:
         for _, route in routing.fitting(found, settings, at_wall):
@@ -108,7 +110,9 @@ def _still_firing(digest: Notification, state: State) -> list[Notification]:
     members = sorted(outbox.worth_sending(state, digest), key=lambda member: member.order)
     latest = {member.incident: member for member in members}
     return [
-        one for number, one in latest.items() if number in state.incidents and state.incidents[number].is_open
+        item
+        for number, item in latest.items()
+        if number in state.incidents and state.incidents[number].is_open
     ]
 
 

@@ -72,7 +72,7 @@ def missed_summaries(context: Context) -> Iterator[Command]:
 @per_pass
 def _latest_summaries(context: Context) -> dict[tuple[str, str], Notification]:
     summaries = sorted(outbox.summaries_of(context.state), key=_order)
-    return {(one.channel, one.notice.group or ""): one for one in summaries}
+    return {(item.channel, item.notice.group or ""): item for item in summaries}
 
 
 def summary_channel(settings: Settings, channel: str, *, is_mentioned: bool) -> str:
@@ -113,14 +113,14 @@ def _missed(context: Context) -> dict[tuple[str, str], list[Notification]]:
     ]
     if not unsent:
         return {}
-    mentions = _mentions(state, settings)
+    mentions = _notified_channels(state, settings)
     # A recovery may have been given up to let the alert pass. Only a summary can then say that all is well.
     recoveries = (item for item in state.notifications.values() if item.kind is NoticeKind.RESOLVED)
     unended = {item.lane for item in recoveries if outbox.message_of(state, item).stage is Stage.DEAD}
     missed: dict[tuple[str, str], list[Notification]] = {}
     # Channels that are read later come first: their summaries make those for pagers needless.
     for item in sorted(
-        unsent, key=lambda one: (not summary_channel(settings, one.channel, is_mentioned=True), one.order)
+        unsent, key=lambda item: (not summary_channel(settings, item.channel, is_mentioned=True), item.order)
     ):
         known = mentions.setdefault(item.incident, set())
         name = summary_channel(settings, item.channel, is_mentioned=bool(known))
@@ -132,7 +132,7 @@ def _missed(context: Context) -> dict[tuple[str, str], list[Notification]]:
     return missed
 
 
-def _is_as_end(settings: Settings, item: Notification) -> bool:
+def _counts_as_recovery(settings: Settings, item: Notification) -> bool:
     """True if the item's summary counts as a recovery message.
 
     It does if the item was only held for its group, or if the channel's format has no summaries.
@@ -143,17 +143,17 @@ def _is_as_end(settings: Settings, item: Notification) -> bool:
 
 def _is_declined(context: Context, item: Notification) -> bool:
     incident = context.state.incidents[item.incident]
-    return _is_as_end(context.settings, item) and not routing.wants_end(
+    return _counts_as_recovery(context.settings, item) and not routing.wants_recovery(
         context, incident, item.channel, item.notice
     )
 
 
 def _group(settings: Settings, item: Notification, channel: str) -> str:
     """The group that the item's summary on `channel` waits for, or ""."""
-    return item.notice.group or "" if item.channel == channel and _is_as_end(settings, item) else ""
+    return item.notice.group or "" if item.channel == channel and _counts_as_recovery(settings, item) else ""
 
 
-def _mentions(state: State, settings: Settings) -> dict[int, set[str]]:
+def _notified_channels(state: State, settings: Settings) -> dict[int, set[str]]:
     """The channels that were or will be notified of each incident. Closing a page does not count."""
     found: dict[int, set[str]] = {}
     for item in state.notifications.values():

@@ -118,13 +118,16 @@ def silences(context: Context) -> Silences:
 
 def active_now(state: State, settings: Settings, now_wall: float) -> list[float]:
     """The end time of each silence and maintenance window, or 0 if it is not active."""
-    ends = [one.ends_wall * (one.starts_wall <= now_wall < one.ends_wall) for one in state.silences.values()]
+    ends = [
+        silence.ends_wall * (silence.starts_wall <= now_wall < silence.ends_wall)
+        for silence in state.silences.values()
+    ]
     return ends + [schedules.open_until(window, now_wall) for window in settings.maintenance]
 
 
 def maintenance_rules(state: State, settings: Settings, now_wall: float) -> tuple[tuple[Matcher, ...], ...]:
     """The matchers of each maintenance that is active, planned or ad hoc."""
-    return tuple(one.matchers for one in _active_rules(state, settings, SilenceKind.MAINTENANCE, now_wall))
+    return tuple(rule.matchers for rule in _active_rules(state, settings, SilenceKind.MAINTENANCE, now_wall))
 
 
 def muted_if_down(rules: tuple[tuple[Matcher, ...], ...], settings: Settings) -> list[str]:
@@ -139,8 +142,12 @@ def muted_if_down(rules: tuple[tuple[Matcher, ...], ...], settings: Settings) ->
 
 def in_maintenance_by_cause(state: State) -> list[Incident]:
     """The open incidents that are muted because their cause is in maintenance."""
-    muted = (one for one in state.incidents.values() if one.muted and one.muted.root and one.is_open)
-    return [one for one in muted if one.muted and one.muted.why is MuteReason.MAINTENANCE]
+    muted = (
+        incident
+        for incident in state.incidents.values()
+        if incident.muted and incident.muted.root and incident.is_open
+    )
+    return [incident for incident in muted if incident.muted and incident.muted.why is MuteReason.MAINTENANCE]
 
 
 def _active_rules(state: State, settings: Settings, kind: SilenceKind, now_wall: float) -> tuple[_Rule, ...]:
@@ -162,17 +169,17 @@ def _planned(settings: Settings, now_wall: float) -> Iterator[_Rule]:
         if until_wall:
             length_s = window.for_s or window.end_wall - window.start_wall
             until = until_text(until_wall, length_s, window.timezone)
-            text = f"in maintenance until {until}{_because(window.reason)}"
+            text = f"in maintenance until {until}{_reason_suffix(window.reason)}"
             yield _Rule(window.match, until_wall, text)
 
 
 def _silence_text(silence: Silence, timezone: str) -> str:
     until = until_text(silence.ends_wall, silence.ends_wall - silence.starts_wall, timezone)
     what = "silenced" if silence.kind is SilenceKind.SILENCE else "in maintenance"
-    return f"{what} by {silence.author} until {until}{_because(silence.reason)}"
+    return f"{what} by {silence.author} until {until}{_reason_suffix(silence.reason)}"
 
 
-def _because(reason: str) -> str:
+def _reason_suffix(reason: str) -> str:
     return f": {reason}" if reason else ""
 
 
@@ -191,7 +198,7 @@ def until_text(until_wall: float, length_s: float, timezone: str) -> str:
 def expired_silences(context: Context) -> Iterator[Command]:
     """Delete the silences that ended more than a day ago."""
     cutoff_wall = context.now.wall - SILENCE_KEPT_S
-    gone = sorted(key for key, one in context.state.silences.items() if one.ends_wall < cutoff_wall)
+    gone = sorted(key for key, silence in context.state.silences.items() if silence.ends_wall < cutoff_wall)
     if gone:
         yield Sweep(epoch=context.state.lease.epoch, silences=tuple(gone[:SWEPT_MAX]))
 
@@ -207,16 +214,23 @@ def preview(state: State, settings: Settings, matchers: Iterable[Matcher]) -> Pr
     """What a silence with these matchers would mute, now or in a future incident."""
     wanted = tuple(matchers)
     known = state.incidents.values()
-    opened = [one for one in known if one.is_open and not one.service.startswith(DRILL_PREFIX)]
+    opened = [
+        incident for incident in known if incident.is_open and not incident.service.startswith(DRILL_PREFIX)
+    ]
     subjects = sorted(
-        {*matching.known(settings)["service"], *(one.service for one in opened if not one.alert)}
+        {
+            *matching.known(settings)["service"],
+            *(incident.service for incident in opened if not incident.alert),
+        }
         - {matching.ANY}
     )
     return Preview(
         subjects=tuple(subject for subject in subjects if _could_match(wanted, subject, settings)),
         incidents=tuple(
             sorted(
-                one.number for one in opened if matching.fits(wanted, matching.incident_facts(one, settings))
+                incident.number
+                for incident in opened
+                if matching.fits(wanted, matching.incident_facts(incident, settings))
             )
         ),
     )
@@ -275,9 +289,9 @@ def _unwanted_digest(state: State, settings: Settings, digest: Notification, act
     """
     # Members whose incident has ended do not block the digest; they are listed as ended.
     members = [
-        one
-        for one in outbox.worth_sending(state, digest)
-        if not one.kind.is_alert or outbox.is_open(state, one)
+        item
+        for item in outbox.worth_sending(state, digest)
+        if not item.kind.is_alert or outbox.is_open(state, item)
     ]
     whys = [
         _unwanted_alert(state, settings, member, active) or _recorded_reason(state, member)
@@ -329,7 +343,9 @@ def inhibited(context: Context, incident: Incident) -> Muted | None:
 @per_pass
 def _sources(context: Context) -> Sources:
     subjects = context.view.held_verdicts
-    return context.sources or Sources(context.settings, {one: source_facts(context, one) for one in subjects})
+    return context.sources or Sources(
+        context.settings, {name: source_facts(context, name) for name in subjects}
+    )
 
 
 def source_facts(context: Context, subject: str) -> matching.Facts | None:
@@ -401,12 +417,12 @@ def _by_acknowledgement(context: Context, incident: Incident) -> Muted | None:
     """Group the incident under an acknowledged cause, unless it began or worsened after that."""
     steps = pairwise(incident.timeline)
     worsened = [
-        one.at_wall for before, one in steps if incidents.move(before.level, one.level) is Move.WORSENED
+        step.at_wall for before, step in steps if incidents.move(before.level, step.level) is Move.WORSENED
     ]
     since_wall = worsened[-1] if worsened else incident.since_wall
     names = _acknowledged_causes(context, incident.severity).roots(incident.service, incident.level)
     opened = filter(None, map(context.state.open_incident, names))
-    covering = tuple(one.service for one in opened if one.ack and since_wall <= one.ack.at_wall)
+    covering = tuple(other.service for other in opened if other.ack and since_wall <= other.ack.at_wall)
     number, text = _root_of(context, incident, covering)
     return (
         Muted(why=MuteReason.SUPPRESSED, text=f"{text}, which is acknowledged", root=number)
@@ -434,8 +450,8 @@ def _root(context: Context, key: Key, announced: Incident | None) -> tuple[int, 
     if not roots:
         return 0, ""
     # Keep the current root, or else take the oldest.
-    root = min(roots, key=lambda one: (one.number != known, one.number))
-    text = f"caused by {_named(root)}"
+    root = min(roots, key=lambda incident: (incident.number != known, incident.number))
+    text = f"caused by {_root_text(root)}"
     if len(roots) > 1:
         text += f" and {len(roots) - 1} more"
     if work := _planned_work(context, root.service, _MENTIONED):
@@ -468,7 +484,7 @@ def held(context: Context, incident: Incident) -> Muted | None:
     root = context.state.incidents.get(before.root)
     hold_s += _reprobed_within_s(context, service, before.root)
     how = "is resolved" if root is None or not root.is_open else "is no longer its cause"
-    name = _named(root) if root else f"#{before.root}"
+    name = _root_text(root) if root else f"#{before.root}"
     return _holding(
         context, context.now.wall + hold_s, f"waiting up to {hold_s:g} s: {name} {how}", before.root
     )
@@ -476,7 +492,7 @@ def held(context: Context, incident: Incident) -> Muted | None:
 
 def _reprobed_within_s(context: Context, service: Service, root: int) -> int:
     """How much longer than usual the votes on `service` may predate the recovery of the incident `root`."""
-    count = _failed_with(context, root)
+    count = _failed_dependents(context, root)
     if count <= causes.PROBES_PER_S:
         return 0
     # Allow twice the probing time, because there are as many votes and transitions to write.
@@ -485,7 +501,7 @@ def _reprobed_within_s(context: Context, service: Service, root: int) -> int:
 
 
 @per_pass
-def _failed_with(context: Context, number: int) -> int:
+def _failed_dependents(context: Context, number: int) -> int:
     """How many dependents were failing when that incident ended; an upper bound if it is unknown."""
     state, root = context.state, context.state.incidents.get(number)
     if root is None:
@@ -502,12 +518,12 @@ def grouping_note(context: Context, incident: Incident) -> str:
     if grouped is None or root is None:
         return ""
     if not root.is_open:
-        return f"{_named(root)} is resolved, this is not"
+        return f"{_root_text(root)} is resolved, this is not"
     minutes = round((context.now.wall - grouped.since_wall) / 60)
-    return f"was grouped under {_named(root)} for {minutes} min, still {incident.level.value}"
+    return f"was grouped under {_root_text(root)} for {minutes} min, still {incident.level.value}"
 
 
-def _named(root: Incident) -> str:
+def _root_text(root: Incident) -> str:
     return f"{root.service} (#{root.number})"
 
 
@@ -569,7 +585,7 @@ def _acknowledged_causes(context: Context, severity: Severity) -> Causes:
         _SEVERITIES[: severity.rank + 1],
     )
     opened = filter(None, map(state.open_incident, failing))
-    candidates = {one.service for one in opened if one.ack and one.severity in severities}
+    candidates = {incident.service for incident in opened if incident.ack and incident.severity in severities}
     return Causes(context.settings.graph, failing, candidates)
 
 

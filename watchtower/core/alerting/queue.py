@@ -36,7 +36,11 @@ def sendable(state: State, settings: Settings) -> list[Notification]:
     queued = state.queued()
     if not queued:
         return []
-    heads, held, ranks = outbox.lane_heads(state), _held(state, queued), _ranks(state, settings, queued)
+    heads, held, ranks = (
+        outbox.lane_heads(state),
+        _blocked_recoveries(state, queued),
+        _ranks(state, settings, queued),
+    )
 
     def turn(item: Notification) -> tuple[int, int, int]:
         # After a permanent error, the item with the fewest failures goes first. Otherwise an item that is
@@ -88,7 +92,7 @@ def _parts(state: State, item: Notification) -> list[Notification]:
     return [state.notifications[name] for name in item.members if name in state.notifications]
 
 
-def _held(state: State, queued: list[Notification]) -> set[str]:
+def _blocked_recoveries(state: State, queued: list[Notification]) -> set[str]:
     """The recoveries that would close a page while another peer may be opening it again."""
     claimed = [
         item for item in queued if item.stage is Stage.CLAIMED and (item.kind.is_alert or item.notice.page)

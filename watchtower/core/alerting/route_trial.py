@@ -79,7 +79,9 @@ def routed(
     notes: list[str] = []
     labels, at_wall = _labels(settings, given, service, level, notes), at.timestamp()
     own = routing.by_subject(labels.get("service", ""), settings)
-    misfits = {} if own else {one.number: one.misfit for one in routing.trials(labels, settings, at_wall)}
+    misfits = (
+        {} if own else {trial.number: trial.misfit for trial in routing.trials(labels, settings, at_wall)}
+    )
     audience = routing.resolved(own or routing.by_routes(labels, settings, at_wall), settings, swaps, at_wall)
     grouping = {
         call.channel: route
@@ -91,7 +93,8 @@ def routed(
         labels=labels,
         at=at,
         routes=[
-            _tried(one, misfits.get(number), labels, at_wall) for number, one in enumerate(settings.routes, 1)
+            _tried(route, misfits.get(number), labels, at_wall)
+            for number, route in enumerate(settings.routes, 1)
         ],
         audience=audience,
         mentions={
@@ -102,8 +105,8 @@ def routed(
         },
         notes=notes,
         groups={
-            name: RoutedGroup(one.group_by or (), one.group_wait_s, one.group_interval_s)
-            for name, one in grouping.items()
+            name: RoutedGroup(route.group_by or (), route.group_wait_s, route.group_interval_s)
+            for name, route in grouping.items()
         },
         repeat_s={
             call.channel: groups.reminded_every_s(call, grouping.get(call.channel), settings)

@@ -130,7 +130,7 @@ def resolved(named: Audience, settings: Settings, swaps: Swaps, at_wall: float) 
 
 def by_subject(subject: str, settings: Settings, broken: Collection[str] = ()) -> Audience | None:
     """The audience of a subject that bypasses the routes, else None. It is not `resolved` yet."""
-    fixed = _fixed(subject, settings, broken)
+    fixed = _direct_match(subject, settings, broken)
     return _merge((fixed,), settings) if fixed is not None else None
 
 
@@ -141,7 +141,7 @@ def by_routes(
     matches = []
     for number, route in fitting(found, settings, at_wall, index):
         repeat_s = settings.alerting.repeat_s if route.repeat_s is None else route.repeat_s
-        matches.append(replace(_named(name(number, route), route.notify, repeat_s), route=number))
+        matches.append(replace(_rule_match(name(number, route), route.notify, repeat_s), route=number))
     return _merge(tuple(matches) or (_default(settings),), settings)
 
 
@@ -170,13 +170,13 @@ def _possible_matches(
     found: Facts, settings: Settings, index: matching.Index
 ) -> Iterator[tuple[_Match, tuple[Hours, ...], tuple[Hours, ...]]]:
     """The rules that may apply, each with its own hours and those in which an earlier route replaces it."""
-    if fixed := _fixed(found["service"], settings):
+    if fixed := _direct_match(found["service"], settings):
         yield fixed, (), ()
         return
     routes = [settings.routes[place] for place in index.fitting(found)]
     taken: tuple[Hours, ...] = ()
     for route in routes:
-        yield _named("", route.notify, 0.0), route.active, taken
+        yield _rule_match("", route.notify, 0.0), route.active, taken
         if not route.is_continued:
             if not route.active:
                 return
@@ -264,7 +264,7 @@ def at_time_of(context: Context, incident: Incident, notice: Notice, at_wall: fl
     )
 
 
-def wants_end(context: Context, incident: Incident, channel: str, notice: Notice) -> bool:
+def wants_recovery(context: Context, incident: Incident, channel: str, notice: Notice) -> bool:
     """False if the channel that got the alert `notice`, or the route that led there, wants no recoveries."""
     settings = context.settings
     if channel in settings.channels and not settings.channels[channel].resolved:
@@ -289,7 +289,9 @@ def in_charge(context: Context, incident: Incident, item: Notification) -> tuple
 
 def went_to(context: Context, call: Recipient, item: Notification) -> bool:
     """True if `item` is addressed to whoever was then on call in one of the rotations of `call`."""
-    return any(oncall.went_to(one, item, context.settings, context.state.swaps) for one in call.rotations)
+    return any(
+        oncall.went_to(rotation, item, context.settings, context.state.swaps) for rotation in call.rotations
+    )
 
 
 def of_service(service: Service, settings: Settings, at_wall: float, swaps: Swaps = ()) -> Audience:
@@ -299,7 +301,7 @@ def of_service(service: Service, settings: Settings, at_wall: float, swaps: Swap
     )
 
 
-def _fixed(subject: str, settings: Settings, broken: Collection[str] = ()) -> _Match | None:
+def _direct_match(subject: str, settings: Settings, broken: Collection[str] = ()) -> _Match | None:
     """Failing channels, drills and services with their own `alert:` bypass the routes."""
     repeat_s = settings.alerting.repeat_s
     if subject.startswith(CHANNEL_PREFIX):
@@ -315,13 +317,13 @@ def _fixed(subject: str, settings: Settings, broken: Collection[str] = ()) -> _M
     service = settings.services.get(subject)
     if service is None or service.alert is None:
         return None
-    return _named("its own `alert:`", service.alert, repeat_s)
+    return _rule_match("its own `alert:`", service.alert, repeat_s)
 
 
 def trials(found: Facts, settings: Settings, at_wall: float) -> Iterator[Trial]:
     """The routes that are tried, in order, each with its result."""
     for number, route in enumerate(settings.routes, 1):
-        misfit = "" if is_fit(route, found, at_wall) else _misfit(route, found)
+        misfit = "" if is_fit(route, found, at_wall) else _mismatch_reason(route, found)
         yield Trial(number=number, route=route, misfit=misfit)
         if not misfit and not route.is_continued:
             return
@@ -340,13 +342,17 @@ def is_off_duty(context: Context, channel: str) -> bool:
     swaps, at_wall = context.state.swaps, context.now.wall
     names = {
         channel,
-        *(one for one in settings.rotations if oncall.channel_of(one, settings, swaps, at_wall) == channel),
+        *(
+            rotation
+            for rotation in settings.rotations
+            if oncall.channel_of(rotation, settings, swaps, at_wall) == channel
+        ),
     }
     hours = [route.active for route in settings.routes if names & channels_of(route.notify, settings)]
     return bool(hours) and all(one and not schedules.is_active(one, context.now.wall) for one in hours)
 
 
-def _misfit(route: Route, found: Facts) -> str:
+def _mismatch_reason(route: Route, found: Facts) -> str:
     wrong = matching.misfit(route.match, found)
     if wrong is None:
         return "outside its hours: " + ", ".join(map(schedules.shown, route.active))
@@ -355,7 +361,7 @@ def _misfit(route: Route, found: Facts) -> str:
     return f"{matching.shown((wrong,))} does not match: {is_so}"
 
 
-def _named(rule: str, notify: tuple[str, ...], repeat_s: float) -> _Match:
+def _rule_match(rule: str, notify: tuple[str, ...], repeat_s: float) -> _Match:
     return _Match(reason=rule if notify else f"{rule} names no channel", notify=notify, repeat_s=repeat_s)
 
 
@@ -363,7 +369,7 @@ def _default(settings: Settings) -> _Match:
     repeat_s = settings.alerting.repeat_s
     if settings.default_alert is not None:
         reason = "no route matches, so `defaults.alert`" if settings.routes else "`defaults.alert`"
-        return _named(reason, settings.default_alert, repeat_s)
+        return _rule_match(reason, settings.default_alert, repeat_s)
     first = first_channel(settings)
     reason = "no route matches, so the first channel" if settings.routes else "the first channel"
     return _Match(reason=reason if first else "no channel is configured", notify=first, repeat_s=repeat_s)

@@ -18,9 +18,9 @@ from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts.evaluate import probed_within_s
 from watchtower.core.verdicts.quorum import is_current
 
-UNSEEN_STANDS_S: Final = 600.0
+OUTAGE_KEPT_S: Final = 600.0
 """How long a confirmed outage remains in effect without new results for the service."""
-JUDGED_WITHIN_S: Final = 2.0
+EVALUATED_WITHIN_S: Final = 2.0
 """For this long after a change of the configuration, a status may still be based on earlier votes."""
 
 
@@ -58,13 +58,16 @@ class ServiceHealth:
     @cached_property
     def _unrecovered(self) -> frozenset[str]:
         """The names that are down, or were when they recently left the configuration."""
-        since_wall = self.snap.now.wall - UNSEEN_STANDS_S
+        since_wall = self.snap.now.wall - OUTAGE_KEPT_S
         return frozenset(
-            one.service
-            for one in self.snap.state.incidents.values()
-            if one.level is Level.DOWN
-            if one.is_open
-            or (one.closed_wall > since_wall and any(step.reason == GONE for step in one.timeline[-1:]))
+            incident.service
+            for incident in self.snap.state.incidents.values()
+            if incident.level is Level.DOWN
+            if incident.is_open
+            or (
+                incident.closed_wall > since_wall
+                and any(step.reason == GONE for step in incident.timeline[-1:])
+            )
         )
 
 
@@ -77,7 +80,7 @@ def _verdict(snap: Snapshot, service: Service) -> tuple[Level | None, str]:
     # Peers report only what is not up, so they seem to vote up for a service that they do not know.
     if verdict.level is Level.UP and not isinstance(service.target, HeartbeatTarget):
         is_changing = (
-            0 <= snap.now.wall - config.at_wall < JUDGED_WITHIN_S and snap.settings.me in service.voters
+            0 <= snap.now.wall - config.at_wall < EVALUATED_WITHIN_S and snap.settings.me in service.voters
         )
         is_apart = is_changing or snap.settings.reported_hash(snap.state.gate) != config.hash
         if is_apart and _own_opinion(snap, service) is not Opinion.UP:
@@ -92,7 +95,7 @@ def _may_still_fail(snap: Snapshot, service: Service) -> bool:
     """
     if (opinion := _own_opinion(snap, service)) is not Opinion.UNKNOWN:
         return opinion is Opinion.DOWN
-    return any(snap.now.wall - row.reported_wall < UNSEEN_STANDS_S for row in snap.state.peers.values())
+    return any(snap.now.wall - row.reported_wall < OUTAGE_KEPT_S for row in snap.state.peers.values())
 
 
 def _own_opinion(snap: Snapshot, service: Service) -> Opinion:

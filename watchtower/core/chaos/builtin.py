@@ -40,7 +40,7 @@ FALLBACK_S: Final = 60.0
 """The time limit of guarantee 20."""
 RECOVERY_S: Final = 120.0
 """How long to wait for recoveries after the fault. It allows for a backoff and an open circuit breaker."""
-_NO_NEWS: Final = (NoticeKind.DIGEST, NoticeKind.TEST, NoticeKind.AUDIT)
+_IGNORED_KINDS: Final = (NoticeKind.DIGEST, NoticeKind.TEST, NoticeKind.AUDIT)
 
 
 class BuiltinPlan(Struct, frozen=True, kw_only=True):
@@ -73,19 +73,21 @@ def plan(name: str, snap: Snapshot, target: str = "") -> BuiltinPlan:
     run = Run(id="", experiment=name, target=target, deadline_s=0.0, environment="production")
     fault = own_fault(run, snap.settings)
     if name == BREAK_CHANNEL:
-        text = f"Channel {target} will be {_done(fault)} for {fault.for_s:g} s. A real alert ends that."
+        text = f"Channel {target} will be {_fault_text(fault)} for {fault.for_s:g} s. A real alert ends that."
     else:
         others = " and ".join(peer for peer in snap.state.members if peer != target)
         role = " alerts now and" if target == snap.state.lease.holder else ""
-        text = f"Peer {target}{role} will be {_done(fault)} for {fault.for_s:g} s. {others} go on."
+        text = f"Peer {target}{role} will be {_fault_text(fault)} for {fault.for_s:g} s. {others} go on."
     run = replace(
         run,
         deadline_s=LEAD_S + fault.for_s,
-        action=f"{_title(fault.subject)} is {_done(fault)} for {fault.for_s:g} s",
+        action=f"{_title(fault.subject)} is {_fault_text(fault)} for {fault.for_s:g} s",
         restore="a timer in the peer, set together with the fault",
         services=() if name == BREAK_CHANNEL else (fault.subject,),
     )
-    expects = tuple(one.expected for one in _Seen(replace(fault, from_wall=snap.now.wall), snap).checks())
+    expects = tuple(
+        one.expected for one in _Observations(replace(fault, from_wall=snap.now.wall), snap).checks()
+    )
     return BuiltinPlan(text=text, expects=expects, refusal=refusal(name, target, snap), run=run)
 
 
@@ -131,7 +133,7 @@ def _routed(snap: Snapshot) -> tuple[str, ...]:
     ).at_once
 
 
-def _done(fault: OwnFault) -> str:
+def _fault_text(fault: OwnFault) -> str:
     if fault.name == BREAK_CHANNEL:
         return "unreachable"
     return "frozen" if fault.is_freeze else "cut off from the other peers"
@@ -147,7 +149,7 @@ def _title(subject: str) -> str:
 def progress(run: Run, snap: Snapshot) -> Progress:
     """The timeline and the checks so far, and the outcome once nothing more is waited for."""
     fault = own_fault(run, snap.settings)
-    seen = _Seen(fault, snap)
+    seen = _Observations(fault, snap)
     checks = tuple(seen.checks())
     stopper = run.abort or stopped_by(run, snap)
     abort = stopper and f"Stopped by {stopper}."
@@ -160,7 +162,7 @@ def progress(run: Run, snap: Snapshot) -> Progress:
     if abort and (is_gone or is_late):
         outcome, summary, checks = RunOutcome.ABORTED, abort, ()
     elif is_late or (is_gone and seen.is_settled()):
-        outcome, summary = _judged(checks, seen.in_flight())
+        outcome, summary = _outcome(checks, seen.in_flight())
     events = tuple(sorted(seen.events(), key=lambda event: event.at_s))
     return Progress(events=events, checks=checks, outcome=outcome, summary=summary, is_gone=is_gone)
 
@@ -189,13 +191,17 @@ def _waiting_subjects(fault: OwnFault, snap: Snapshot) -> Iterator[str]:
     """The subjects of the messages for a broken channel, of any severity. A digest counts by its members."""
     items = snap.state.notifications
     for one in items.values() if fault.name == BREAK_CHANNEL else ():
-        if one.channel == fault.target and one.kind not in _NO_NEWS and one.created_wall < fault.until_wall:
+        if (
+            one.channel == fault.target
+            and one.kind not in _IGNORED_KINDS
+            and one.created_wall < fault.until_wall
+        ):
             sent = items.get(one.digest, one)
             if not sent.stage.finished or sent.settled_wall >= fault.from_wall:
                 yield one.service
 
 
-def _judged(checks: tuple[RunCheck, ...], in_flight: list[Notification]) -> tuple[RunOutcome, str]:
+def _outcome(checks: tuple[RunCheck, ...], in_flight: list[Notification]) -> tuple[RunOutcome, str]:
     for check in checks:
         if not check.held:
             return RunOutcome.FAILED, f"Expected: {check.expected}. Observed: {check.observed}."
@@ -204,7 +210,7 @@ def _judged(checks: tuple[RunCheck, ...], in_flight: list[Notification]) -> tupl
     return RunOutcome.HELD, "Nothing lost, nothing repeated."
 
 
-class _Seen:
+class _Observations:
     """What the ledger shows of one fault: its own incident, the test outage, and their notifications."""
 
     def __init__(self, fault: OwnFault, snap: Snapshot) -> None:
@@ -232,7 +238,7 @@ class _Seen:
         """Yield the events of the fault and of each delivery."""
         fault = self._fault
         if self._snap.now.wall >= fault.from_wall:
-            yield RunEvent(at_s=0.0, kind="fault", text=f"{fault.target} {_done(fault)}")
+            yield RunEvent(at_s=0.0, kind="fault", text=f"{fault.target} {_fault_text(fault)}")
         for subject, alert, end in (
             (fault.subject, f'"DOWN {_title(fault.subject)}"', f"{fault.target} is back, resolved"),
             (fault.outage, "test outage", "test outage resolved"),
@@ -316,7 +322,7 @@ class _Seen:
         snap = self._snap
         context = Context(snap.state, snap.settings, snap.view, snap.now)
         alerts = (one for one in snap.state.notifications.values() if one.incident == incident.number)
-        is_wanted = any(routing.wants_end(context, incident, one.channel, one.notice) for one in alerts)
+        is_wanted = any(routing.wants_recovery(context, incident, one.channel, one.notice) for one in alerts)
         return not incident.is_open and not (is_wanted and snap.settings.alerting.resolved)
 
     def _within(self, items: list[Notification], limit_s: float, expected: str) -> RunCheck:

@@ -145,7 +145,7 @@ def impact(state: State, settings: Settings, subject: str) -> AffectedServices:
     bad, gone, found = failing(state.incidents.values()), {subject: 0}, dict[str, Affected]()
     # Sort dependencies first, so that each service is visited once.
     for name in sorted(dependents_of(settings, subject), key=lambda one: graph.depths[one]):
-        need = _lacking(graph.needs[name], gone, bad)
+        need = _unmet_need(graph.needs[name], gone, bad)
         if need is None:
             continue
         distance = 1 + min(gone[one] for one in need.names if one in gone)
@@ -163,7 +163,7 @@ def impact(state: State, settings: Settings, subject: str) -> AffectedServices:
     return AffectedServices(rows=tuple(rows[:AFFECTED_SHOWN_MAX]), count=len(rows), failing=count)
 
 
-def _lacking(groups: tuple[Need, ...], gone: Mapping[str, int], bad: Mapping[str, Level]) -> Need | None:
+def _unmet_need(groups: tuple[Need, ...], gone: Mapping[str, int], bad: Mapping[str, Level]) -> Need | None:
     """A need that is unmet because of what is `gone`, preferably one without `degraded:`."""
     unmet = [
         need

@@ -161,7 +161,7 @@ class Risk:
 
 def risk_of(state: State, settings: Settings) -> Risk:
     """The risk according to the open incidents, muted or not. It is the same on every peer."""
-    return settings.cached(_build_risk, *_troubles(state))
+    return settings.cached(_build_risk, *_failed_and_lost(state))
 
 
 def _build_risk(settings: Settings, failed: tuple[str, ...], lost: tuple[str, ...]) -> Risk:
@@ -170,7 +170,7 @@ def _build_risk(settings: Settings, failed: tuple[str, ...], lost: tuple[str, ..
 
 def threats_of(state: State, settings: Settings) -> tuple[Threat, ...]:
     """`risk_of(...).threats`, without building the map unless there may be some."""
-    failed, lost = _troubles(state)
+    failed, lost = _failed_and_lost(state)
     return risk_of(state, settings).threats if lost or (failed and has_map(settings)) else ()
 
 
@@ -195,7 +195,7 @@ def has_no_spare(finding: str) -> bool:
     return redundancy.is_lost(finding) or finding in _ONE_SIDE_LEFT
 
 
-def _troubles(state: State) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def _failed_and_lost(state: State) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """The subjects that are down, and those without redundancy."""
     failed, lost = [], []
     for incident in state.incidents.values():

@@ -98,7 +98,9 @@ def opened(transaction: Transaction, command: Open) -> None:
     )
     if command.muted is not None:
         incident = noted(incident, command.at_wall, _MUTED + command.muted.text)
-    row = replace(_turned(state.service(command.service), command.at_wall), incident=number, open=True)
+    row = replace(
+        _with_status_change(state.service(command.service), command.at_wall), incident=number, open=True
+    )
     transaction.state = replace(state, last_incident=number)
     transaction.put_incident(incident)
     transaction.put_service(command.service, row)
@@ -126,7 +128,9 @@ def shifted(transaction: Transaction, incident: Incident, command: Shift) -> Non
     if is_worse or (is_other and incident.level is command.level and alternated_wall(changed) is None):
         changed = replace(changed, ack=None)
     if (incident.level is Level.UP) is not (command.level is Level.UP):
-        transaction.put_service(command.service, _turned(state.service(command.service), command.at_wall))
+        transaction.put_service(
+            command.service, _with_status_change(state.service(command.service), command.at_wall)
+        )
     transaction.put_incident(changed)
     outbox.add(transaction, incident.number, command.service, _with_evidence(command), command.at_wall)
 
@@ -245,7 +249,7 @@ def note_refusal(state: State, command: AddNote, archived: Incident | None = Non
     return ""
 
 
-def _turned(row: ServiceRow, at_wall: float) -> ServiceRow:
+def _with_status_change(row: ServiceRow, at_wall: float) -> ServiceRow:
     return replace(row, turns=(*row.turns, at_wall)[-TURNS_KEPT:])
 
 
@@ -272,7 +276,7 @@ def closed(transaction: Transaction, incident: Incident, command: Close) -> None
     )
     row = transaction.state.service(command.service)
     if incident.level is not Level.UP:
-        row = _turned(row, command.at_wall)
+        row = _with_status_change(row, command.at_wall)
     transaction.put_incident(ended)
     transaction.put_service(command.service, replace(row, open=False))
     drafts = _resolved_drafts(transaction, incident, command)

@@ -59,7 +59,7 @@ def shared_key(state: State, item: Notification) -> str:
     return key if is_shared(key) and not item.is_retracted and outbox.may_have_opened(state, item) else ""
 
 
-def standing_key(state: State, items: Iterable[Notification]) -> str | None:
+def opening_key(state: State, items: Iterable[Notification]) -> str | None:
     """The key written in the first of these alerts that has opened a page or is going to; None if none is."""
     alerts = (item for item in items if item.kind.is_alert and not item.is_retracted)
     standing = [

@@ -161,7 +161,7 @@ def report(state: State, entry: Entry, command: c.Report) -> Applied:
         paths=dict(list(command.paths.items())[:PATHS_MAX]),
     )
     after = _with_row(state, entry.by, reported, None if command.full else command.votes)
-    return _watched(after, entry.by, command.at_wall), DONE
+    return _with_watch(after, entry.by, command.at_wall), DONE
 
 
 def _with_row(state: State, peer: str, row: PeerRow, named: Iterable[str] | None = None) -> State:
@@ -185,7 +185,7 @@ def _with_row(state: State, peer: str, row: PeerRow, named: Iterable[str] | None
     return replace(state, peers=peers, services=services)
 
 
-def _watched(state: State, peer: str, at_wall: float) -> State:
+def _with_watch(state: State, peer: str, at_wall: float) -> State:
     """Extend `State.watch`. Only the alerter's reports count, because its clock has been checked."""
     if peer != state.lease.holder:
         return state
@@ -315,7 +315,7 @@ def ping(state: State, _entry: Entry, command: c.Ping) -> Applied:
         return state, refuse("too many heartbeats")
     if _is_misdated(state, last, command):
         last = replace(last, at_wall=0.0)
-    updated = _signalled(last, command)
+    updated = _after_ping(last, command)
     is_outdated = (
         command.is_late and max(last.at_wall, last.started_wall, last.failed_wall) >= command.at_wall
     )
@@ -347,7 +347,7 @@ def ping_refusal(state: State, service: str) -> str:
     return f"the cluster accepts heartbeats of at most {most} services{until}"
 
 
-def _signalled(last: Heartbeat, command: c.Ping) -> Heartbeat:
+def _after_ping(last: Heartbeat, command: c.Ping) -> Heartbeat:
     """The row after one more ping. Log order is the true order, because jobs wait for each response."""
     text = command.text[:EVIDENCE_TEXT_MAX]
     match command.signal:

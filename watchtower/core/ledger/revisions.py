@@ -105,10 +105,10 @@ def notify_newcomers(state: State, command: c.NotifyNewcomers) -> Applied:
     """Queue the notice of a revision for its new channels, once."""
     for revision, handovers in with_newcomers(state.revisions):
         if revision.number == command.number:
-            told = replace(revision, handovers=replace(handovers, newcomers=()))
-            history = tuple(told if one is revision else one for one in state.revisions or ())
+            notified = replace(revision, handovers=replace(handovers, newcomers=()))
+            history = tuple(notified if one is revision else one for one in state.revisions or ())
             channels = tuple(name for name in handovers.newcomers if name in command.channels)
-            return _with_notices(replace(state, revisions=history), told, channels, command.at_wall), DONE
+            return _with_notices(replace(state, revisions=history), notified, channels, command.at_wall), DONE
     return state, refuse(_MOVED_ON)
 
 

@@ -21,8 +21,8 @@ from watchtower.core.model import (
     Verdict,
     Vote,
 )
-from watchtower.core.quorum_loss.incidents import Announced, LocalIncidents
-from watchtower.core.quorum_loss.turns import Standing
+from watchtower.core.quorum_loss.incidents import LedgerAlerts, LocalIncidents
+from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.schema.prometheus import alert_level
 from watchtower.core.settings import CLUSTER_SUBJECT, Settings
@@ -34,14 +34,14 @@ from watchtower.core.versions import RETRACTIONS_SINCE
 def with_posted(own: OwnVotes, verdicts: Mapping[str, Verdict]) -> OwnVotes:
     """Add the Prometheus alerts to this peer's votes: firing alerts as down, the others as up."""
     firing = {
-        name: Vote(opinion=Opinion.DOWN, text=one.reason, since_wall=one.since_wall)
-        for name, one in verdicts.items()
-        if one.level is not Level.UP
+        name: Vote(opinion=Opinion.DOWN, text=verdict.reason, since_wall=verdict.since_wall)
+        for name, verdict in verdicts.items()
+        if verdict.level is not Level.UP
     }
     return replace(own, down={**own.down, **firing}, up=own.up | (verdicts.keys() - firing.keys()))
 
 
-class Situation(Struct, frozen=True, kw_only=True):
+class StepContext(Struct, frozen=True, kw_only=True):
     """The inputs of one step. All of them include the buffered Prometheus alerts.
 
     `primary` is the primary channel. `elsewhere` names the other peers that have a majority.
@@ -50,10 +50,10 @@ class Situation(Struct, frozen=True, kw_only=True):
     context: Context
     status: ClusterStatus
     own: OwnVotes
-    ledger: Announced
+    ledger: LedgerAlerts
     incidents: LocalIncidents
-    standing: Standing
-    first: str
+    turns: SenderTurns
+    primary: str
     elsewhere: tuple[str, ...]
     keys: dict[tuple[str, str], str] = {}
     """Caches the results of `group`."""
@@ -71,24 +71,24 @@ class Situation(Struct, frozen=True, kw_only=True):
     @property
     def is_back(self) -> bool:
         """True once the majority has returned and is stable."""
-        return self.standing.is_back(self.boot)
+        return self.turns.is_back(self.boot)
 
     def is_sender(self, *, of_posted: bool = False) -> bool:
         """True if it is this peer's turn to send new messages."""
         after_s = self.settings.cluster.without_quorum.after_s
-        return self.standing.is_sender(self.boot, after_s, of_posted=of_posted)
+        return self.turns.is_sender(self.boot, after_s, of_posted=of_posted)
 
     @property
-    def is_left_alone(self) -> bool:
+    def may_alert_alone(self) -> bool:
         """True if the policy is to alert without a majority, and no reachable peer has one."""
         return self.settings.cluster.without_quorum.policy == "alert" and not self.elsewhere
 
     @property
-    def reported(self) -> list[bool]:
+    def reported_kinds(self) -> list[bool]:
         """The kinds of subject that this peer reports: False for services, True for Prometheus alerts."""
-        return [kind for kind in (False, True) if self.is_left_alone and self.is_sender(of_posted=kind)]
+        return [kind for kind in (False, True) if self.may_alert_alone and self.is_sender(of_posted=kind)]
 
-    def lasts(self, subject: str) -> bool:
+    def is_ongoing(self, subject: str) -> bool:
         """True while this peer may still send an alert about the subject."""
         return not self.is_back and (subject == CLUSTER_SUBJECT or subject in self.own.down)
 
@@ -116,14 +116,16 @@ class Situation(Struct, frozen=True, kw_only=True):
         is_up = subject in self.own.up and not self.incidents.is_open(subject)
         return (is_up or is_removed) and not self.elsewhere
 
-    def wants_end(self, subject: str, channel: str) -> bool:
+    def wants_recovery(self, subject: str, channel: str) -> bool:
         """True if the channel is to be notified when the subject recovers."""
         incident = self.incident(subject)
         at_wall = incident.since_wall
         notice = Notice(
             level=incident.level, reason="", since_wall=at_wall, at_wall=at_wall, severity=incident.severity
         )
-        return self.settings.alerting.resolved and routing.wants_end(self.context, incident, channel, notice)
+        return self.settings.alerting.resolved and routing.wants_recovery(
+            self.context, incident, channel, notice
+        )
 
     def incident(self, subject: str, *, has_ended: bool = False) -> Incident:
         """The subject's outage as an Incident, the form that routes, groups and messages expect."""
@@ -147,7 +149,11 @@ class Situation(Struct, frozen=True, kw_only=True):
     def unmuted(self) -> list[str]:
         """The subjects that fail and are not muted."""
         opened = self.context.state.open_incident if self.status.has_quorum else self.incidents.opened
-        return [one.service for one in filter(None, map(opened, self.own.down)) if one.muted is None]
+        return [
+            incident.service
+            for incident in filter(None, map(opened, self.own.down))
+            if incident.muted is None
+        ]
 
     def group(self, subject: str, channel: str) -> str:
         """The key of the subject's group on the channel, or ""."""
@@ -159,47 +165,52 @@ class Situation(Struct, frozen=True, kw_only=True):
         """True if the channel takes Alertmanager's JSON, where a message is about one group."""
         return channel in self.settings.channels and self.settings.channels[channel].is_alertmanager
 
-    def described(self, message: Outgoing) -> Outgoing:
+    def with_details(self, message: Outgoing) -> Outgoing:
         """Add to the message its incidents, the rest of their group, and why there is no majority."""
         channel, skipped = message.alerts[0].channel, {CLUSTER_SUBJECT, *message.goes_on}
-        subjects = dict.fromkeys(one for one in message.subjects if one not in skipped)
-        keys = {self.group(one, channel) for one in subjects}
+        subjects = dict.fromkeys(subject for subject in message.subjects if subject not in skipped)
+        keys = {self.group(subject, channel) for subject in subjects}
         key = keys.pop() if len(keys) == 1 else ""
-        rest = [one for one in self.unmuted() if self.group(one, channel) == key] if key else []
+        rest = [subject for subject in self.unmuted() if self.group(subject, channel) == key] if key else []
         is_end = message.content in (Content.RESOLVED, Content.MISSED)
         return replace(
             message,
             incidents=tuple(
                 self.incident(
-                    one,
-                    has_ended=is_end and (message.content is Content.RESOLVED or one not in self.own.down),
+                    subject,
+                    has_ended=is_end
+                    and (message.content is Content.RESOLVED or subject not in self.own.down),
                 )
-                for one in subjects
+                for subject in subjects
             ),
             group=key,
-            rest=tuple(self.incident(one) for one in rest if one not in subjects),
-            obstacles=self.standing.obstacles(self.status, self.own, self.boot),
+            rest=tuple(self.incident(subject) for subject in rest if subject not in subjects),
+            obstacles=self.turns.obstacles(self.status, self.own, self.boot),
         )
 
     def has_critical(self, subjects: Iterable[str]) -> bool:
         """True if the outage of any of the subjects is critical."""
-        return any(severity_now(self.context, one, Level.DOWN) is Severity.CRITICAL for one in subjects)
+        return any(
+            severity_now(self.context, subject, Level.DOWN) is Severity.CRITICAL for subject in subjects
+        )
 
     def seen(self, subjects: Iterable[str]) -> dict[str, Vote]:
         """This peer's votes on those subjects that are failing."""
-        votes = {one: self.own.down[one] for one in subjects if one in self.own.down}
+        votes = {subject: self.own.down[subject] for subject in subjects if subject in self.own.down}
         return {
-            one: replace(vote, text=f"flapping; {vote.text}") if self.incidents.is_flapping(one) else vote
-            for one, vote in votes.items()
+            subject: replace(vote, text=f"flapping; {vote.text}")
+            if self.incidents.is_flapping(subject)
+            else vote
+            for subject, vote in votes.items()
         }
 
-    def ended_in_ledger(self, me: str, new_id: Callable[[], str]) -> Iterator[UnconfirmedAlert]:
+    def recovered_ledger_alerts(self, me: str, new_id: Callable[[], str]) -> Iterator[UnconfirmedAlert]:
         """Yield records for the ledger's alerts whose subjects `me` has seen recover.
 
         With these records, this peer takes over sending the recoveries.
         """
-        state, settings, reported = self.context.state, self.settings, self.reported
-        if state.gate < RETRACTIONS_SINCE or not reported:
+        state, settings, reported_kinds = self.context.state, self.settings, self.reported_kinds
+        if state.gate < RETRACTIONS_SINCE or not reported_kinds:
             return
         pages: dict[tuple[str, str, bool], list[Notification]] = {}
         for channel, page, items in self.ledger.unended():
@@ -210,7 +221,7 @@ class Situation(Struct, frozen=True, kw_only=True):
                 pages.setdefault((channel, "", is_posted(items[0].service)), []).extend(items)
         for (channel, page, _), items in pages.items():
             has_posted = any(is_posted(item.service) for item in items)
-            if has_posted not in reported or not self._has_ended(items, me):
+            if has_posted not in reported_kinds or not self._has_ended(items, me):
                 continue
             is_single = len({item.incident for item in items}) == 1
             yield UnconfirmedAlert(
@@ -231,6 +242,6 @@ class Situation(Struct, frozen=True, kw_only=True):
         opened = (state.incidents[item.incident] for item in items if outbox.is_open(state, item))
         return (
             all(item.service in self.own.up and self.is_resolved(item.service) for item in items)
-            and any(self.wants_end(item.service, item.channel) for item in items)
-            and all(self.incidents.has_seen_failing(one, state, me) for one in opened)
+            and any(self.wants_recovery(item.service, item.channel) for item in items)
+            and all(self.incidents.has_seen_failing(incident, state, me) for incident in opened)
         )

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting import announce, muting, routing
 from watchtower.core.alerting.context import Context
-from watchtower.core.alerting.incidents import STANDS_S, transitions
+from watchtower.core.alerting.incidents import DEBOUNCE_S, transitions
 from watchtower.core.commands import Close, Command, Open, Shift
 from watchtower.core.ledger import decisions, incidents, outbox
 from watchtower.core.ledger.pagers import Pages
@@ -43,7 +43,7 @@ def is_outage(subject: str, level: Level) -> bool:
     return level is Level.DOWN or (level is Level.DEGRADED and is_posted(subject))
 
 
-class Due(Struct, frozen=True):
+class DueStep(Struct, frozen=True):
     """The latest step of escalation that is due for `incident` on `channel`; 0 is the first alert."""
 
     incident: Incident
@@ -87,32 +87,36 @@ class LocalIncidents:
         Otherwise its successful probes prove no recovery.
         """
         votes: list[Vote | Evidence] = [state.row(me).vote(incident.service)]
-        votes += (one for one in incident.evidence if one.peer == me)
-        is_voted = any(one.suspect or one.opinion in (Opinion.DOWN, Opinion.DEGRADED) for one in votes)
+        votes += (vote for vote in incident.evidence if vote.peer == me)
+        is_voted = any(vote.suspect or vote.opinion in (Opinion.DOWN, Opinion.DEGRADED) for vote in votes)
         return is_voted or is_posted(incident.service) or incident.service in self._seen_down
 
     def advance(self, context: Context, own: OwnVotes) -> None:
         """Open, change, close and mute incidents. Start afresh if the ledger's incidents have changed."""
         if context.state.incidents is not self._origin:
             self._origin, self._state, self._due_boot = context.state.incidents, context.state, {}
-        self._seen_down.update(one for one in own.down if not is_posted(one))
+        self._seen_down.update(subject for subject in own.down if not is_posted(subject))
         before = self._unmuted()
         self._held = self._verdicts(context, own)
-        local = self._own(context)
+        local = self._local_context(context)
         self._state = _applied(local.state, transitions(local))
-        local = self._own(context)
+        local = self._local_context(context)
         muted = {
-            number: incidents.with_muting(one, announce.mute_reason(local, one), context.now.wall)
-            for number, one in self._state.incidents.items()
-            if one.is_open and one.service in own.down
+            number: incidents.with_muting(incident, announce.mute_reason(local, incident), context.now.wall)
+            for number, incident in self._state.incidents.items()
+            if incident.is_open and incident.service in own.down
         }
         self._state = replace(self._state, incidents={**self._state.incidents, **muted})
-        self._context = self._own(context)
+        self._context = self._local_context(context)
         self._changed_wall |= dict.fromkeys(sorted(before ^ self._unmuted()), context.now.wall)
         self._forget_alerts(context.state)
 
     def _unmuted(self) -> set[str]:
-        return {one.service for one in self._state.incidents.values() if one.is_open and one.muted is None}
+        return {
+            incident.service
+            for incident in self._state.incidents.values()
+            if incident.is_open and incident.muted is None
+        }
 
     def _forget_alerts(self, state: State) -> None:
         """Drop the rows of Prometheus alerts that are gone. Unlike services, their number is unbounded."""
@@ -122,7 +126,7 @@ class LocalIncidents:
             self._state = replace(self._state, services=kept)
             self._changed_wall = {name: wall for name, wall in self._changed_wall.items() if name in kept}
 
-    def due(self, own: OwnVotes, alerted_wall: Mapping[str, float]) -> Iterator[Due]:
+    def due(self, own: OwnVotes, alerted_wall: Mapping[str, float]) -> Iterator[DueStep]:
         """Yield the steps that are due for outages that are not muted.
 
         The most severe come first, because a long message names only the first few. `alerted_wall` has the
@@ -135,9 +139,15 @@ class LocalIncidents:
         for item in context.state.notifications.values():
             items.setdefault(item.incident, []).append(item)
         opened = filter(None, map(self._state.open_incident, own.down))
-        unmuted = [one for one in opened if one.muted is None and is_outage(one.service, one.level)]
-        self._due_boot = {one.number: self._due_boot.get(one.number, context.now.boot) for one in unmuted}
-        for incident in sorted(unmuted, key=lambda one: one.severity.rank):
+        unmuted = [
+            incident
+            for incident in opened
+            if incident.muted is None and is_outage(incident.service, incident.level)
+        ]
+        self._due_boot = {
+            incident.number: self._due_boot.get(incident.number, context.now.boot) for incident in unmuted
+        }
+        for incident in sorted(unmuted, key=lambda incident: incident.severity.rank):
             first = announce.first_alert(context, incident, items.get(incident.number, []))
             elapsed_s = max(
                 context.now.boot - self._due_boot[incident.number],
@@ -145,9 +155,9 @@ class LocalIncidents:
                 announce.elapsed_since_s(context, first) if first else 0.0,
             )
             for call, step in announce.due_steps(incident, routing.of(context, incident), elapsed_s):
-                yield Due(incident, call.channel, step)
+                yield DueStep(incident, call.channel, step)
 
-    def _own(self, context: Context) -> Context:
+    def _local_context(self, context: Context) -> Context:
         """The context with this peer's incidents and statuses. No rule waits for further votes in it."""
         mine = self._state
         state = replace(
@@ -159,9 +169,9 @@ class LocalIncidents:
 
     def _verdicts(self, context: Context, own: OwnVotes) -> dict[str, HeldVerdict]:
         """This peer's votes as Verdicts. Repeated probes have confirmed them, so they count at once."""
-        opened = {one.service for one in self._state.incidents.values() if one.is_open}
+        opened = {incident.service for incident in self._state.incidents.values() if incident.is_open}
         needed = context.settings.graph.dependents
-        levels = {name: alert_level(one) for name, one in (context.state.alerts or {}).items()}
+        levels = {name: alert_level(alert) for name, alert in (context.state.alerts or {}).items()}
         verdicts = {
             **dict.fromkeys(opened, Verdict(level=None, reason="")),
             **{
@@ -179,7 +189,7 @@ class LocalIncidents:
         held, boot = {}, context.now.boot
         for name, verdict in verdicts.items():
             level, before = verdict.level or Level.UNKNOWN, self._held.get(name)
-            since_boot = before.since_boot if before and before.level is level else boot - 2 * STANDS_S
+            since_boot = before.since_boot if before and before.level is level else boot - 2 * DEBOUNCE_S
             held[name] = HeldVerdict(verdict=verdict, level=level, since_boot=since_boot, held_boot=boot)
         return held
 
@@ -193,10 +203,13 @@ def _applied(state: State, commands: Iterable[Command]) -> State:
         elif isinstance(command, Open | Shift):
             decisions.transition(transaction, replace(command, drafts=()))
     known = transaction.state.incidents
-    return replace(transaction.state, incidents={number: one for number, one in known.items() if one.is_open})
+    return replace(
+        transaction.state,
+        incidents={number: incident for number, incident in known.items() if incident.is_open},
+    )
 
 
-class Announced:
+class LedgerAlerts:
     """An index of the notifications that the ledger has sent to each channel.
 
     It omits the alerts in `replaced`, whose recovery a peer has taken over.
@@ -234,16 +247,18 @@ class Announced:
             for key in ((item.incident, name) for name in (item.channel, item.notice.instead_of) if name):
                 self._steps[key] = max(step, self._steps.get(key, 0))
 
-    def covers(self, due: Due) -> bool:
+    def covers(self, due: DueStep) -> bool:
         """True if the channel, or its fallback, has received this step."""
         return self._steps.get((due.incident.number, due.channel), -1) >= due.step
 
     def sent_wall(self, subject: str, channel: str) -> float:
         """The creation time of the last alert that the channel received for the latest incident, or 0.0."""
         items = self._left.get((self._state.service(subject).incident, channel), ())
-        return max((one.created_wall for one in items if outbox.has_arrived(self._state, one)), default=0.0)
+        return max(
+            (item.created_wall for item in items if outbox.has_arrived(self._state, item)), default=0.0
+        )
 
-    def may_cover(self, due: Due) -> bool:
+    def may_cover(self, due: DueStep) -> bool:
         """True if a peer has claimed an alert of this incident for the channel, with an unknown result."""
         return (due.incident.number, due.channel) in self._unsettled
 

@@ -15,19 +15,22 @@ Period = tuple[float, float]
 """When an outage began, and when it was last seen, by the wall clock."""
 
 
-class UnsentOutages:
+class MissedOutages:
     """The unsent outages: ongoing ones by service and channel, ended ones by their summary's channel."""
 
     def __init__(self, saved: Iterable[Unsent] = ()) -> None:
         self._waiting: dict[tuple[str, str], Period] = {}
         self._ended: dict[str, dict[str, Period]] = {}
         self._summary_boot: dict[str, float] = {}
-        for one in saved:
-            if one.has_ended:
-                self._ended.setdefault(one.channel, {})[one.service] = one.since_wall, one.until_wall
+        for outage in saved:
+            if outage.has_ended:
+                self._ended.setdefault(outage.channel, {})[outage.service] = (
+                    outage.since_wall,
+                    outage.until_wall,
+                )
             else:
-                self._waiting[one.service, one.channel] = one.since_wall, one.until_wall
-        self._doubted = {one.service for one in self.saved}
+                self._waiting[outage.service, outage.channel] = outage.since_wall, outage.until_wall
+        self._maybe_reported = {outage.service for outage in self.saved}
         """The services that an earlier process, another peer or the majority may have reported."""
 
     def __bool__(self) -> bool:
@@ -66,9 +69,9 @@ class UnsentOutages:
         """Drop a waiting outage that needs no summary."""
         del self._waiting[service, channel]
 
-    def end(self, service: str, channel: str, target: str, *, is_doubted: bool) -> None:
+    def end(self, service: str, channel: str, target: str, *, may_be_reported: bool) -> None:
         """Move the outage that waited for `channel` into the summary for `target`."""
-        self._doubted |= {service} if is_doubted else set()
+        self._maybe_reported |= {service} if may_be_reported else set()
         self._add(target, service, self._waiting.pop((service, channel)))
 
     def redirect(self, channel: str, target: str) -> None:
@@ -85,15 +88,19 @@ class UnsentOutages:
     def summaries(self, boot: float, every_s: float) -> Iterator[tuple[str, dict[str, Period], bool]]:
         """The summaries that are due: the channel, its outages, and whether one may have been reported."""
         for channel, periods in self._ended.items():
-            is_doubted = not self._doubted.isdisjoint(periods)
-            if is_doubted:  # a new process must probe before it can say what fails again
+            may_be_reported = not self._maybe_reported.isdisjoint(periods)
+            if may_be_reported:  # a new process must probe before it can say what fails again
                 self._summary_boot.setdefault(channel, boot)
             if boot - self._summary_boot.get(channel, -math.inf) >= every_s:
-                yield channel, dict(periods), is_doubted
+                yield channel, dict(periods), may_be_reported
 
     def summarized(self, channel: str, periods: Mapping[str, Period], boot: float) -> None:
         """Forget the outages that an accepted summary listed. Keep those that ended while it was sent."""
         self._summary_boot[channel] = boot
-        left = {one: span for one, span in self._ended.pop(channel, {}).items() if periods.get(one) != span}
+        left = {
+            subject: span
+            for subject, span in self._ended.pop(channel, {}).items()
+            if periods.get(subject) != span
+        }
         self._ended |= {channel: left} if left else {}
-        self._doubted &= {one.service for one in self.saved}
+        self._maybe_reported &= {outage.service for outage in self.saved}

@@ -68,20 +68,22 @@ class PeerAnswers:
         undelivered = (alert for alert in alerts if not alert.taken_by and alert.by in known)
         before, self._absent = (
             self._absent,
-            frozenset(one.id for one in undelivered if one.id not in known[one.by]),
+            frozenset(alert.id for alert in undelivered if alert.id not in known[alert.by]),
         )
         return before & self._absent
 
     def present(self, boot: float) -> dict[str, Reply]:
         """The answers that are still valid. A slow answer is valid until the next slow request ends."""
         replies = self._replies.items()
-        return {peer: one for peer, one in replies if peer in self.slow_s or boot - one.boot <= PRESENT_S}
+        return {
+            peer: reply for peer, reply in replies if peer in self.slow_s or boot - reply.boot <= PRESENT_S
+        }
 
     def with_quorum(self, boot: float, since_boot: float) -> tuple[str, ...]:
         """The peers that have answered since `since_boot` that they have a majority."""
         replies = self.present(boot).items()
         return tuple(
-            sorted(peer for peer, one in replies if one.answer.has_quorum and one.boot >= since_boot)
+            sorted(peer for peer, reply in replies if reply.answer.has_quorum and reply.boot >= since_boot)
         )
 
     def is_current(self, peer: str) -> bool:

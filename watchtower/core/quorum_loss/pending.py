@@ -9,17 +9,17 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting.groups import is_in_group_wait, route_of
 from watchtower.core.model import Level
-from watchtower.core.quorum_loss.context import Situation
+from watchtower.core.quorum_loss.context import StepContext
 from watchtower.core.quorum_loss.groups import LocalGroups
-from watchtower.core.quorum_loss.incidents import Due
-from watchtower.core.quorum_loss.missed import UnsentOutages
-from watchtower.core.quorum_loss.unconfirmed import Sent
+from watchtower.core.quorum_loss.incidents import DueStep
+from watchtower.core.quorum_loss.missed import MissedOutages
+from watchtower.core.quorum_loss.unconfirmed import SentAlerts
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import Content, Outgoing, UnconfirmedAlert
 
 
-class Wanted(Struct, frozen=True, kw_only=True):
+class PendingMessage(Struct, frozen=True, kw_only=True):
     """A message that a channel still needs.
 
     `is_forwarded` means that another channel has received it as a last resort.
@@ -36,109 +36,123 @@ class Wanted(Struct, frozen=True, kw_only=True):
     """True if the message is about a single group. Such messages have their own rate limit."""
 
 
-def wanted(
-    now: Situation, alerts: Iterable[UnconfirmedAlert], unsent: UnsentOutages, groups: LocalGroups
-) -> Iterator[Wanted]:
+def pending_messages(
+    step: StepContext, alerts: Iterable[UnconfirmedAlert], unsent: MissedOutages, groups: LocalGroups
+) -> Iterator[PendingMessage]:
     """Yield the messages that `alerts` do not cover yet.
 
     Each outage is also recorded in `unsent`, in case it ends before its alert is sent.
     """
-    standing = now.standing
-    if not (now.is_sender() or now.reported):
+    turns = step.turns
+    if not (step.is_sender() or step.reported_kinds):
         return
-    sent = Sent(now.context, alerts, standing.doubted)
-    notice = CLUSTER_SUBJECT, now.first
+    sent = SentAlerts(step.context, alerts, turns.maybe_outdated)
+    notice = CLUSTER_SUBJECT, step.primary
     # The notice says where alerts come from, so it waits while that is known only from an earlier round.
-    is_known = all(peer == standing.alerter or standing.others.is_current(peer) for peer in now.elsewhere)
-    if now.is_sender() and is_known and notice not in sent.steps and notice not in sent.forwarded:
-        yield Wanted(
+    is_known = all(peer == turns.alerter or turns.others.is_current(peer) for peer in step.elsewhere)
+    if step.is_sender() and is_known and notice not in sent.steps and notice not in sent.forwarded:
+        yield PendingMessage(
             content=Content.NO_MAJORITY,
-            channel=now.first,
+            channel=step.primary,
             subjects=(CLUSTER_SUBJECT,),
             is_again=notice in sent.perhaps,
         )
-    lacking: dict[Wanted, dict[str, None]] = {}
-    for due in _due(now, sent):
+    missing_messages: dict[PendingMessage, dict[str, None]] = {}
+    for due in _due(step, sent):
         subject, key = due.incident.service, (due.incident.service, due.channel)
-        is_announced = now.ledger.covers(due)
-        if sent.steps.get(key, -1) >= due.step or (is_announced and not standing.is_behind):
+        is_announced = step.ledger.covers(due)
+        if sent.steps.get(key, -1) >= due.step or (is_announced and not turns.is_behind):
             continue
         is_again = is_announced or key in sent.perhaps
-        if not (is_again or key in sent.forwarded) and would_be_missed(now, due):
-            unsent.wait(*key, (due.incident.since_wall, now.context.now.wall))
-        kind = Wanted(
+        if not (is_again or key in sent.forwarded) and would_be_missed(step, due):
+            unsent.wait(*key, (due.incident.since_wall, step.context.now.wall))
+        kind = PendingMessage(
             content=Content.DOWN,
             channel=due.channel,
             step=due.step,
-            is_again=is_again or now.ledger.may_cover(due),
+            is_again=is_again or step.ledger.may_cover(due),
             is_forwarded=key in sent.forwarded,
             has_posted=is_posted(subject),
         )
-        lacking.setdefault(kind, {})[subject] = None
+        missing_messages.setdefault(kind, {})[subject] = None
     for kind in sorted(
-        lacking,
-        key=lambda one: (one.channel != now.first, one.is_forwarded, one.step, one.is_again, one.channel),
+        missing_messages,
+        key=lambda missing: (
+            missing.channel != step.primary,
+            missing.is_forwarded,
+            missing.step,
+            missing.is_again,
+            missing.channel,
+        ),
     ):
-        for group, some in groups.messages(now, kind.channel, lacking[kind], may_wait=not kind.step).items():
+        for group, some in groups.messages(
+            step, kind.channel, missing_messages[kind], may_wait=not kind.step
+        ).items():
             yield replace(kind, subjects=tuple(some), is_apart=bool(group))
 
 
-def without_unsent(now: Situation, message: Outgoing, alerts: Iterable[UnconfirmedAlert]) -> Outgoing:
+def without_unsent(step: StepContext, message: Outgoing, alerts: Iterable[UnconfirmedAlert]) -> Outgoing:
     """Limit the rest of the group to alerts that the channel was sent, as only they get a recovery."""
     channel = message.alerts[0].channel
     if not message.rest or message.content is Content.FEED:
         return message
     sent = {
-        one
+        subject
         for alert in alerts
         if channel in (alert.taken_by, *alert.maybe_delivered)
-        for one in alert.subjects
+        for subject in alert.subjects
     }
-    sent |= {items[0].service for name, _, items in now.ledger.unended() if name == channel}
-    return replace(message, rest=tuple(one for one in message.rest if one.service in sent))
+    sent |= {items[0].service for name, _, items in step.ledger.unended() if name == channel}
+    return replace(message, rest=tuple(incident for incident in message.rest if incident.service in sent))
 
 
-def with_news(now: Situation, end: Outgoing, lacking: Iterable[Wanted]) -> Outgoing:
+def with_new_alerts(step: StepContext, end: Outgoing, missing_messages: Iterable[PendingMessage]) -> Outgoing:
     """Add the new alerts of its group to a recovery in Alertmanager's JSON.
 
     That format lists everything that fires in the group, so the new alerts need no second message.
     """
     channel = end.channels[0]
-    if not (end.group and now.is_alertmanager(channel)):
+    if not (end.group and step.is_alertmanager(channel)):
         return end
-    first = (one for one in lacking if one.channel == channel and one.has_posted and not one.step)
-    news = tuple(name for one in first for name in one.subjects if now.group(name, channel) == end.group)
-    rest = {one.service: one for one in (*end.rest, *map(now.incident, news))}
+    first = (
+        missing
+        for missing in missing_messages
+        if missing.channel == channel and missing.has_posted and not missing.step
+    )
+    news = tuple(
+        name for missing in first for name in missing.subjects if step.group(name, channel) == end.group
+    )
+    rest = {incident.service: incident for incident in (*end.rest, *map(step.incident, news))}
     return replace(end, news=news, rest=tuple(rest.values()))
 
 
-def would_be_missed(now: Situation, due: Due) -> bool:
+def would_be_missed(step: StepContext, due: DueStep) -> bool:
     """True if the outage belongs in a summary, should it end before its alert is sent.
 
     In a group, the summary takes the place of a recovery, and outages shorter than `group_wait` are ignored.
     """
     subject = due.incident.service
-    route = route_of(now.group(subject, due.channel), now.settings)
-    if is_in_group_wait(route, now.incidents.changed_wall(subject), now.context.now.wall):
+    route = route_of(step.group(subject, due.channel), step.settings)
+    if is_in_group_wait(route, step.incidents.changed_wall(subject), step.context.now.wall):
         return False
-    return not (route or now.is_alertmanager(due.channel)) or now.wants_end(subject, due.channel)
+    return not (route or step.is_alertmanager(due.channel)) or step.wants_recovery(subject, due.channel)
 
 
-def _due(now: Situation, sent: Sent) -> Iterator[Due]:
+def _due(step: StepContext, sent: SentAlerts) -> Iterator[DueStep]:
     """Yield the steps that are due on each channel.
 
     The primary channel also gets every outage that was not announced before the majority was lost.
     """
-    reported = now.reported
-    for due in now.incidents.due(now.own, sent.first_wall) if reported else ():
+    reported_kinds = step.reported_kinds
+    for due in step.incidents.due(step.own, sent.first_wall) if reported_kinds else ():
         incident = due.incident
-        if is_posted(incident.service) not in reported or now.settings.is_switch(due.channel):
+        if is_posted(incident.service) not in reported_kinds or step.settings.is_switch(due.channel):
             continue
-        is_new = now.standing.is_behind or incident.number not in now.ledger.incidents
+        is_new = step.turns.is_behind or incident.number not in step.ledger.incidents
         # As in Alertmanager, a group goes only to its receivers, and they get only their groups.
         is_bound = incident.alert and (
-            now.group(incident.service, due.channel) or now.is_alertmanager(now.first)
+            step.group(incident.service, due.channel) or step.is_alertmanager(step.primary)
         )
         if is_new and incident.level is Level.DOWN and not is_bound:
-            yield Due(incident, now.first, 0)
+            yield DueStep(incident, step.primary, 0)
         yield due

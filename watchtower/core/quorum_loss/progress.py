@@ -28,7 +28,7 @@ TAKEOVERS: Final = 2.0
 """How many failover times the cluster may be without an alerter."""
 REPEATED: Final = 3
 """An election explains one or two lost writes, or losses of the leader, in a row."""
-LEAVING_S: Final = 10.0
+DRAINING_S: Final = 10.0
 """The outbox counts as draining for this long after a delivery."""
 _REPORT: Final = "Report"
 
@@ -40,7 +40,7 @@ class _Failures(Struct):
     last_boot: float
     count: int = 0
 
-    def outlast(self, timing: Timing) -> bool:
+    def outlast_failover(self, timing: Timing) -> bool:
         """True if the failures have lasted too long for a failover to explain them."""
         return self.count >= REPEATED and self.last_boot - self.first_boot >= timing.takeover_s
 
@@ -95,7 +95,7 @@ class MajorityProgress:
         is_working = can_write and failing is None and silent is None
         unsteady = self._unsteady(boot, 0.0 if passed_s > PAUSED_S else passed_s, is_working=is_working)
         unattended = self._no_alerter(state, view, timing, boot)
-        is_draining_backlog = self.stall is None and boot - self._delivered_boot < LEAVING_S
+        is_draining_backlog = self.stall is None and boot - self._delivered_boot < DRAINING_S
         self.stall = None if is_draining_backlog else failing or unsteady or silent or unattended
         own = self.stall if failing or unsteady else None
         is_elsewhere = is_held and lease.renewals and lease.holder != view.me and silent is None
@@ -114,10 +114,16 @@ class MajorityProgress:
         if epoch != self._epoch:
             self._epoch, self._epoch_boot = epoch, boot
         is_kept = is_held and boot - self._epoch_boot >= recent_s + timing.takeover_s
-        recent = {kind: one for kind, one in self._failures.items() if boot - one.last_boot <= recent_s}
-        lasting = {kind: one for kind, one in self._failures.items() if not is_kept and one.outlast(timing)}
+        recent = {
+            kind: streak for kind, streak in self._failures.items() if boot - streak.last_boot <= recent_s
+        }
+        lasting = {
+            kind: streak
+            for kind, streak in self._failures.items()
+            if not is_kept and streak.outlast_failover(timing)
+        }
         self._failures = recent | lasting
-        return any(one.outlast(timing) for one in recent.values())
+        return any(streak.outlast_failover(timing) for streak in recent.values())
 
     def _note_deliveries(self, state: State, boot: float) -> None:
         # The sum changes with every delivery, whatever the clock of its sender says.
@@ -127,7 +133,7 @@ class MajorityProgress:
         self._accepted_wall = accepted_wall
 
     def _failing_writes(self, timing: Timing, boot: float) -> Stall | None:
-        began = [one.first_boot for one in self._failures.values() if one.outlast(timing)]
+        began = [streak.first_boot for streak in self._failures.values() if streak.outlast_failover(timing)]
         reason = f"its writes are not confirmed within {WRITE_S:.0f} s"
         return Stall(reason=reason, for_s=boot - min(began)) if began else None
 

@@ -16,7 +16,7 @@ from watchtower.core.ledger.prometheus import ALERTS_MAX, ALL_ALERTS_BYTES_MAX
 from watchtower.core.model import Instant, Level, State, Verdict
 from watchtower.core.quorum_loss.progress import PAUSED_S
 from watchtower.core.records.prometheus import AHEAD_S, LATE_S, Alert, merged
-from watchtower.core.verdicts.prometheus import judged, lifetime_s
+from watchtower.core.verdicts.prometheus import lifetime_s, verdict_at
 
 ENDED_KEPT_S: Final = 900.0
 """A resolved alert is kept for this long, so that a returning peer's older copy does not fire again."""
@@ -25,7 +25,7 @@ KEPT_MAX: Final = 2 * ALERTS_MAX
 _MOMENT_S: Final = 0.001
 
 
-class KeptAlerts:
+class AlertBuffer:
     """The buffered alerts, under the same limits as the ledger's.
 
     `kept` holds them by subject, and is replaced on every change. `is_settled` means that there is a majority
@@ -53,7 +53,9 @@ class KeptAlerts:
 
     def learn(self, alerts: Mapping[str, Alert], state: State, now_wall: float) -> None:
         """Buffer the newer copies among the alerts of another peer, or those saved before a restart."""
-        news = {name: one for name, one in alerts.items() if _is_newer(one, self.kept.get(name), now_wall)}
+        news = {
+            name: alert for name, alert in alerts.items() if _is_newer(alert, self.kept.get(name), now_wall)
+        }
         self._keep(news, state, now_wall)
 
     def _keep(self, news: Mapping[str, Alert], state: State, now_wall: float) -> bool:
@@ -65,7 +67,7 @@ class KeptAlerts:
             return True
         kept, sizes, stored, is_whole = dict(self.kept), self._sizes_bytes, state.alerts or {}, True
         free_bytes = ALL_ALERTS_BYTES_MAX - sum(sizes.values())
-        firing = {name for name, one in kept.items() if one.expires_wall > now_wall}
+        firing = {name for name, alert in kept.items() if alert.expires_wall > now_wall}
         ended = (name for name in self.kept if name not in firing)
         spare = (name for name in ended if not (name in news or name in stored or name in self._needed))
         for name, alert in news.items():
@@ -104,7 +106,7 @@ class KeptAlerts:
         for name, alert in overlaid(self.kept, state, now.wall).items():
             is_open = name in self.kept or state.service(name).open
             is_awaited = is_open and now.wall < since_wall + lifetime_s(alert)
-            found[name] = judged(alert, now.wall, is_awaited=is_awaited)
+            found[name] = verdict_at(alert, now.wall, is_awaited=is_awaited)
         return found
 
     def note_expired(self, verdicts: Mapping[str, Verdict], state: State, now_wall: float) -> None:
@@ -121,10 +123,10 @@ class KeptAlerts:
         """The buffered alerts that the ledger neither has nor has refused."""
         stored = state.alerts or {}
         news = {
-            name: one
-            for name, one in self.kept.items()
-            if self._offered.get(name) is not one and _is_newer(one, stored.get(name), now_wall)
-            if (name in stored or now_wall < one.ends_wall) and merged(stored.get(name), one)
+            name: alert
+            for name, alert in self.kept.items()
+            if self._offered.get(name) is not alert and _is_newer(alert, stored.get(name), now_wall)
+            if (name in stored or now_wall < alert.ends_wall) and merged(stored.get(name), alert)
         }
         for incident in state.incidents.values() if news else ():
             name = incident.service  # it may have ended so long ago that only its incident is left
@@ -142,28 +144,28 @@ class KeptAlerts:
         self.learn({name: stored[name] for name in sorted(self._needed) if name in stored}, state, now_wall)
         unwritten = self.unwritten(state, now_wall) if is_back else stored
         kept = {
-            name: one
-            for name, one in self.kept.items()
+            name: alert
+            for name, alert in self.kept.items()
             if name in self._needed
             or name in unwritten
             or (
-                (not is_back or (one.is_resolved and name not in stored))
-                and now_wall < one.expires_wall + ENDED_KEPT_S
+                (not is_back or (alert.is_resolved and name not in stored))
+                and now_wall < alert.expires_wall + ENDED_KEPT_S
             )
         }
         self.is_settled = not kept or (is_back and not unwritten)
         if len(kept) < len(self.kept):
             self.kept, self._sizes_bytes = kept, {name: self._sizes_bytes[name] for name in kept}
-            self._offered = {name: one for name, one in self._offered.items() if name in kept}
+            self._offered = {name: alert for name, alert in self._offered.items() if name in kept}
 
 
 def overlaid(kept: Mapping[str, Alert], state: State, now_wall: float) -> dict[str, Alert]:
     """All alerts, each from the ledger or from the buffer, whichever copy is newer."""
     stored = state.alerts or {}
     return stored | {
-        name: one
-        for name, one in kept.items()
-        if name not in stored or _is_newer(one, stored[name], now_wall)
+        name: alert
+        for name, alert in kept.items()
+        if name not in stored or _is_newer(alert, stored[name], now_wall)
     }
 
 

@@ -20,11 +20,11 @@ JUMP_S: Final = 1.0
 """If the wall clock moves more than this against the boot clock in one step, it was set."""
 
 
-class LastWords:
+class SentRecoveries:
     """The recoveries that this peer has sent. `recovered_wall` has their times by service and channel."""
 
     def __init__(self, saved: Iterable[Recovery]) -> None:
-        self.recovered_wall = {(one.service, one.channel): one.at_wall for one in saved}
+        self.recovered_wall = {(recovery.service, recovery.channel): recovery.at_wall for recovery in saved}
         self._recovering: dict[str, dict[tuple[str, str], float]] = {}
         """Recoveries in flight, by their message's first channel."""
         self._stepped: Instant | None = None
@@ -63,7 +63,7 @@ class LastWords:
         """Apply `retraction.crossed` to the recoveries, and forget them after the final comparison."""
         found = retraction.crossed(state, self.recovered_wall, known)
         # The ledger's next alert follows the recovery, even if a clock that was ahead says otherwise.
-        for pair in retraction.done(state, known):
+        for pair in retraction.retracted(state, known):
             self.recovered_wall.pop(pair, None)
         if is_final or state.gate < RETRACTIONS_SINCE:
             self.recovered_wall.clear()
@@ -71,4 +71,6 @@ class LastWords:
 
 
 def _pairs(message: Outgoing, channels: list[str]) -> list[tuple[str, str]]:
-    return [(one, name) for one in message.subjects if one != CLUSTER_SUBJECT for name in channels]
+    return [
+        (subject, name) for subject in message.subjects if subject != CLUSTER_SUBJECT for name in channels
+    ]

@@ -58,17 +58,17 @@ def pending(state: State, alerts: Iterable[UnconfirmedAlert]) -> dict[str, float
     }
 
 
-def remaining(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert:
+def without_settled_ids(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert:
     """The alert without the ids that the ledger has retracted, pruned, or sent after their recovery."""
     if state.gate < RETRACTIONS_SINCE:
         return replace(alert, replaces=())
     items = filter(None, map(state.notifications.get, alert.replaces))
     ended_wall = alert.at_wall if alert.may_cross and not alert.subjects else math.inf
-    left = (one.id for one in items if not (one.is_retracted or _has_left_since(state, one, ended_wall)))
+    left = (item.id for item in items if not (item.is_retracted or _has_left_since(state, item, ended_wall)))
     return replace(alert, replaces=tuple(left))
 
 
-def ended_again(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert | None:
+def second_recovery(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert | None:
     """A second recovery for the alerts that are or will be retracted, if the ledger may have sent any.
 
     Two clocks cannot prove that the first recovery arrived last, and after the retraction the ledger sends
@@ -76,7 +76,7 @@ def ended_again(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert | Non
     response. The second one has an id that no receiver has seen. The id is equal only on peers that name the
     same services, because merging two records keeps only the services that are in both.
     """
-    left = set(remaining(state, alert).replaces)
+    left = set(without_settled_ids(state, alert).replaces)
     known = filter(None, map(state.notifications.get, alert.replaces))
     items = [item for item in known if item.is_retracted or item.id in left]
     arrivals = (outbox.message_of(state, item).arrival for item in items)
@@ -110,7 +110,7 @@ def being_sent(state: State) -> set[tuple[str, str]]:
     }
 
 
-def done(state: State, ids: Iterable[str]) -> set[tuple[str, str]]:
+def retracted(state: State, ids: Iterable[str]) -> set[tuple[str, str]]:
     """The service and channel of the alerts in `ids` that the ledger has retracted."""
     items = filter(None, map(state.notifications.get, ids))
     return {(item.service, item.channel) for item in items if item.is_retracted}
@@ -135,9 +135,9 @@ def crossed(
 
 
 def _has_left_since(state: State, item: Notification, since_wall: float) -> bool:
-    return any(one.at_wall - (one.took_s or 0.0) > since_wall for one in _deliveries(state, item))
+    return any(attempt.at_wall - (attempt.took_s or 0.0) > since_wall for attempt in _deliveries(state, item))
 
 
 def _deliveries(state: State, item: Notification) -> list[Attempt]:
     attempts = outbox.message_of(state, item).attempts
-    return [one for one in attempts if one.outcome in (Outcome.ACCEPTED, Outcome.AMBIGUOUS)]
+    return [attempt for attempt in attempts if attempt.outcome in (Outcome.ACCEPTED, Outcome.AMBIGUOUS)]

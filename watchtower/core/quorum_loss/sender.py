@@ -30,15 +30,15 @@ from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
 from watchtower.core.model import COMMAND_VERSION, Instant, NoticeKind, Severity, State
 from watchtower.core.quorum_loss import pending, retraction, unconfirmed
-from watchtower.core.quorum_loss.context import Situation, with_posted
+from watchtower.core.quorum_loss.context import StepContext, with_posted
 from watchtower.core.quorum_loss.groups import LocalGroups
-from watchtower.core.quorum_loss.incidents import Announced, LocalIncidents
-from watchtower.core.quorum_loss.missed import UnsentOutages
-from watchtower.core.quorum_loss.pending import Wanted
-from watchtower.core.quorum_loss.prometheus_buffer import KeptAlerts, overlaid
-from watchtower.core.quorum_loss.prometheus_missed import BriefAlerts
-from watchtower.core.quorum_loss.recoveries import LastWords
-from watchtower.core.quorum_loss.turns import Standing
+from watchtower.core.quorum_loss.incidents import LedgerAlerts, LocalIncidents
+from watchtower.core.quorum_loss.missed import MissedOutages
+from watchtower.core.quorum_loss.pending import PendingMessage
+from watchtower.core.quorum_loss.prometheus_buffer import AlertBuffer, overlaid
+from watchtower.core.quorum_loss.prometheus_missed import MissedAlerts
+from watchtower.core.quorum_loss.recoveries import SentRecoveries
+from watchtower.core.quorum_loss.turns import SenderTurns
 from watchtower.core.records.prometheus import Alert as PostedAlert
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.settings import CLUSTER_SUBJECT
@@ -56,10 +56,10 @@ from watchtower.core.status import (
 
 PROBED_S: Final = 10.0
 """An isolated peer probes for this long after its notice was delivered: its network may just be back."""
-REJUDGED_S: Final = 2.0
+REEVALUATE_S: Final = 2.0
 """After a long loss, the ledger has this long to close what has ended, before older alerts are sent."""
-NEWS_EVERY_S: Final = 60.0
-NEWS_BURST: Final = 3
+ALERTS_EVERY_S: Final = 60.0
+ALERTS_BURST: Final = 3
 """After this many messages on a channel, new outages are grouped into one a minute.
 
 Messages with a critical outage are counted separately, so that a storm of warnings does not hold them back.
@@ -90,11 +90,11 @@ class QuorumLoss:
         self._alerts = {alert.id: alert for alert in alerts}
         self._pagers: frozenset[str] = frozenset()
         self._groups = LocalGroups()
-        self.posted = KeptAlerts()
+        self.posted = AlertBuffer()
         self._incidents = LocalIncidents()
-        self._ledger = Announced(State(), frozenset())
+        self._ledger = LedgerAlerts(State(), frozenset())
         self._state = State()
-        self._standing = Standing(me, away_s)
+        self._turns = SenderTurns(me, away_s)
         self._has_outdated_alerts = False
         self._noticed_boot = -math.inf
         # These are keyed by a message's first channel: alerts in flight, rate limits, failed attempts.
@@ -103,9 +103,9 @@ class QuorumLoss:
         self._retries: dict[str, tuple[int, float]] = {}
         self._forwarded: set[tuple[str, str]] = set()
         """The recoveries, by alert and subject, that went to another channel because their own failed."""
-        self._last_words = LastWords(recoveries)
-        self._unsent = UnsentOutages(unsent)
-        self._brief = BriefAlerts()
+        self._recoveries = SentRecoveries(recoveries)
+        self._unsent = MissedOutages(unsent)
+        self._missed_alerts = MissedAlerts()
 
     @property
     def alerts(self) -> tuple[UnconfirmedAlert, ...]:
@@ -115,26 +115,28 @@ class QuorumLoss:
     @property
     def recoveries(self) -> tuple[Recovery, ...]:
         """The sent recoveries that are yet to be compared with the ledger. They are saved to disk."""
-        return self._last_words.saved
+        return self._recoveries.saved
 
     @property
     def unsent(self) -> tuple[Unsent, ...]:
         """The outages that wait for their alert or for a summary. They are saved to disk."""
-        return self._unsent.saved + self._brief.saved
+        return self._unsent.saved + self._missed_alerts.saved
 
     @property
     def is_current(self) -> bool:
         """True if there are open alerts without a majority, and no absence may have outdated them."""
-        return not (self._has_quorum or self._standing.is_behind) and any(
+        return not (self._has_quorum or self._turns.is_behind) and any(
             alert.subjects for alert in self.alerts
         )
 
     @property
     def is_idle(self) -> bool:
         """True while there is a majority and nothing is left to do from its loss."""
-        is_left = any(alert.subjects or alert.replaces for alert in self.alerts) or self._brief.subjects
+        is_left = (
+            any(alert.subjects or alert.replaces for alert in self.alerts) or self._missed_alerts.subjects
+        )
         return self._has_quorum and not (
-            self._standing.is_asking or is_left or self._unsent or not self.posted.is_settled
+            self._turns.is_asking or is_left or self._unsent or not self.posted.is_settled
         )
 
     @property
@@ -144,12 +146,12 @@ class QuorumLoss:
         This is None until the other peers have been polled, and the ledger knows which of its alerts have
         ended.
         """
-        is_early = self._has_outdated_alerts or not self._standing.is_informed
+        is_early = self._has_outdated_alerts or not self._turns.is_informed
         if is_early or retraction.pending(self._state, self._alerts.values()):
             return None
         return {
             (service, alert.taken_by): alert.at_wall
-            for alert in sorted(self._alerts.values(), key=lambda one: one.at_wall)
+            for alert in sorted(self._alerts.values(), key=lambda alert: alert.at_wall)
             if alert.taken_by and alert.taken_by not in self._pagers and not alert.copy_of
             for service in unconfirmed.unended(alert)
             if service != CLUSTER_SUBJECT and not self._ledger.contradicts(service, alert)
@@ -167,17 +169,17 @@ class QuorumLoss:
 
         The other peers are polled first, as they may have newer copies.
         """
-        is_ready = self._has_quorum and not self._standing.must_ask
+        is_ready = self._has_quorum and not self._turns.must_ask
         return self.posted.unwritten(state, now.wall) if is_ready else {}
 
     @property
     def _has_quorum(self) -> bool:
-        return self._standing.has_quorum
+        return self._turns.has_quorum
 
     @property
     def is_notice_undelivered(self) -> bool:
         """True while no channel accepts the notice of the loss, and no other peer is known to notify."""
-        return self._standing.is_notice_undelivered
+        return self._turns.is_notice_undelivered
 
     @property
     def _in_flight(self) -> frozenset[str]:
@@ -187,23 +189,23 @@ class QuorumLoss:
 
     def answer(self) -> PeerState:
         """This peer's answer to the others."""
-        return replace(self._standing.answer(), alerts=self.alerts, kept=self.posted.kept)
+        return replace(self._turns.answer(), alerts=self.alerts, kept=self.posted.kept)
 
     def asks(self, now: Instant) -> bool:
         """Begin a round of polling if one is due. If this returns True, `on_answers` must follow."""
-        return not self.is_idle and self._standing.asks(now)
+        return not self.is_idle and self._turns.asks(now)
 
     def on_answers(self, answers: Mapping[str, PeerState], now: Instant) -> None:
         """Complete the round that `asks` began, with the peers that answered."""
-        self._standing.complete_round(answers, now.boot)
+        self._turns.complete_round(answers, now.boot)
         for answer in answers.values():
             self._learn(answer, now)
-        for id_ in self._standing.others.dropped(self._alerts.values(), answers) - self._in_flight:
+        for id_ in self._turns.others.dropped(self._alerts.values(), answers) - self._in_flight:
             del self._alerts[id_]
 
     def on_slow_answer(self, peer: str, answer: PeerState | None, took_s: float, now: Instant) -> None:
         """Record the result of a slow request to a peer that did not answer within its round."""
-        if self._standing.others.note_slow(peer, answer, took_s, now.boot) and answer:
+        if self._turns.others.note_slow(peer, answer, took_s, now.boot) and answer:
             self._learn(answer, now)
 
     def _learn(self, answer: PeerState, now: Instant) -> None:
@@ -218,7 +220,7 @@ class QuorumLoss:
     def _merge(self, known: UnconfirmedAlert, other: UnconfirmedAlert) -> None:
         """Merge two records of one alert. If it went to two channels, each of them needs a recovery."""
         if known.taken_by and other.taken_by not in ("", known.taken_by):
-            self._alerts[known.id], second = sorted((known, other), key=lambda one: one.taken_by)
+            self._alerts[known.id], second = sorted((known, other), key=lambda alert: alert.taken_by)
             other = unconfirmed.copy_for(second, second.taken_by)
             known = self._alerts.get(other.id, other)
         elif other.taken_by and not known.taken_by and unconfirmed.has_unknown_attempt(known, other):
@@ -229,10 +231,12 @@ class QuorumLoss:
 
     def step(self, context: Context, status: ClusterStatus, own: OwnVotes) -> tuple[Outgoing, ...]:
         """Return the messages to send now. The caller must call `sent` for each of them."""
-        self._pagers = frozenset(name for name, one in context.settings.channels.items() if one.is_pager)
-        self._last_words.follow_clock(context.now)
-        self._standing.observe(context, status, own, self._alerts)
-        if self._standing.is_back(context.now.boot):
+        self._pagers = frozenset(
+            name for name, channel in context.settings.channels.items() if channel.is_pager
+        )
+        self._recoveries.follow_clock(context.now)
+        self._turns.observe(context, status, own, self._alerts)
+        if self._turns.is_back(context.now.boot):
             self._incidents = LocalIncidents()
         self._state = context.state
         self._note_crossed(context.now.boot)
@@ -240,56 +244,56 @@ class QuorumLoss:
         self._tidy_posted(context.state, context.now)
         if self.is_idle:
             return ()
-        for alert in [one for one in self._alerts.values() if one.replaces and self._has_quorum]:
-            self._alerts[alert.id] = retraction.remaining(context.state, alert)
+        for alert in [alert for alert in self._alerts.values() if alert.replaces and self._has_quorum]:
+            self._alerts[alert.id] = retraction.without_settled_ids(context.state, alert)
             channel = context.settings.channels.get(alert.taken_by)
             is_listed = (
                 channel and channel.is_alertmanager and retraction.is_listed_again(context.state, alert)
             )
-            if again := retraction.ended_again(
+            if again := retraction.second_recovery(
                 context.state, replace(alert, may_cross=True) if is_listed else alert
             ):
                 self._alerts.setdefault(again.id, again)
-        self._ledger = Announced(context.state, retraction.replaced(self._alerts.values()))
+        self._ledger = LedgerAlerts(context.state, retraction.replaced(self._alerts.values()))
         context, own = self._with_posted(context, own)
-        first = unconfirmed.primary_channel(context)
-        if not (first and status.had_quorum):
+        primary = unconfirmed.primary_channel(context)
+        if not (primary and status.had_quorum):
             return ()  # no channel, or a new cluster that never had a majority
         if not self._has_quorum:
             self._incidents.advance(context, own)
-        now = Situation(
+        step = StepContext(
             context=context,
             status=status,
             own=own,
             ledger=self._ledger,
             incidents=self._incidents,
-            standing=self._standing,
-            first=first,
-            elsewhere=() if self._has_quorum else self._standing.elsewhere(context),
+            turns=self._turns,
+            primary=primary,
+            elsewhere=() if self._has_quorum else self._turns.elsewhere(context),
         )
-        self._tidy(now)
-        self._brief.follow(now, self._alerts.values(), self._unsent)
-        self._note_missed(now)
-        self._alerts |= {one.id: one for one in now.ended_in_ledger(self._me, self._new_id)}
+        self._tidy(step)
+        self._missed_alerts.follow(step, self._alerts.values(), self._unsent)
+        self._note_missed(step)
+        self._alerts |= {alert.id: alert for alert in step.recovered_ledger_alerts(self._me, self._new_id)}
         # This must follow _note_missed, for which an alert that has just been accepted must still count.
-        delivered = (one for one in self._alerts.values() if one.taken_by)
-        self._alerts |= {one.id: self._in_doubt(now, one) for one in delivered}
-        self._groups.begin(now, self._alerts.values())
+        delivered = (alert for alert in self._alerts.values() if alert.taken_by)
+        self._alerts |= {alert.id: self._with_possible_recoveries(step, alert) for alert in delivered}
+        self._groups.begin(step, self._alerts.values())
         # A pager takes one request for each page that is closed: new alerts do not wait for those.
-        wanted = tuple(pending.wanted(now, self._alerts.values(), self._unsent, self._groups))
+        wanted = tuple(pending.pending_messages(step, self._alerts.values(), self._unsent, self._groups))
         return (
-            *self._news(now, (one for one in wanted if one.channel in self._pagers)),
-            *(pending.with_news(now, end, wanted) for end in self._ends(now)),
-            *self._news(now, (one for one in wanted if one.channel not in self._pagers)),
-            *self._summaries(now),
-            *self._feeds(now),
+            *self._new_alerts(step, (missing for missing in wanted if missing.channel in self._pagers)),
+            *(pending.with_new_alerts(step, end, wanted) for end in self._due_recoveries(step)),
+            *self._new_alerts(step, (missing for missing in wanted if missing.channel not in self._pagers)),
+            *self._summaries(step),
+            *self._feeds(step),
         )
 
     def _tidy_posted(self, state: State, now: Instant) -> None:
         self.posted.listen(now.boot)
-        needed = [one for alert in self._alerts.values() for one in alert.subjects]
-        needed += [one.service for one in self.unsent] + self._brief.subjects
-        self.posted.tidy(needed, state, now.wall, is_back=self._standing.is_back(now.boot))
+        needed = [subject for alert in self._alerts.values() for subject in alert.subjects]
+        needed += [outage.service for outage in self.unsent] + self._missed_alerts.subjects
+        self.posted.tidy(needed, state, now.wall, is_back=self._turns.is_back(now.boot))
 
     def _with_posted(self, context: Context, own: OwnVotes) -> tuple[Context, OwnVotes]:
         state, now = context.state, context.now
@@ -303,7 +307,7 @@ class QuorumLoss:
 
     def tries(self, message: Outgoing, channel: str) -> None:
         """Record that `channel` may get the message, in case this process ends before `sent`."""
-        self._last_words.tries(message, self._read(channel))
+        self._recoveries.tries(message, self._without_pagers(channel))
         for original in message.recorded:
             alert = self._alerts.get(original.id, original)
             perhaps = dict.fromkeys((*alert.maybe_delivered, channel))
@@ -315,10 +319,14 @@ class QuorumLoss:
         """Record which channel accepted the message ("" if none), and which may have received it too."""
         first = message.channels[0]
         self._sending.pop(first, None)
-        self._last_words.sent(message, self._read(taken_by), self._read(*maybe_delivered), now)
+        self._recoveries.sent(
+            message, self._without_pagers(taken_by), self._without_pagers(*maybe_delivered), now
+        )
         if message.content is Content.RESOLVED and taken_by not in ("", first):
             # The channel that has the alert still needs its recovery.
-            self._forwarded |= {(alert.id, one) for alert in message.alerts for one in message.subjects}
+            self._forwarded |= {
+                (alert.id, subject) for alert in message.alerts for subject in message.subjects
+            }
             taken_by = ""
         if taken_by:
             self._note_accepted(message, now)
@@ -326,7 +334,7 @@ class QuorumLoss:
             failures, _ = self._retries.get(first, (0, 0.0))
             self._retries[first] = failures + 1, now.boot + RETRY_S[min(failures, len(RETRY_S) - 1)]
             if message.content is Content.NO_MAJORITY:
-                self._standing.note_refusal(now.boot)
+                self._turns.note_refusal(now.boot)
         for original in message.recorded:
             alert = self._alerts.get(original.id, original)
             perhaps = tuple(dict.fromkeys((*original.maybe_delivered, *maybe_delivered)))
@@ -341,28 +349,30 @@ class QuorumLoss:
                 self._note_copies(alert, perhaps)
             self._alerts[alert.id] = alert
 
-    def _read(self, *channels: str) -> list[str]:
+    def _without_pagers(self, *channels: str) -> list[str]:
         """The channels on which the order of messages matters. On a pager, each page is independent."""
         return [name for name in channels if name and name not in self._pagers]
 
     def _note_accepted(self, message: Outgoing, now: Instant) -> None:
         first = message.channels[0]
-        self._standing.is_refused &= message.content is Content.FEED
+        self._turns.is_refused &= message.content is Content.FEED
         self._retries.pop(first, None)
         if message.content is Content.NO_MAJORITY:
             self._noticed_boot = now.boot
         elif message.content is Content.FEED:
-            self._groups.note_fed(first, (one.service for one in message.incidents + message.rest), now.boot)
+            self._groups.note_fed(
+                first, (incident.service for incident in message.incidents + message.rest), now.boot
+            )
         elif message.content is Content.MISSED:
             self._unsent.summarized(first, message.periods, -math.inf if message.is_apart else now.boot)
         elif message.is_apart:
             self._groups.note_sent(first, now.boot)
-            self._note_told(message, now)
+            self._note_included_alerts(message, now)
         elif message.content is Content.DOWN:
-            limit = first, any(one.severity is Severity.CRITICAL for one in message.incidents)
-            self._limit_boot[limit] = max(self._limit_boot.get(limit, 0.0), now.boot) + NEWS_EVERY_S
+            limit = first, any(incident.severity is Severity.CRITICAL for incident in message.incidents)
+            self._limit_boot[limit] = max(self._limit_boot.get(limit, 0.0), now.boot) + ALERTS_EVERY_S
 
-    def _note_told(self, end: Outgoing, now: Instant) -> None:
+    def _note_included_alerts(self, end: Outgoing, now: Instant) -> None:
         if end.news:
             id_, channel = self._new_id(), end.channels[0]
             alert = UnconfirmedAlert(
@@ -383,10 +393,10 @@ class QuorumLoss:
         This peer did not know of them then. It keeps checking until the majority is stable, as its ledger may
         lag.
         """
-        if not (self._has_quorum and self._last_words.recovered_wall):
+        if not (self._has_quorum and self._recoveries.recovered_wall):
             return
         known = retraction.replaced(self._alerts.values())
-        crossed = self._last_words.crossed(self._state, known, is_final=self._standing.is_back(boot))
+        crossed = self._recoveries.crossed(self._state, known, is_final=self._turns.is_back(boot))
         for (channel, at_wall), ids in crossed.items():
             id_ = self._new_id()
             self._alerts[id_] = UnconfirmedAlert(
@@ -404,7 +414,7 @@ class QuorumLoss:
         """Check for alerts that were queued just before a long loss. Their outages may have ended since."""
         long_s, now = context.settings.cluster.without_quorum.after_s / 2, context.now
         is_just_back = (
-            0 <= now.boot - self._standing.back_boot < REJUDGED_S and self._standing.without_s >= long_s
+            0 <= now.boot - self._turns.back_boot < REEVALUATE_S and self._turns.without_s >= long_s
         )
         self._has_outdated_alerts = is_just_back and any(
             item.kind is NoticeKind.FIRING
@@ -414,62 +424,74 @@ class QuorumLoss:
             for item in context.state.notifications.values()
         )
 
-    def _tidy(self, now: Situation) -> None:
+    def _tidy(self, step: StepContext) -> None:
         """Drop undelivered alerts that are resolved, and subjects that need no recovery from here."""
-        in_flight, present = self._in_flight, self._standing.others.present(now.boot)
+        in_flight, present = self._in_flight, self._turns.others.present(step.boot)
         for alert in tuple(self._alerts.values()):
-            is_left_to_sender = alert.by in present or any(map(now.lasts, alert.subjects))
+            is_left_to_sender = alert.by in present or any(map(step.is_ongoing, alert.subjects))
             if not (alert.id in in_flight or alert.taken_by or is_left_to_sender):
                 self._note_copies(alert, alert.maybe_delivered)
                 del self._alerts[alert.id]
         for alert in tuple(self._alerts.values()):  # including new copies, which may need no recovery
             if alert.taken_by and alert.id not in in_flight:
-                self._alerts[alert.id] = unconfirmed.without(alert, self._settled(now, alert))
+                self._alerts[alert.id] = unconfirmed.without(alert, self._finished_subjects(step, alert))
         ended = [alert.id for alert in self._alerts.values() if not (alert.subjects or alert.replaces)]
         for old in ended[: max(0, len(ended) - ENDED_KEPT)]:
             del self._alerts[old]
         unended = {alert.id for alert in self._alerts.values() if alert.subjects}
         self._forwarded = {pair for pair in self._forwarded if pair[0] in unended}
 
-    def _in_doubt(self, now: Situation, alert: UnconfirmedAlert) -> UnconfirmedAlert:
+    def _with_possible_recoveries(self, step: StepContext, alert: UnconfirmedAlert) -> UnconfirmedAlert:
         """Mark the subjects that are up as possibly resolved on the alert's channel.
 
         Another peer may send their recovery, and this peer may learn of it too late, or never. Just after the
         majority is back, the status of an ongoing outage may still date from before the loss.
         """
         if self._has_quorum:
-            up = [one for one in alert.subjects if now.is_agreed_up(one) and not now.lasts(one)]
-            ended = self._last_words.recovered_wall  # the alert's sender may not know these
-            up += [one for one in alert.subjects if ended.get((one, alert.taken_by), 0.0) > alert.at_wall]
+            up = [
+                subject
+                for subject in alert.subjects
+                if step.is_agreed_up(subject) and not step.is_ongoing(subject)
+            ]
+            ended = self._recoveries.recovered_wall  # the alert's sender may not know these
+            up += [
+                subject
+                for subject in alert.subjects
+                if ended.get((subject, alert.taken_by), 0.0) > alert.at_wall
+            ]
         else:
-            mine = alert.subjects if self._standing.is_my_turn(now.boot, alert) else ()
-            up = [one for one in mine if now.is_resolved(one)]
+            mine = alert.subjects if self._turns.is_my_turn(step.boot, alert) else ()
+            up = [subject for subject in mine if step.is_resolved(subject)]
         return unconfirmed.with_ending(alert, up)
 
-    def _settled(self, now: Situation, alert: UnconfirmedAlert) -> list[str]:
+    def _finished_subjects(self, step: StepContext, alert: UnconfirmedAlert) -> list[str]:
         """The alert's services that the ledger has taken over, or that recovered and need no message."""
-        services = [one for one in alert.subjects if one != CLUSTER_SUBJECT]
-        left_to_ledger = {one for one in services if self._is_taken_over(now, one, alert)}
+        services = [subject for subject in alert.subjects if subject != CLUSTER_SUBJECT]
+        left_to_ledger = {subject for subject in services if self._is_taken_over(step, subject, alert)}
         if alert.taken_by in self._pagers:
             # A page is closed from here, unless the ledger has continued under its key.
-            is_kept = any(now.ledger.has_page(one, alert) for one in left_to_ledger)
+            is_kept = any(step.ledger.has_page(subject, alert) for subject in left_to_ledger)
             left_to_ledger = set(services if is_kept else ())
         # Only the peer that would send the recovery decides: the others may see up what it sees down.
-        mine = services if self._standing.is_my_turn(now.boot, alert) else ()
-        quiet = {one for one in mine if now.is_resolved(one) and not now.wants_end(one, alert.channel)}
-        return [one for one in services if one in left_to_ledger or one in quiet]
+        mine = services if self._turns.is_my_turn(step.boot, alert) else ()
+        quiet = {
+            subject
+            for subject in mine
+            if step.is_resolved(subject) and not step.wants_recovery(subject, alert.channel)
+        }
+        return [subject for subject in services if subject in left_to_ledger or subject in quiet]
 
-    def _is_taken_over(self, now: Situation, subject: str, alert: UnconfirmedAlert) -> bool:
+    def _is_taken_over(self, step: StepContext, subject: str, alert: UnconfirmedAlert) -> bool:
         """True if the ledger has taken over the subject.
 
         The other peers must have been polled first, because one of them may have resolved the ledger's alert.
         """
-        return self._has_quorum and not self._standing.must_ask and now.ledger.has_taken_over(subject, alert)
+        return self._has_quorum and not self._turns.must_ask and step.ledger.has_taken_over(subject, alert)
 
-    def _is_free(self, now: Situation, channel: str) -> bool:
-        return channel not in self._sending and now.boot >= self._retries.get(channel, (0, 0.0))[1]
+    def _is_free(self, step: StepContext, channel: str) -> bool:
+        return channel not in self._sending and step.boot >= self._retries.get(channel, (0, 0.0))[1]
 
-    def _begun(self, now: Situation, message: Outgoing) -> Outgoing:
+    def _begin_sending(self, step: StepContext, message: Outgoing) -> Outgoing:
         """Mark the message as in flight: until `sent`, it may have been delivered."""
         self._sending[message.channels[0]] = tuple(alert.id for alert in message.alerts)
         ends = message.subjects if message.content is Content.RESOLVED else ()
@@ -478,60 +500,64 @@ class QuorumLoss:
             begun = replace(alert, attempts=alert.attempts | attempt)
             self._alerts[alert.id] = unconfirmed.with_ending(begun, ends)
         self.tries(message, message.channels[0])
-        return pending.without_unsent(now, now.described(message), self._alerts.values())
+        return pending.without_unsent(step, step.with_details(message), self._alerts.values())
 
     # Recoveries
 
-    def _ends(self, now: Situation) -> Iterator[Outgoing]:
+    def _due_recoveries(self, step: StepContext) -> Iterator[Outgoing]:
         by_channel: dict[str, list[UnconfirmedAlert]] = {}
         may_cross = self._has_quorum and any(alert.may_cross for alert in self._alerts.values())
         sending = retraction.being_sent(self._state) if may_cross else set()
         for alert in self._alerts.values():
             # The ledger retracts a crossed alert when it has arrived, and then sends no recovery of its own.
-            is_early = alert.may_cross and any((one, alert.taken_by) in sending for one in alert.subjects)
+            is_early = alert.may_cross and any(
+                (subject, alert.taken_by) in sending for subject in alert.subjects
+            )
             if (
                 alert.taken_by
                 and alert.subjects
                 and not is_early
-                and self._standing.is_my_turn(now.boot, alert)
+                and self._turns.is_my_turn(step.boot, alert)
             ):
-                by_channel.setdefault(unconfirmed.fallback_chain(now.context, alert.taken_by)[0], []).append(
+                by_channel.setdefault(unconfirmed.fallback_chain(step.context, alert.taken_by)[0], []).append(
                     alert
                 )
         for channel, alerts in by_channel.items():
-            if not self._is_free(now, channel):
+            if not self._is_free(step, channel):
                 continue
             if channel not in self._pagers:
-                message = self._end(now, channel, alerts)
+                message = self._recovery(step, channel, alerts)
             else:
-                message = next(filter(None, (self._closing(now, alert) for alert in alerts)), None)
+                message = next(filter(None, (self._page_recovery(step, alert) for alert in alerts)), None)
             if message is not None:
-                yield self._begun(now, message)
+                yield self._begin_sending(step, message)
 
-    def _end(self, now: Situation, channel: str, alerts: list[UnconfirmedAlert]) -> Outgoing | None:
+    def _recovery(self, step: StepContext, channel: str, alerts: list[UnconfirmedAlert]) -> Outgoing | None:
         """One message with the recoveries that are due on one channel.
 
         If that channel has failed before, other channels get the recoveries that no channel has received yet.
         Pagers are skipped, because they would show nothing.
         """
         pairs = [
-            (alert, one)
+            (alert, subject)
             for alert in alerts
-            for one in alert.subjects
-            if now.is_resolved(one) and not self._would_cross_again(alert, one)
+            for subject in alert.subjects
+            if step.is_resolved(subject) and not self._would_cross_again(alert, subject)
         ]
-        unsent = [(alert, one) for alert, one in pairs if (alert.id, one) not in self._forwarded]
+        unsent = [(alert, subject) for alert, subject in pairs if (alert.id, subject) not in self._forwarded]
         falls_back = bool(unsent) and channel in self._retries
         pairs = unsent if falls_back else pairs
-        due = self._groups.messages(now, channel, dict.fromkeys(one for _, one in pairs), may_wait=True)
+        due = self._groups.messages(
+            step, channel, dict.fromkeys(subject for _, subject in pairs), may_wait=True
+        )
         if not due:
             return None
         group = next(iter(due))
-        chosen = {one for one in due[group] if is_posted(one) is is_posted(due[group][0])}
-        pairs = [(alert, one) for alert, one in pairs if one in chosen]
+        chosen = {subject for subject in due[group] if is_posted(subject) is is_posted(due[group][0])}
+        pairs = [(alert, subject) for alert, subject in pairs if subject in chosen]
         about = tuple({alert.id: alert for alert, _ in pairs}.values())
         message = unconfirmed.message_about(
-            now.context, Content.RESOLVED, about, tuple(dict.fromkeys(one for _, one in pairs))
+            step.context, Content.RESOLVED, about, tuple(dict.fromkeys(subject for _, subject in pairs))
         )
         others = (name for name in message.channels[1:] if falls_back and name not in self._pagers)
         return replace(
@@ -542,42 +568,42 @@ class QuorumLoss:
         """True if the subject has a new incident. If it flaps, alerts and recoveries would keep crossing."""
         return self._has_quorum and alert.may_cross and bool(self._state.service(subject).open)
 
-    def _closing(self, now: Situation, alert: UnconfirmedAlert) -> Outgoing | None:
+    def _page_recovery(self, step: StepContext, alert: UnconfirmedAlert) -> Outgoing | None:
         """The message that closes a page, once all its subjects are resolved or taken over."""
-        goes_on = tuple(one for one in alert.subjects if self._is_taken_over(now, one, alert))
-        if not all(now.is_resolved(one) for one in unconfirmed.without(alert, goes_on).subjects):
+        goes_on = tuple(subject for subject in alert.subjects if self._is_taken_over(step, subject, alert))
+        if not all(step.is_resolved(subject) for subject in unconfirmed.without(alert, goes_on).subjects):
             return None
-        message = unconfirmed.message_about(now.context, Content.RESOLVED, (alert,), alert.subjects)
+        message = unconfirmed.message_about(step.context, Content.RESOLVED, (alert,), alert.subjects)
         return replace(message, is_confirmed=self._has_quorum, goes_on=goes_on, channels=message.channels[:1])
 
     # New alerts
 
-    def _news(self, now: Situation, wanted: Iterable[Wanted]) -> Iterator[Outgoing]:
-        for one in wanted:
-            limit = one.channel, now.has_critical(one.subjects)
-            ahead_s = self._limit_boot.get(limit, -math.inf) - now.boot
-            is_cut_off = now.own.is_cut_off and not one.has_posted
-            is_unproven = is_cut_off and now.boot - self._noticed_boot < PROBED_S
-            is_early = is_unproven or (ahead_s > (NEWS_BURST - 1) * NEWS_EVERY_S and not one.is_apart)
-            if (one.content is Content.DOWN and is_early) or not self._is_free(now, one.channel):
+    def _new_alerts(self, step: StepContext, wanted: Iterable[PendingMessage]) -> Iterator[Outgoing]:
+        for missing in wanted:
+            limit = missing.channel, step.has_critical(missing.subjects)
+            ahead_s = self._limit_boot.get(limit, -math.inf) - step.boot
+            is_cut_off = step.own.is_cut_off and not missing.has_posted
+            is_unproven = is_cut_off and step.boot - self._noticed_boot < PROBED_S
+            is_early = is_unproven or (ahead_s > (ALERTS_BURST - 1) * ALERTS_EVERY_S and not missing.is_apart)
+            if (missing.content is Content.DOWN and is_early) or not self._is_free(step, missing.channel):
                 continue
-            alert = self._draft(now, one)
+            alert = self._draft(step, missing)
             message = replace(
-                unconfirmed.message_about(now.context, one.content, (alert,), alert.subjects),
-                seen=now.seen(alert.subjects),
+                unconfirmed.message_about(step.context, missing.content, (alert,), alert.subjects),
+                seen=step.seen(alert.subjects),
                 is_cut_off=is_cut_off,
-                elsewhere=now.elsewhere,
-                is_again=one.is_again,
-                is_apart=one.is_apart,
+                elsewhere=step.elsewhere,
+                is_again=missing.is_again,
+                is_apart=missing.is_apart,
             )
-            yield self._begun(
-                now,
-                replace(message, channels=unconfirmed.own_chain(now.context, one.channel))
-                if one.is_forwarded
+            yield self._begin_sending(
+                step,
+                replace(message, channels=unconfirmed.own_chain(step.context, missing.channel))
+                if missing.is_forwarded
                 else message,
             )
 
-    def _draft(self, now: Situation, wanted: Wanted) -> UnconfirmedAlert:
+    def _draft(self, step: StepContext, wanted: PendingMessage) -> UnconfirmedAlert:
         """The undelivered alert, or a new one. One that may have been delivered is repeated unchanged."""
         is_loss = wanted.content is Content.NO_MAJORITY
         for alert in tuple(self._alerts.values()):
@@ -591,67 +617,70 @@ class QuorumLoss:
             by=self._me,
             channel=wanted.channel,
             subjects=wanted.subjects,
-            at_wall=now.context.now.wall,
+            at_wall=step.context.now.wall,
             step=wanted.step,
             may_cross=False,
             has_posted=wanted.has_posted,
         )
 
-    def _feeds(self, now: Situation) -> Iterator[Outgoing]:
-        for channel, subject in self._groups.unfed(now):
-            if self._is_free(now, channel):
-                message = self._unrecorded(now, Content.FEED, channel, (subject,))
-                yield self._begun(now, replace(message, channels=(channel,)))
+    def _feeds(self, step: StepContext) -> Iterator[Outgoing]:
+        for channel, subject in self._groups.due_switches(step):
+            if self._is_free(step, channel):
+                message = self._unrecorded(step, Content.FEED, channel, (subject,))
+                yield self._begin_sending(step, replace(message, channels=(channel,)))
 
     def _unrecorded(
-        self, now: Situation, content: Content, channel: str, subjects: Iterable[str]
+        self, step: StepContext, content: Content, channel: str, subjects: Iterable[str]
     ) -> Outgoing:
         alert = UnconfirmedAlert(
-            id=self._new_id(), by=self._me, channel=channel, subjects=(), at_wall=now.context.now.wall
+            id=self._new_id(), by=self._me, channel=channel, subjects=(), at_wall=step.context.now.wall
         )
-        message = unconfirmed.message_about(now.context, content, (alert,), tuple(subjects))
-        return replace(message, seen=now.seen(message.subjects))
+        message = unconfirmed.message_about(step.context, content, (alert,), tuple(subjects))
+        return replace(message, seen=step.seen(message.subjects))
 
     # Outages that ended before their message
 
-    def _summaries(self, now: Situation) -> Iterator[Outgoing]:
+    def _summaries(self, step: StepContext) -> Iterator[Outgoing]:
         """Yield the due summaries: one a minute per channel, or per group in Alertmanager's JSON."""
         unsent = self._unsent
         for channel in unsent.channels:
-            if channel not in now.settings.alert_channels or channel in self._pagers:
-                unsent.redirect(channel, summary_channel(now.settings, channel, is_mentioned=False))
-        for channel, periods, is_doubted in unsent.summaries(now.boot, NEWS_EVERY_S):
-            if self._is_free(now, channel):
-                apart = self._groups.messages(now, channel, periods, may_wait=False).values()
-                subjects = next(iter(apart)) if now.is_alertmanager(channel) else list(periods)
-                message = self._unrecorded(now, Content.MISSED, channel, subjects)
-                yield self._begun(
-                    now,
+            if channel not in step.settings.alert_channels or channel in self._pagers:
+                unsent.redirect(channel, summary_channel(step.settings, channel, is_mentioned=False))
+        for channel, periods, may_be_reported in unsent.summaries(step.boot, ALERTS_EVERY_S):
+            if self._is_free(step, channel):
+                apart = self._groups.messages(step, channel, periods, may_wait=False).values()
+                subjects = next(iter(apart)) if step.is_alertmanager(channel) else list(periods)
+                message = self._unrecorded(step, Content.MISSED, channel, subjects)
+                yield self._begin_sending(
+                    step,
                     replace(
                         message,
                         channels=tuple(name for name in message.channels if name not in self._pagers),
-                        periods={one: periods[one] for one in subjects},
-                        is_again=channel in self._retries or is_doubted,
+                        periods={subject: periods[subject] for subject in subjects},
+                        is_again=channel in self._retries or may_be_reported,
                         is_apart=len(subjects) < len(periods),
                     ),
                 )
 
-    def _note_missed(self, now: Situation) -> None:
+    def _note_missed(self, step: StepContext) -> None:
         """Stop waiting for outages that were alerted, became incidents in the ledger, or have ended."""
         alerts = [alert for alert in self._alerts.values() if alert.taken_by]
-        alerted = {(one, alert.taken_by) for alert in alerts for one in unconfirmed.unended(alert)}
-        routed = {(one, alert.channel) for alert in alerts for one in unconfirmed.unended(alert)}
+        alerted = {(subject, alert.taken_by) for alert in alerts for subject in unconfirmed.unended(alert)}
+        routed = {(subject, alert.channel) for alert in alerts for subject in unconfirmed.unended(alert)}
         anywhere = {service for service, _ in alerted}
         sending = {
-            one for id_ in self._in_flight if id_ in self._alerts for one in self._alerts[id_].subjects
+            subject
+            for id_ in self._in_flight
+            if id_ in self._alerts
+            for subject in self._alerts[id_].subjects
         }
         for service, channel, since_wall in self._unsent.waiting:
-            target = summary_channel(now.settings, channel, is_mentioned=service in anywhere)
-            is_in_ledger = now.is_back and now.context.state.service(service).open
+            target = summary_channel(step.settings, channel, is_mentioned=service in anywhere)
+            is_in_ledger = step.is_back and step.context.state.service(service).open
             if not target or (service, target) in alerted or (service, channel) in routed or is_in_ledger:
                 self._unsent.forget(service, channel)
-            elif service not in sending and now.is_resolved(service):
-                is_reported = max(now.context.state.service(service).turns, default=0.0) >= since_wall
-                self._unsent.end(service, channel, target, is_doubted=is_reported)
-            elif service in now.own.down:
-                self._unsent.prolong(service, channel, now.context.now.wall)
+            elif service not in sending and step.is_resolved(service):
+                is_reported = max(step.context.state.service(service).turns, default=0.0) >= since_wall
+                self._unsent.end(service, channel, target, may_be_reported=is_reported)
+            elif service in step.own.down:
+                self._unsent.prolong(service, channel, step.context.now.wall)

@@ -35,7 +35,7 @@ AWAY_S: Final = 8.0
 """A peer that did not run for longer cannot know what the others have reported meanwhile."""
 
 
-class Standing:
+class SenderTurns:
     """Decides whether it is the turn of peer `me` to send. Call `observe` in every step.
 
     `away_s` is how long ago this peer last knew its alerts to be current.
@@ -46,12 +46,12 @@ class Standing:
         # After an absence, this peer's ledger and the alerts in `maybe_outdated` may be outdated.
         self._away_s = away_s
         self.is_behind = False
-        self.doubted: frozenset[str] = frozenset()
+        self.maybe_outdated: frozenset[str] = frozenset()
         self.others = PeerAnswers()
         self.must_ask = True
         self.alerter = ""
         """Another peer that the log shows alerting while this peer has no majority."""
-        self._unheard: frozenset[str] = frozenset()
+        self._unanswered: frozenset[str] = frozenset()
         # These track when this peer lost and regained the majority, and since when it can notify.
         self._stepped_boot = self._lost_boot = -math.inf
         self.back_boot = self._able_boot = math.inf
@@ -78,7 +78,7 @@ class Standing:
     @property
     def is_asking(self) -> bool:
         """True while another peer may know of alerts that this one does not."""
-        return self.must_ask or bool(self._unheard)
+        return self.must_ask or bool(self._unanswered)
 
     @property
     def is_informed(self) -> bool:
@@ -122,7 +122,7 @@ class Standing:
         """Record the answers of the peers that gave one."""
         self.others.complete_round(answers, boot)
         if self.others.answered_boot >= self.back_boot:
-            self.must_ask, self._unheard = False, self._unheard - answers.keys()
+            self.must_ask, self._unanswered = False, self._unanswered - answers.keys()
 
     def elsewhere(self, context: Context) -> tuple[str, ...]:
         """The peers that say that they have a majority. If they do not answer, the log may show one.
@@ -131,25 +131,29 @@ class Standing:
         older release, or never make the writes that fail.
         """
         boot = context.now.boot
-        without = 1 + sum(not one.answer.has_quorum for one in self.others.present(boot).values())
+        without = 1 + sum(not reply.answer.has_quorum for reply in self.others.present(boot).values())
         if self.others.answered_boot >= self._following_boot and without >= context.settings.majority:
             return ()
         answered = self.others.with_quorum(boot, self._lost_boot + LOST_S)
-        is_unheard = self.alerter and self.alerter not in self.others.present(boot)
-        return answered or ((self.alerter,) if is_unheard else ())
+        is_unreachable = self.alerter and self.alerter not in self.others.present(boot)
+        return answered or ((self.alerter,) if is_unreachable else ())
 
     def obstacles(self, status: ClusterStatus, own: OwnVotes, boot: float) -> Obstacles:
         """What this peer and the others know of why there is no majority."""
-        answers = {peer: one.answer for peer, one in self.others.present(boot).items()}
+        answers = {peer: reply.answer for peer, reply in self.others.present(boot).items()}
         sync_s = {self._me: status.sync_s} | {peer: answers[peer].sync_s for peer in sorted(answers)}
         errors = {self._me: status.trouble} | {peer: answers[peer].disk_error for peer in sorted(answers)}
         missing = tuple(sorted(peer for peer, is_up in status.links.items() if not is_up))
         return Obstacles(
             missing=missing,
-            small_packets=tuple(sorted(peer for peer, one in answers.items() if one.loses_large_packets)),
+            small_packets=tuple(
+                sorted(peer for peer, answer in answers.items() if answer.loses_large_packets)
+            ),
             disk_errors={peer: error for peer, error in errors.items() if error},
             slow_disks={peer: seconds for peer, seconds in sync_s.items() if seconds >= SLOW_SYNC_S},
-            foreign_data={peer: one.foreign_data for peer, one in answers.items() if one.foreign_data},
+            foreign_data={
+                peer: answer.foreign_data for peer, answer in answers.items() if answer.foreign_data
+            },
             slow_answers=dict(sorted(self.others.slow_s.items())),
             unhealthy_reason=own.unhealthy_reason,
             stall=status.stall.reason if status.stall and (status.can_write or not missing) else "",
@@ -190,7 +194,7 @@ class Standing:
 
         Witnesses come last.
         """
-        rivals = (peer for peer, one in self.others.present(boot).items() if one.answer.kept is not None)
+        rivals = (peer for peer, reply in self.others.present(boot).items() if reply.answer.kept is not None)
         return self._me == min((self._me, *rivals), key=lambda peer: (peer in cluster.witness_names, peer))
 
     def _follow_log(self, context: Context) -> None:
@@ -211,13 +215,13 @@ class Standing:
         passed_s, self._stepped_boot = boot - self._stepped_boot, boot
         is_paused = passed_s > PAUSED_S
         if (self._away_s if passed_s == math.inf else passed_s) > AWAY_S:
-            self.is_behind, self.must_ask, self.doubted = True, True, frozenset(ids)
+            self.is_behind, self.must_ask, self.maybe_outdated = True, True, frozenset(ids)
         if status.has_quorum:
             self.others.slow_s.clear()
             self.back_boot = boot if is_paused else min(self.back_boot, boot)
             self.without_s = 0.0 if self.is_back(boot) else self.without_s
             if boot - self.back_boot >= LOST_S:
-                self.is_behind, self.doubted = False, frozenset()
+                self.is_behind, self.maybe_outdated = False, frozenset()
         else:
             self._lost_boot = boot if self.has_quorum else self._lost_boot
             self.back_boot = math.inf
@@ -229,9 +233,9 @@ class Standing:
         self.alerter = "" if status.has_quorum else status.alerter
         self.must_ask &= len(cluster.peers) > 1
         if self.must_ask:
-            self._unheard = frozenset(cluster.peer_names) - {self._me}
+            self._unanswered = frozenset(cluster.peer_names) - {self._me}
         elif boot - self.back_boot > ASK_FOR_S:
-            self._unheard = frozenset()
+            self._unanswered = frozenset()
         is_due = self.has_quorum or self.without_s >= cluster.without_quorum.after_s - HANDOVER_S
         has_ledger = status.had_quorum and not status.quarantine
         is_fit = is_due and has_ledger and not self.is_refused and self._me not in cluster.witness_names

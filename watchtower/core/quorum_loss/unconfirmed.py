@@ -19,7 +19,7 @@ OTHERS_MAX: Final = 5
 """How many other channels are tried when the primary channel and its fallbacks fail."""
 
 
-class Sent:
+class SentAlerts:
     """An index of the unconfirmed alerts that were sent, by subject and channel.
 
     `steps` has the latest escalation step that the channel or its fallback received. `perhaps` has the alerts
@@ -27,43 +27,49 @@ class Sent:
     channel received. `first_wall` has the time of each subject's first alert.
     """
 
-    def __init__(self, context: Context, alerts: Iterable[UnconfirmedAlert], doubted: frozenset[str]) -> None:
+    def __init__(
+        self, context: Context, alerts: Iterable[UnconfirmedAlert], maybe_outdated: frozenset[str]
+    ) -> None:
         self.steps: dict[tuple[str, str], int] = {}
         self.perhaps: set[tuple[str, str]] = set()
         self.forwarded: set[tuple[str, str]] = set()
         self.first_wall: dict[str, float] = {}
-        for alert in (one for one in alerts if one.taken_by and one.subjects):
+        for alert in (alert for alert in alerts if alert.taken_by and alert.subjects):
             self.perhaps |= {
-                (one, name) for one in alert.subjects for name in (alert.channel, alert.taken_by)
+                (subject, name) for subject in alert.subjects for name in (alert.channel, alert.taken_by)
             }
-            if alert.copy_of or alert.id in doubted:
+            if alert.copy_of or alert.id in maybe_outdated:
                 continue
             is_own = alert.taken_by in own_chain(context, alert.channel)
-            for one in unended(alert):
-                self.first_wall[one] = min(alert.at_wall, self.first_wall.get(one, math.inf))
-                self.steps.setdefault((one, alert.taken_by), 0)
+            for subject in unended(alert):
+                self.first_wall[subject] = min(alert.at_wall, self.first_wall.get(subject, math.inf))
+                self.steps.setdefault((subject, alert.taken_by), 0)
                 if is_own:
-                    self.steps[one, alert.channel] = max(alert.step, self.steps.get((one, alert.channel), 0))
+                    self.steps[subject, alert.channel] = max(
+                        alert.step, self.steps.get((subject, alert.channel), 0)
+                    )
                 else:
-                    self.forwarded.add((one, alert.channel))
+                    self.forwarded.add((subject, alert.channel))
 
 
 def unended(alert: UnconfirmedAlert) -> list[str]:
     """The alert's subjects whose recovery has certainly not been delivered."""
     ending = set(alert.ending)
-    return [one for one in alert.subjects if one not in ending]
+    return [subject for subject in alert.subjects if subject not in ending]
 
 
 def with_ending(alert: UnconfirmedAlert, subjects: Iterable[str]) -> UnconfirmedAlert:
     """The alert with these subjects among those whose recovery may have been delivered."""
     ending = {*alert.ending, *subjects}
-    return replace(alert, ending=tuple(one for one in alert.subjects if one in ending))
+    return replace(alert, ending=tuple(subject for subject in alert.subjects if subject in ending))
 
 
 def without(alert: UnconfirmedAlert, subjects: Iterable[str]) -> UnconfirmedAlert:
     """The alert without these subjects, which need nothing more from it."""
     gone = set(subjects)
-    left, ending = (tuple(one for one in some if one not in gone) for some in (alert.subjects, alert.ending))
+    left, ending = (
+        tuple(subject for subject in some if subject not in gone) for some in (alert.subjects, alert.ending)
+    )
     return replace(alert, subjects=left, ending=ending) if gone else alert
 
 
@@ -133,11 +139,11 @@ def merged(mine: UnconfirmedAlert, other: UnconfirmedAlert) -> UnconfirmedAlert:
         )
     base, rest = (mine, other) if mine.taken_by else (other, mine)
     kept = {*base.subjects} & {*rest.subjects}
-    repeated = (one for one, by in ((base, rest), (rest, base)) if has_unknown_attempt(one, by))
-    revived = [subject for one in repeated for subject in one.subjects if subject not in kept]
+    repeated = (alert for alert, by in ((base, rest), (rest, base)) if has_unknown_attempt(alert, by))
+    revived = [subject for alert in repeated for subject in alert.subjects if subject not in kept]
     both = replace(
         base,
-        subjects=(*(one for one in base.subjects if one in kept), *revived),
+        subjects=(*(subject for subject in base.subjects if subject in kept), *revived),
         at_wall=max(base.at_wall, rest.at_wall),
         maybe_delivered=(base.taken_by,) if revived else base.maybe_delivered,
         attempts={

@@ -98,7 +98,7 @@ class Filters:
         )
 
     def _matchers(self, text: str) -> Iterator[Matcher]:
-        if label_matchers.is_meant(text):
+        if label_matchers.is_alertmanager_syntax(text):
             yield from label_matchers.parse_typed(text, label_key(self.settings))
             return
         key, equals, value = unicodedata.normalize("NFC", text).partition("=")

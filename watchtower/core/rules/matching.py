@@ -324,7 +324,7 @@ def read(
 
 def read_text(text: str, known: Known | None = None, key: bytes = b"") -> tuple[Matcher, ...]:
     """The matchers of `label=value`, `label!=one,another` or `label=~regex`. Raises NoMatcher."""
-    if label_matchers.is_meant(text):
+    if label_matchers.is_alertmanager_syntax(text):
         return _checked(label_matchers.parse_typed(text, key), known)
     label, equals, value = text.partition("=")
     is_not = label.endswith("!")

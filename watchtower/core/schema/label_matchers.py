@@ -76,7 +76,7 @@ def parse_one(text: str, key: bytes = b"") -> Matcher:
     return make(*_triples([text.strip()])[0], key)
 
 
-def is_meant(text: str) -> bool:
+def is_alertmanager_syntax(text: str) -> bool:
     """True for a text that is written Alertmanager's way, and not as globs: with `~`, quotes or braces."""
     return re.match(r'\s*+[{"]|[^=]*(=~|!~|=\s*")', text) is not None
 
@@ -145,7 +145,7 @@ def accepts(matcher: Matcher, value: str, keyed_hash: str = "") -> bool:
     """Whether the matcher accepts a stored value, which is "" for a missing label."""
     pattern = matcher.patterns[0]
     if matcher.syntax is Syntax.REGEX:
-        is_found = (_remembered if len(pattern) + len(value) <= NAME_MAX else _is_match)(pattern, value)
+        is_found = (_is_match_cached if len(pattern) + len(value) <= NAME_MAX else _is_match)(pattern, value)
     else:
         is_found = value == pattern and not passwords.differ(matcher.keyed_hash or "", keyed_hash)
     return is_found != matcher.is_not
@@ -156,7 +156,7 @@ def _is_match(regex: str, value: str) -> bool:
     return not isinstance(compiled, str) and compiled.search(value.encode(errors="replace")) is not None
 
 
-_remembered: Final = lru_cache(maxsize=32_768)(_is_match)
+_is_match_cached: Final = lru_cache(maxsize=32_768)(_is_match)
 
 
 def _compiled(regex: str) -> Any:

@@ -93,7 +93,7 @@ def announcements(
     live = [(work, some) for work, some in plans if work.ends_wall > soon_wall and not work.is_cancelled]
     planned = [(work, {row.key for row in some}) for work, some in live]
     withdrawn = {id_: one for id_, one in known.items() if one.kind is not AnnouncementKind.PLANNED}
-    standing, dropped = {}, {}
+    current, dropped = {}, {}
     for id_, one in known.items():
         if id_ in withdrawn or one.ends_wall <= soon_wall:
             continue
@@ -101,18 +101,18 @@ def announcements(
         same = {key for work, some in planned if times(work) == times(one) for key in some}
         going_on = {key for work, some in planned if _includes(work, one, now_wall) for key in some}
         if kept := tuple(key for key in keys if key in same):
-            standing[id_] = replace(one, rows=kept)
+            current[id_] = replace(one, rows=kept)
         if lost := tuple(key for key in keys if key not in going_on):
             dropped[feed_id(id_, " ".join(lost))] = replace(one, rows=lost, at_wall=now_wall)
-    new = _new(record, live, standing, now_wall)
+    new = _new(record, live, current, now_wall)
     moved = {key for one in new.values() for key in one.rows}
     for id_, one in dropped.items():
         kind = AnnouncementKind.CANCELLED if now_wall < one.starts_wall else AnnouncementKind.ENDED_EARLY
         is_moved = moved.issuperset(one.rows)
         withdrawn.setdefault(id_, replace(one, kind=AnnouncementKind.RESCHEDULED if is_moved else kind))
-    withdrawn |= _cancelled_unrecorded(record, plans, [*(withdrawn | standing | new).values()])
+    withdrawn |= _cancelled_unrecorded(record, plans, [*(withdrawn | current | new).values()])
     latest = sorted(withdrawn.items(), key=lambda item: item[1].at_wall)[-KEPT_MAX:]
-    return {id_: one for id_, one in latest if now_wall - one.at_wall < WITHDRAWN_S} | standing | new
+    return {id_: one for id_, one in latest if now_wall - one.at_wall < WITHDRAWN_S} | current | new
 
 
 def times(one: Work | Announcement) -> tuple[int, int]:
@@ -127,29 +127,29 @@ def _includes(work: Work, announced: Announcement, now_wall: float) -> bool:
 
 
 def _new(
-    record: PageRecord, plans: Plans, standing: Mapping[str, Announcement], now_wall: float
+    record: PageRecord, plans: Plans, current: Mapping[str, Announcement], now_wall: float
 ) -> dict[str, Announcement]:
     """Announcements for the rows and times that have none."""
     new: dict[str, Announcement] = {}
     for work, rows in plans[:SHOWN_MAX]:
-        others = (*standing.values(), *new.values())
-        told = {key for one in others if times(one) == times(work) for key in one.rows}
-        untold = [row for row in rows if row.key not in told]
-        if not untold or len(others) >= KEPT_MAX:
+        others = (*current.values(), *new.values())
+        announced = {key for one in others if times(one) == times(work) for key in one.rows}
+        unannounced = [row for row in rows if row.key not in announced]
+        if not unannounced or len(others) >= KEPT_MAX:
             continue
-        name = planned_name([row.title for row in untold], work.starts_wall, work.ends_wall)
+        name = planned_name([row.title for row in unannounced], work.starts_wall, work.ends_wall)
         # The first record keeps the ids and dates that the feed had without one. Later ids are unique,
         # because a reader would not show again what is planned, cancelled and planned once more.
         at_wall = now_wall if record.basis else work.announced_wall
         id_ = feed_id(record.feed_base, f"{name}{times(work)}{at_wall}" if record.basis else name)
-        while id_ in new or id_ in standing:
+        while id_ in new or id_ in current:
             id_ = feed_id(id_, name)
-        new[id_] = _announcement(AnnouncementKind.PLANNED, work, untold, at_wall)
+        new[id_] = _announcement(AnnouncementKind.PLANNED, work, unannounced, at_wall)
     return new
 
 
 def _cancelled_unrecorded(
-    record: PageRecord, plans: Plans, told: Sequence[Announcement]
+    record: PageRecord, plans: Plans, announced: Sequence[Announcement]
 ) -> dict[str, Announcement]:
     """Cancellations of maintenance that was never recorded.
 
@@ -157,11 +157,11 @@ def _cancelled_unrecorded(
     """
     found = {}
     for work, rows in (plan for plan in plans if plan[0].is_cancelled):
-        keys = {key for one in told if int(one.starts_wall) == int(work.starts_wall) for key in one.rows}
-        if untold := [row for row in rows if row.key not in keys]:
+        keys = {key for one in announced if int(one.starts_wall) == int(work.starts_wall) for key in one.rows}
+        if unannounced := [row for row in rows if row.key not in keys]:
             id_ = feed_id(record.feed_base, f"cancelled/{work.starts_wall}/{work.ends_wall}")
             unknown_end = replace(work, ends_wall=work.starts_wall)
-            found[id_] = _announcement(AnnouncementKind.CANCELLED, unknown_end, untold, work.ends_wall)
+            found[id_] = _announcement(AnnouncementKind.CANCELLED, unknown_end, unannounced, work.ends_wall)
     return found
 
 

@@ -53,7 +53,7 @@ _DIFFERS: Final = "the state of peers "
 """The prefix by which the incident about diverged ledgers is recognized."""
 JOIN_GRACE_S: Final = 120.0
 SINGLE_VOTE_ALERT_AFTER_S: Final = 120.0
-COMING_S: Final = 10.0
+REJOIN_GRACE_S: Final = 10.0
 """For this long after a join or a loss of the majority, down votes may date from the peer's absence."""
 BUSY_S: Final = 60.0
 """For this long, a peer that is linked and reports may be too busy to answer probes in time."""
@@ -379,10 +379,10 @@ def judge_heartbeat(
     # The final ping of a run may have been lost in a gap: then only the due times count.
     is_watched = not is_in_gap and watch.since_wall <= last.started_wall
     if last.started_wall and is_watched and (not last.at_wall or last.started_wall <= due + target.grace_s):
-        return _running(last, target, now_wall)
+        return _run_verdict(last, target, now_wall)
     if not last.at_wall:
         return Verdict(level=None, reason="no run has ended yet")
-    return _awaited(last, target, due, now_wall)
+    return _ping_verdict(last, target, due, now_wall)
 
 
 def ping_deadline_wall(name: str, target: HeartbeatTarget, state: State, view: View, now: Instant) -> float:
@@ -429,13 +429,13 @@ def judge_runs(
         return verdict
     for run in sorted(running, key=lambda run: run.started_wall):
         if not is_given_up(run, last, target):
-            found = _running(run, target, now_wall)
+            found = _run_verdict(run, target, now_wall)
             if found.level is Level.DOWN:
                 return found
     return verdict
 
 
-def _running(last: Heartbeat, target: HeartbeatTarget, now_wall: float) -> Verdict:
+def _run_verdict(last: Heartbeat, target: HeartbeatTarget, now_wall: float) -> Verdict:
     """The status of a job that has pinged its start. It must finish within the grace period."""
     ends_by = last.started_wall + target.grace_s
     since = f"started {coarse_duration(now_wall - last.started_wall)} ago"
@@ -445,7 +445,7 @@ def _running(last: Heartbeat, target: HeartbeatTarget, now_wall: float) -> Verdi
     return Verdict(level=Level.UP, reason=f"{since}, too long after {coarse_duration(target.grace_s)}")
 
 
-def _awaited(last: Heartbeat, target: HeartbeatTarget, due: float, now_wall: float) -> Verdict:
+def _ping_verdict(last: Heartbeat, target: HeartbeatTarget, due: float, now_wall: float) -> Verdict:
     """The status of a job whose next ping is due at `due`: on time, late or missing."""
     first = first_due(target, last.at_wall)
     if now_wall <= first:
@@ -473,9 +473,13 @@ def judge_peer(peer: str, votes: Verdict, state: State, view: View, now: Instant
     during a planned stop, as a non-member, or during and just after a loss of the majority, when the data is
     stale.
     """
-    if peer in view.namesakes and peer in state.members and not _is_excused(peer, state.row(peer), view, now):
+    if (
+        peer in view.namesakes
+        and peer in state.members
+        and not _is_in_planned_stop(peer, state.row(peer), view, now)
+    ):
         reason = f"two peers run under the name {peer}; the other is at {view.namesakes[peer]}"
-        return _as(votes, Level.DEGRADED, reason, now.wall)
+        return _with_level(votes, Level.DEGRADED, reason, now.wall)
     verdict = _peer_verdict(peer, votes, state, view, now)
     if verdict.level in (None, Level.UP):
         return verdict
@@ -489,7 +493,7 @@ def _peer_verdict(peer: str, votes: Verdict, state: State, view: View, now: Inst
     if peer not in state.members:
         return Verdict(level=None, reason="not a member of the cluster", counts=votes.counts)
     silent_s = quorum.silent_s(peer, view, now)
-    if _is_excused(peer, row, view, now):
+    if _is_in_planned_stop(peer, row, view, now):
         what = "drained until" if silent_s <= quorum.FRESH_S else "stopped on purpose, expected back by"
         planned = f"{what} {utc(row.leaving_until_wall, '%H:%M:%S')}"
         return Verdict(level=None, reason=planned, counts=votes.counts)
@@ -497,15 +501,15 @@ def _peer_verdict(peer: str, votes: Verdict, state: State, view: View, now: Inst
         return _never_joined(state, votes, now)
     if not row.boot_id or silent_s > quorum.FRESH_S:
         what = f"not reporting for {silent_s:.0f} s" if row.boot_id else "not reporting"
-        return _as(votes, Level.DOWN, f"{what} (crashed, unreachable or hung)", now.wall - silent_s)
-    crashes = _crashes(peer, view, now)
+        return _with_level(votes, Level.DOWN, f"{what} (crashed, unreachable or hung)", now.wall - silent_s)
+    crashes = _crash_loop_reason(peer, view, now)
     votes = _discount_single_vote(votes, now)
     if not crashes and votes.level in (Level.DOWN, Level.DEGRADED, Level.PARTIAL):
         # It may have only just joined, for the first time or after one absence of any length.
         failing_s, earlier = now.wall - votes.since_wall, view.joins_boot.get(peer, ())[:-1]
         comes_and_goes = failing_s >= COMES_AND_GOES_S and any(now.boot - at < failing_s for at in earlier)
-        is_new = not comes_and_goes and quorum.joined_s(peer, view, now) < COMING_S
-        is_back = now.boot - view.alone_boot < COMING_S
+        is_new = not comes_and_goes and quorum.joined_s(peer, view, now) < REJOIN_GRACE_S
+        is_back = now.boot - view.alone_boot < REJOIN_GRACE_S
         excuse = "has just started" if is_new else quorum.RESUMING if is_back else ""
         if row.unhealthy_reason:  # the others see only that it does not answer
             votes = replace(votes, reason=f"{votes.reason}; it last reported: {row.unhealthy_reason}")
@@ -522,7 +526,7 @@ def _is_only_slow(peer: str, state: State, view: View) -> bool:
     return kinds == {ResultKind.TIMEOUT} and view.links.get(peer, peer == view.me)
 
 
-def _is_excused(peer: str, row: PeerRow, view: View, now: Instant) -> bool:
+def _is_in_planned_stop(peer: str, row: PeerRow, view: View, now: Instant) -> bool:
     """True for the length of a planned stop, even if the peer's clock is wrong."""
     left_boot = view.left_boot.get(peer)
     if not row.leaving_until_wall or left_boot is None or not row.reported_wall:
@@ -535,15 +539,17 @@ def _is_excused(peer: str, row: PeerRow, view: View, now: Instant) -> bool:
 def _by_its_reports(peer: str, state: State, votes: Verdict, view: View, now: Instant) -> Verdict:
     row = state.row(peer)
     problem = (
-        _crashes(peer, view, now) or _unhealthy(peer, row, view) or _another_file(peer, state, view, now)
+        _crash_loop_reason(peer, view, now)
+        or _unhealthy(peer, row, view)
+        or _other_config_reason(peer, state, view, now)
     )
     if problem:
-        return _as(votes, Level.DEGRADED, problem, now.wall)
+        return _with_level(votes, Level.DEGRADED, problem, now.wall)
     if view.reported_boot.get(peer, 0.0) == 0.0:
         return Verdict(level=None, reason="no report yet", counts=votes.counts)
     if votes.level is not Level.UP and not _has_reported_since_failing(peer, state, view):
         return Verdict(level=None, reason="no report since it was seen failing", counts=votes.counts)
-    return _as(votes, Level.UP, "reports and answers", 0.0)
+    return _with_level(votes, Level.UP, "reports and answers", 0.0)
 
 
 def _has_reported_since_failing(peer: str, state: State, view: View) -> bool:
@@ -572,10 +578,10 @@ def _never_joined(state: State, votes: Verdict, now: Instant) -> Verdict:
     expected_wall = max(state.founded_wall, state.resized_wall)
     if now.wall - expected_wall < JOIN_GRACE_S:
         return Verdict(level=None, reason="has not joined yet", counts=votes.counts)
-    return _as(votes, Level.DOWN, "has never joined the cluster", expected_wall)
+    return _with_level(votes, Level.DOWN, "has never joined the cluster", expected_wall)
 
 
-def _crashes(peer: str, view: View, now: Instant) -> str:
+def _crash_loop_reason(peer: str, view: View, now: Instant) -> str:
     starts = sum(now.boot - start <= STARTS_WITHIN_S for start in view.starts_boot.get(peer, {}).values())
     if starts < CRASH_LOOP_STARTS:
         return ""
@@ -590,7 +596,7 @@ def _unhealthy(peer: str, row: PeerRow, view: View) -> str:
     return ""
 
 
-def _another_file(peer: str, state: State, view: View, now: Instant) -> str:
+def _other_config_reason(peer: str, state: State, view: View, now: Instant) -> str:
     """The reason if the peer has run a config that is not in force for too long, or ""."""
     if now.boot - view.differs_boot.get(peer, now.boot) < CONFIG_DIFFERS_ALERT_AFTER_S:
         return ""
@@ -602,7 +608,7 @@ def _another_file(peer: str, state: State, view: View, now: Instant) -> str:
     return f"runs another configuration file than the one in force{where}"
 
 
-def _as(votes: Verdict, level: Level, reason: str, since_wall: float) -> Verdict:
+def _with_level(votes: Verdict, level: Level, reason: str, since_wall: float) -> Verdict:
     """A Verdict with the status `level`. If the votes say down as well, their reason is more precise."""
     if votes.level is level is Level.DOWN:
         return votes
@@ -650,7 +656,7 @@ def _cluster_verdict(
     return Verdict(level=Level.UP, reason="the cluster can judge every service")
 
 
-def unjudged(reason: str) -> int:
+def unknown_count(reason: str) -> int:
     """The number of services with unknown status, parsed from the reason of the cluster's status."""
     count = reason.removeprefix(_CANNOT_JUDGE).partition(" ")[0]
     return int(count) if reason.startswith(_CANNOT_JUDGE) and count.isdecimal() else 0

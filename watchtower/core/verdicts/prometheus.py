@@ -28,7 +28,7 @@ def alert_verdict(
     alert = (state.alerts or {})[subject]
     since_wall = now_wall if now_wall - watch.last_wall > BLIND_GAP_S else watch.since_wall
     waited_s = min(now_wall - since_wall, with_quorum_s if with_quorum_s < KEPT_WRITTEN_S else math.inf)
-    return judged(
+    return verdict_at(
         alert, now_wall, is_awaited=max(waited_s, 0.0) < lifetime_s(alert) and state.service(subject).open
     )
 
@@ -38,7 +38,7 @@ def lifetime_s(alert: Alert) -> float:
     return min(round(alert.ends_wall - alert.received_wall, 2), RESEND_WITHIN_S)
 
 
-def judged(alert: Alert, now_wall: float, *, is_awaited: bool) -> Verdict:
+def verdict_at(alert: Alert, now_wall: float, *, is_awaited: bool) -> Verdict:
     """The status of an alert at `now_wall`. It does not expire while a resend `is_awaited`."""
     # A peer whose clock is ahead takes every resend for a resolution until it learns of the skew.
     if alert.is_resolved and alert.ends_wall <= now_wall + AHEAD_S:

@@ -109,7 +109,7 @@ def _trouble(
     if row is not None and row.trouble:
         reason = f"it rejects all messages, check its configuration: {row.trouble}"
         return Verdict(level=Level.DOWN, reason=reason, since_wall=row.trouble_wall)
-    cut = _cut(name, state, now)
+    cut = _unreachable_since(name, state, now)
     if cut is not None:
         return Verdict(level=Level.DOWN, reason=f"no peer can send to it: {cut[0]}", since_wall=cut[1])
     if name in stuck:
@@ -124,7 +124,7 @@ def _trouble(
     return None
 
 
-def _cut(name: str, state: State, now: Instant) -> tuple[str, float] | None:
+def _unreachable_since(name: str, state: State, now: Instant) -> tuple[str, float] | None:
     """Why and since when every live peer fails to reach the channel, else None.
 
     Finished notifications count too, or a series of short incidents would hide the failure.
@@ -313,11 +313,11 @@ def nobody_reached(snap: Snapshot) -> str:
             if snap.is_notice_undelivered
             else ""
         )
-    dead = _dead(state, snap.now.wall)
+    dead = _dead_channels(state, snap.now.wall)
     return "no channel works" if dead and dead.issuperset(read_by_people(snap.settings) or channels) else ""
 
 
-def _dead(state: State, now_wall: float) -> set[str]:
+def _dead_channels(state: State, now_wall: float) -> set[str]:
     """Channels with a permanent error, or without a delivery since a notification that keeps failing."""
     rows, items = state.channels, state.queued()
     return {name for name, row in rows.items() if row.trouble} | {

@@ -8,7 +8,6 @@ from hypothesis import strategies as st
 from support.core.builders import WALL, Book, peer_services, service, settings
 
 from watchtower.core import commands as c
-from watchtower.core import commands as r
 from watchtower.core.alerting import routing
 from watchtower.core.model import Acknowledgement, Matcher, NoticeKind, Outcome
 from watchtower.core.schema.hours import Hours
@@ -127,7 +126,7 @@ def _do(book: Book, deed: str, boot: float) -> None:
                 book.settle(item, Outcome.ACCEPTED, at_wall=WALL + boot)
     elif deed in ("ack", "withdraw"):
         ack = Acknowledgement(by="x", note="", at_wall=WALL + boot) if deed == "ack" else None
-        book.do("b", r.Acknowledge(incident=1, ack=ack, by="x", at_wall=WALL + boot))
+        book.do("b", c.Acknowledge(incident=1, ack=ack, by="x", at_wall=WALL + boot))
 
 
 def _pass(book: Book, given_settings: Settings, boot: float) -> list[c.Draft]:

@@ -60,7 +60,7 @@ def test_a_step_that_was_withdrawn_gets_a_new_id(stage: Stage) -> None:
 
     def again(*items: Notification) -> str:
         scene = Context(with_items(Book().state, *items), CONFIG, view(), instant(100.0))
-        return announce._again(scene, list(items), NoticeKind.ESCALATION, "chat", 0)
+        return announce._repeat_suffix(scene, list(items), NoticeKind.ESCALATION, "chat", 0)
 
     assert len({again(), again(first), again(first, second)}) == 3
     assert again(second) == again(first, second)

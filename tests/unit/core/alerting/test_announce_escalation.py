@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from support.core.builders import WALL, Book, instant, peer_services, service, settings, view
 
 from watchtower.core import commands as c
-from watchtower.core import commands as r
 from watchtower.core.alerting import announce, assignment
 from watchtower.core.alerting.announce import reminder_at, reminders_due
 from watchtower.core.alerting.context import Context
@@ -93,7 +92,7 @@ class Story:
     def acknowledge(self, by: str = "ops-lead") -> None:
         """Somebody takes it; without a name, leaves it again."""
         ack = Acknowledgement(by=by, note="", at_wall=WALL) if by else None
-        self.book.must("b", r.Acknowledge(incident=self.number, ack=ack, by=by or "ops-lead", at_wall=WALL))
+        self.book.must("b", c.Acknowledge(incident=self.number, ack=ack, by=by or "ops-lead", at_wall=WALL))
 
     @property
     def items(self) -> list[Notification]:

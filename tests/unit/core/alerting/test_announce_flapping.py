@@ -83,8 +83,8 @@ def test_the_shares_are_configured() -> None:
 
 def test_it_is_muted_only_after_the_flapping_notice() -> None:
     peer_view = scene(tuple(range(9)))
-    assert announce.flaps(peer_view, incident()) is None
-    assert announce.flaps(peer_view, incident(is_flapping=False)) is None
+    assert announce.flapping_mute(peer_view, incident()) is None
+    assert announce.flapping_mute(peer_view, incident(is_flapping=False)) is None
 
 
 def test_the_reason_names_itself() -> None:
@@ -94,5 +94,5 @@ def test_the_reason_names_itself() -> None:
     draft = replace(book.draft("chat", "web", "1"), kind=NoticeKind.FLAPPING)
     book.must("a", book.opening(is_flapping=True, drafts=(draft,)))
     peer_view = Context(book.state, CONFIG, view(), instant(100.0))
-    reasons = {announce.flaps(peer_view, book.state.incidents[1]) for _ in range(2)}
+    reasons = {announce.flapping_mute(peer_view, book.state.incidents[1]) for _ in range(2)}
     assert [why.why for why in reasons if why] == [MuteReason.FLAPPING]

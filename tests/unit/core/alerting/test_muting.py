@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 from support.core.builders import WALL, Book, instant, peer_services, service, settings, view
 
-from watchtower.core import commands as r
+from watchtower.core import commands as c
 from watchtower.core.alerting import announce, muting
 from watchtower.core.alerting.context import Context
 from watchtower.core.decide import decide
@@ -159,14 +159,14 @@ def test_maintenance_is_named_before_a_silence() -> None:
 def test_a_silence_is_deleted_a_day_after_it_ends() -> None:
     old = silence("s9", ends_wall=NOON + 1)
     gone = [*muting.expired_silences(scene(old, silence(), now_wall=NOON + SILENCE_KEPT_S + 2))]
-    assert gone == [r.Sweep(epoch=1, silences=("s9",))]
+    assert gone == [c.Sweep(epoch=1, silences=("s9",))]
     assert not [*muting.expired_silences(scene(old, silence(), now_wall=NOON + SILENCE_KEPT_S + 1))]
 
 
 def test_decide_sweeps() -> None:
     peer_view = scene(silence("s9"), now_wall=NOON + 2 * SILENCE_KEPT_S)
     commands = decide(peer_view.state, peer_view.settings, peer_view.view, peer_view.now)
-    assert r.Sweep(epoch=1, silences=("s9",)) in commands
+    assert c.Sweep(epoch=1, silences=("s9",)) in commands
 
 
 def notified(kind: NoticeKind, *, ack: bool = False, silences: tuple[Silence, ...] = ()) -> str:
@@ -175,10 +175,10 @@ def notified(kind: NoticeKind, *, ack: bool = False, silences: tuple[Silence, ..
     book.fails()
     book.must("a", book.opening())
     for one in silences:
-        book.must("a", r.SetSilence(silence=one))
+        book.must("a", c.SetSilence(silence=one))
     if ack:
         said = Acknowledgement(by="bob", note="", at_wall=WALL)
-        book.must("a", r.Acknowledge(incident=1, ack=said, by="bob", at_wall=WALL))
+        book.must("a", c.Acknowledge(incident=1, ack=said, by="bob", at_wall=WALL))
     item = next(iter(book.state.notifications.values()))
     item = replace(item, kind=kind, notice=replace(item.notice, at_wall=NOON))
     return muting.unwanted(book.state, CONFIG, item, NOON + 60)

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from support.core.builders import WALL, Book
 
 from watchtower.core import commands as c
-from watchtower.core import commands as r
 from watchtower.core.commands import Command
 from watchtower.core.ledger.peers import POLICY_CHANGED
 from watchtower.core.ledger.state_machine import ONLY_BY_LINK
@@ -34,10 +33,10 @@ def silence(key: str = "s1", **fields: Any) -> Silence:
     return Silence(id=key, **{**known, **fields})
 
 
-def said(by: str = "ops", at_wall: float = WALL, note: str = "") -> r.Acknowledge:
+def said(by: str = "ops", at_wall: float = WALL, note: str = "") -> c.Acknowledge:
     """Somebody takes incident 1."""
     ack = Acknowledgement(by=by, note=note, at_wall=at_wall)
-    return r.Acknowledge(incident=1, ack=ack, by=by, at_wall=at_wall)
+    return c.Acknowledge(incident=1, ack=ack, by=by, at_wall=at_wall)
 
 
 def _claim(key: str, rev: int) -> c.Claim:
@@ -47,8 +46,8 @@ def _claim(key: str, rev: int) -> c.Claim:
 def wishes() -> dict[str, Command]:
     """Every command by which a user changes what is notified."""
     return {
-        "set": r.SetSilence(silence=silence("s2")),
-        "end": r.EndSilence(id="s1", by="ops", at_wall=WALL + 1),
+        "set": c.SetSilence(silence=silence("s2")),
+        "end": c.EndSilence(id="s1", by="ops", at_wall=WALL + 1),
         "acknowledge": said(),
     }
 
@@ -57,7 +56,7 @@ def wishes() -> dict[str, Command]:
 def test_whatever_was_decided_before_is_void(wish: str) -> None:
     """Transitions, alerts, mute reasons, withdrawals and claims are all derived again."""
     book = Book()
-    book.must("a", r.SetSilence(silence=silence("s1", matchers=read_text("service=db"))))
+    book.must("a", c.SetSilence(silence=silence("s1", matchers=read_text("service=db"))))
     book.fails()
     rev = book.state.policy_rev
     book.must("a", book.opening(policy_rev=rev))
@@ -82,13 +81,13 @@ def test_whatever_was_decided_before_is_void(wish: str) -> None:
 def test_a_silence_is_prolonged_by_its_id_and_ended_once() -> None:
     """The same again changes nothing, nor does an end after the end."""
     book = Book()
-    book.must("a", r.SetSilence(silence=silence()))
-    assert book.do("a", r.SetSilence(silence=silence())).reason == "this silence is set already"
-    book.must("a", r.SetSilence(silence=silence(ends_wall=WALL + 7200)))
-    book.must("b", r.EndSilence(id="s1", by="ops", at_wall=WALL + 60))
+    book.must("a", c.SetSilence(silence=silence()))
+    assert book.do("a", c.SetSilence(silence=silence())).reason == "this silence is set already"
+    book.must("a", c.SetSilence(silence=silence(ends_wall=WALL + 7200)))
+    book.must("b", c.EndSilence(id="s1", by="ops", at_wall=WALL + 60))
     assert book.state.silences["s1"].ends_wall == WALL + 60
-    assert book.do("a", r.EndSilence(id="s1", by="ops", at_wall=WALL + 90)).reason == "it has ended already"
-    assert book.do("a", r.EndSilence(id="s7", by="ops", at_wall=WALL)).reason == "no such silence"
+    assert book.do("a", c.EndSilence(id="s1", by="ops", at_wall=WALL + 90)).reason == "it has ended already"
+    assert book.do("a", c.EndSilence(id="s7", by="ops", at_wall=WALL)).reason == "no such silence"
 
 
 def test_silences_have_limits() -> None:
@@ -96,11 +95,11 @@ def test_silences_have_limits() -> None:
     book = Book()
     full = {f"s{number}": silence(f"s{number}") for number in range(SILENCES_MAX)}
     book.state = replace(book.state, silences=full)
-    assert "already: end some" in book.do("a", r.SetSilence(silence=silence("more"))).reason
-    book.must("a", r.SetSilence(silence=silence("s1", author="x" * 999)))
+    assert "already: end some" in book.do("a", c.SetSilence(silence=silence("more"))).reason
+    book.must("a", c.SetSilence(silence=silence("s1", author="x" * 999)))
     assert len(book.state.silences["s1"].author) == AUTHOR_MAX
-    assert not book.do("a", r.SetSilence(silence=silence("s1", matchers=()))).ok
-    assert not book.do("a", r.SetSilence(silence=silence("s1", ends_wall=WALL))).ok
+    assert not book.do("a", c.SetSilence(silence=silence("s1", matchers=()))).ok
+    assert not book.do("a", c.SetSilence(silence=silence("s1", ends_wall=WALL))).ok
 
 
 def test_expired_silences_make_room() -> None:
@@ -109,19 +108,19 @@ def test_expired_silences_make_room() -> None:
         f"s{number}": silence(f"s{number}", ends_wall=WALL + number + 1) for number in range(SILENCES_MAX)
     }
     book.state = replace(book.state, silences=full)
-    book.must("a", r.SetSilence(silence=silence("s7", ends_wall=WALL + 99_999, created_wall=WALL + 50)))
+    book.must("a", c.SetSilence(silence=silence("s7", ends_wall=WALL + 99_999, created_wall=WALL + 50)))
     assert len(book.state.silences) == SILENCES_MAX
     for number in (0, 1):
-        book.must("a", r.SetSilence(silence=silence(f"n{number}", created_wall=WALL + 2)))
+        book.must("a", c.SetSilence(silence=silence(f"n{number}", created_wall=WALL + 2)))
         assert f"s{number}" not in book.state.silences
         assert len(book.state.silences) == SILENCES_MAX
-    assert "end some" in book.do("a", r.SetSilence(silence=silence("n2", created_wall=WALL + 2))).reason
+    assert "end some" in book.do("a", c.SetSilence(silence=silence("n2", created_wall=WALL + 2))).reason
 
 
 def test_a_silence_does_not_become_maintenance() -> None:
     book = Book()
-    book.must("a", r.SetSilence(silence=silence()))
-    refused = book.do("a", r.SetSilence(silence=silence(kind=SilenceKind.MAINTENANCE)))
+    book.must("a", c.SetSilence(silence=silence()))
+    refused = book.do("a", c.SetSilence(silence=silence(kind=SilenceKind.MAINTENANCE)))
     assert refused.reason == "s1 is a silence, not a maintenance"
 
 
@@ -137,7 +136,7 @@ def test_the_same_acknowledgement_again_says_nothing_new() -> None:
     assert book.state.policy_rev == rev
     book.must("b", said(note="nearly done"))
     book.must("b", said("bob", note="nearly done"))
-    nobody = r.Acknowledge(incident=1, ack=None, by="bob", at_wall=WALL)
+    nobody = c.Acknowledge(incident=1, ack=None, by="bob", at_wall=WALL)
     book.must("b", said("", note=""))
     book.must("b", nobody)
     assert book.do("b", nobody).reason == "nothing to change"
@@ -156,7 +155,7 @@ def test_an_acknowledgement_is_taken_over_withdrawn_and_gone_when_it_worsens() -
         book.must("a", c.Shift(**book.fences("web"), **fences, level=level, policy_rev=rev))
         assert (book.state.incidents[1].ack is not None) is is_kept
     book.must("b", said())
-    book.must("b", r.Acknowledge(incident=1, ack=None, by="bob", at_wall=WALL))
+    book.must("b", c.Acknowledge(incident=1, ack=None, by="bob", at_wall=WALL))
     lines = [step.reason for step in book.state.incidents[1].timeline]
     assert [line for line in lines if "acknowledge" in line] == [
         "acknowledged by ops",
@@ -171,7 +170,7 @@ def test_an_acknowledgement_is_taken_over_withdrawn_and_gone_when_it_worsens() -
 def test_a_drill_is_proven_by_its_link_and_on_its_channel_only() -> None:
     """Whoever acknowledges elsewhere need not have received it; one on mail says nothing of chat."""
     book = Book()
-    book.must("b", r.StartDrill(channel="chat", by="sue", at_wall=WALL))
+    book.must("b", c.StartDrill(channel="chat", by="sue", at_wall=WALL))
     book.fails()
     book.must("a", book.opening())
     incident = replace(book.state.incidents[1], service="drill/mail")

@@ -327,7 +327,7 @@ def test_values_compare_as_what_they_are(line: str, kind: str, fact: object) -> 
 
 
 def test_what_is_just_over_the_limit_says_by_how_much() -> None:
-    """ "answered in 2 s (limit 2 s)" would look like a bug."""
+    """A message like "answered in 2 s (limit 2 s)" would look like a bug."""
     found = judge(parse_condition("time < 2s", "http"), {"time": 2.0004})
     assert found == "answered in 2000.4 ms (limit 2 s)"
 

@@ -16,7 +16,7 @@ from watchtower.core.alerting.context import Context
 from watchtower.core.commands import PutAlerts
 from watchtower.core.ledger.prometheus import ALERTS_MAX
 from watchtower.core.model import Instant, Matcher, Silence, SilenceKind, State
-from watchtower.core.quorum_loss.prometheus_buffer import KeptAlerts
+from watchtower.core.quorum_loss.prometheus_buffer import AlertBuffer
 from watchtower.core.quorum_loss.sender import QuorumLoss
 from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
 from watchtower.core.status import ClusterStatus, OwnVotes, PeerState
@@ -335,7 +335,7 @@ def test_people_get_many_groups_in_one_message(peers: Peers) -> None:
 
 
 def test_at_the_limit_known_alerts_go_on_and_ended_ones_make_room() -> None:
-    kept, state = KeptAlerts(), State()
+    kept, state = AlertBuffer(), State()
     assert kept.receive(alerts(*map(str, range(ALERTS_MAX))), state, WALL)
     assert not kept.receive(alerts("New"), state, WALL)
     assert kept.receive(alerts("0", at_s=5, lasts_s=0), state, WALL + 5)

@@ -26,7 +26,7 @@ from watchtower.core.model import (
     Verdict,
 )
 from watchtower.core.quorum_loss.progress import BACK_S
-from watchtower.core.quorum_loss.retraction import ended_again
+from watchtower.core.quorum_loss.retraction import second_recovery
 from watchtower.core.quorum_loss.sender import QuorumLoss
 from watchtower.core.quorum_loss.unconfirmed import merged
 from watchtower.core.schema.parts import Need
@@ -544,7 +544,7 @@ def test_an_alert_that_an_unanswered_recovery_may_have_followed_is_retracted(res
     ],
 )
 def test_an_unknown_alert_that_a_recovery_may_have_followed_is_retracted_and_ended(
-    settled_s: int, took_s: int, is_doubted: bool
+    settled_s: int, took_s: int, may_be_reported: bool
 ) -> None:
     """Either may be the channel's last message, and the outage ends before a new alert is sent."""
     book = Book()
@@ -556,14 +556,14 @@ def test_an_unknown_alert_that_a_recovery_may_have_followed_is_retracted_and_end
     peer.loss = QuorumLoss("a", peer._new_id, recoveries=[Recovery("web", "chat", WALL)])
     peer.live(1, WELL, "web")
     command = peer.loss.retraction(instant(peer.now))
-    assert (command is not None) is is_doubted
+    assert (command is not None) is may_be_reported
     if command:
         book.must("a", command)
     peer.state = book.state
     assert peer.live(60, WELL, up=("web",)) == [], "the ledger speaks of it while its incident is open"
     book.must("a", book.closing("web", policy_rev=book.state.policy_rev))
     peer.state = book.state
-    assert peer.live(60, WELL, up=("web",)) == [("chat", Content.RESOLVED, "web")] * is_doubted
+    assert peer.live(60, WELL, up=("web",)) == [("chat", Content.RESOLVED, "web")] * may_be_reported
 
 
 def crossing_on_a_pager() -> tuple[Peer, Book]:
@@ -659,7 +659,7 @@ def test_who_retracts_an_alert_that_followed_an_end_in_flight_ends_it_again(has_
     book.settle(web, Outcome.ACCEPTED, at_wall=WALL + 1, took_s=2.0)
     book.settle(db, Outcome.ACCEPTED, at_wall=WALL + 3, took_s=1.0)
     theirs = crossed_record((web, db))
-    second = (ended_again(book.state, theirs),) if has_second_end else ()
+    second = (second_recovery(book.state, theirs),) if has_second_end else ()
     assert [one.subjects for one in second] == [("web",)] * has_second_end
     peer.loss = QuorumLoss("a", peer._new_id, [crossed_record((web, db), ("web", "db"))])
     returns(peer, book)
@@ -688,7 +688,7 @@ def test_an_alert_whose_sender_has_died_is_ended_again() -> None:
     _, book, (web, _) = crossing_two_alerts()
     unsettled = replace(web, stage=Stage.SUPERSEDED, arrival=Arrival.MAYBE)
     state = replace(book.state, notifications={web.id: unsettled})
-    assert ended_again(state, crossed_record((web,))).subjects == ("web",)
+    assert second_recovery(state, crossed_record((web,))).subjects == ("web",)
 
 
 def test_a_second_end_waits_for_a_slow_alert() -> None:

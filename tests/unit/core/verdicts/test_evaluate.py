@@ -223,7 +223,7 @@ def test_a_cluster_that_can_judge_hardly_anything_is_down() -> None:
     for peer in ("a", "b"):
         book.report(peer, default=Opinion.UNKNOWN)
     cluster = look(book, 400.1, look(book))["cluster"]
-    assert (cluster.level, evaluate.unjudged(cluster.verdict.reason)) == (Level.DOWN, 2)
+    assert (cluster.level, evaluate.unknown_count(cluster.verdict.reason)) == (Level.DOWN, 2)
 
 
 def test_a_peer_with_another_file_for_two_minutes_is_degraded() -> None:
