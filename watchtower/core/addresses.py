@@ -15,7 +15,7 @@ from watchtower.core.keys import InvalidValue
 from watchtower.core.secret import Secret
 
 _URL_MAX: Final = 2000
-_ESCAPE_FIX: Final = "write / ? # @ as %2F %3F %23 %40 where they belong to no address"
+_ESCAPE_FIX: Final = "write / ? # @ as %2F %3F %23 %40 where they are not part of the address"
 _HOST: Final = re.compile(
     r"(?=.{1,253}\.?$)[A-Za-z0-9_]([A-Za-z0-9_-]{0,62})(\.[A-Za-z0-9_][A-Za-z0-9_-]{0,62})*\.?"
 )
@@ -54,7 +54,7 @@ def check_host(host: str) -> None:
 
 def _port(port: int) -> int:
     if not 1 <= port <= 65_535:
-        raise InvalidValue("there is no such port", "ports go from 1 to 65535")
+        raise InvalidValue("the port is out of range", "use a port from 1 to 65535")
     return port
 
 
@@ -72,7 +72,7 @@ def split_url(text: str) -> SplitResult:
     _check_port(parts)
     if parts.username is not None and "@" in parts.path + parts.query + parts.fragment:
         # Part of a password would be taken for the host, and sent to DNS.
-        raise InvalidValue("an @ behind the host, as when a password has / ? or # in it", _ESCAPE_FIX)
+        raise InvalidValue("there is an @ after the host; a password may contain / ? or #", _ESCAPE_FIX)
     return parts
 
 
@@ -81,7 +81,7 @@ def _check_port(parts: SplitResult) -> None:
         _ = parts.port
     except ValueError:
         if parts.netloc.rpartition(":")[2].isdecimal():
-            raise InvalidValue("there is no such port", "ports go from 1 to 65535") from None
+            raise InvalidValue("the port is out of range", "use a port from 1 to 65535") from None
         raise InvalidValue("not a valid URL", "write it like https://shop.example.com/healthz") from None
 
 
@@ -107,7 +107,7 @@ def parse_base_url(text: str) -> str:
     url, credentials = parse_http_url(text)
     if credentials is not None or "?" in url:
         raise InvalidValue(
-            "user info or a query has no place in this URL", "write it like http://10.0.1.10:8080"
+            "this URL must not contain credentials or a query", "write it like http://10.0.1.10:8080"
         )
     return url.rstrip("/")
 
@@ -120,7 +120,7 @@ def checked_host(parts: SplitResult) -> str:
     try:
         check_host(host.encode("idna").decode() if not host.isascii() else host)
     except UnicodeError:
-        raise InvalidValue("the host is neither a name nor an IP address", "see its spelling") from None
+        raise InvalidValue("the host is neither a name nor an IP address", "check its spelling") from None
     if parts.port is not None:
         _port(parts.port)
     return host
@@ -130,7 +130,7 @@ def host_and_port(text: str, default_port: int | None) -> tuple[str, int]:
     """Host and port of a URL that holds nothing else."""
     parts = split_url(text)
     if parts.username is not None or parts.path not in {"", "/"} or parts.query or parts.fragment:
-        raise InvalidValue("only a host and a port belong here", f"write it like {parts.scheme}://host:port")
+        raise InvalidValue("expected only a host and a port", f"write it like {parts.scheme}://host:port")
     if parts.port is None and default_port is None:
         raise InvalidValue("the port is missing", f"write it like {parts.scheme}://host:port")
     return checked_host(parts), parts.port or default_port or 0

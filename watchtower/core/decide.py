@@ -300,7 +300,7 @@ def lease_refusal(
     if view.me not in witnesses:
         return ""
     if now.boot - view.started_boot < quorum.FRESH_S:
-        return "it is a witness, and has not listened long enough to know that no other peer can"
+        return "it is a witness that has just started, and another peer may be available"
     could = any(
         name not in witnesses and (unhealthy_reason or not distrusts_probes(row.unhealthy_reason))
         for name, row in others.items()

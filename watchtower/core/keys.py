@@ -183,7 +183,7 @@ class Value(Type):
         if not isinstance(content, str):
             shape = "a mapping" if isinstance(content, dict) else "a list"
             fix = "write one value; quote text that contains `: ` or starts with [ or {"
-            raise InvalidValue(f"a single value belongs here, not {shape}", fix)
+            raise InvalidValue(f"expected a single value, not {shape}", fix)
         return self.convert(content)
 
     def is_public(self, path: Sequence[str]) -> bool:
@@ -208,7 +208,7 @@ class ListOf(Type):
         """The values of the items."""
         items = [content] if isinstance(content, self._single) else content
         if not isinstance(items, list):
-            raise InvalidValue("a list belongs here", "write [a, b], or one line starting with - for each")
+            raise InvalidValue("expected a list", "write [a, b], or one line starting with - for each")
         _check_size(len(items), self._least, self._most)
         return tuple(self.item.read(item, (*path, index), faults) for index, item in enumerate(items))
 
@@ -395,9 +395,7 @@ def _holds_secret(annotation: object) -> bool:
 
 def _mapping(content: object) -> dict[str, Any]:
     if not isinstance(content, dict):
-        raise InvalidValue(
-            "a mapping belongs here", "write `key: value` lines below the key, or {key: value}"
-        )
+        raise InvalidValue("expected a mapping", "write `key: value` lines below the key, or {key: value}")
     return content
 
 

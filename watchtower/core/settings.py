@@ -156,7 +156,7 @@ class WithoutQuorum(Struct, frozen=True, kw_only=True):
             CHANNEL,
             "channel for the notice that there is no majority, and for every outage that has a route"
             " while there is none",
-            unset="the first channel that is no dead man's switch",
+            unset="the first channel that is not a dead man's switch",
         ),
     ] = ""
 
@@ -511,7 +511,7 @@ class Service(Struct, frozen=True, kw_only=True):
         Severity,
         Key(
             one_of(*Severity),
-            "severity when it is down; *degraded* and *partial* are one level lower, "
+            "severity when it is down; *degraded* and *partial* are one step lower, "
             "see [routing](routing.md)",
         ),
     ] = Severity.CRITICAL
@@ -602,7 +602,7 @@ class Alerting(Struct, frozen=True, kw_only=True):
         float,
         Key(
             duration(0, 300),
-            "how long the alert of a service with `needs:` waits for its cause to show; `0s`: it does "
+            "how long the alert of a service with `needs:` waits for its cause to appear; `0s`: it does "
             "not wait",
         ),
     ] = 5.0
@@ -651,7 +651,7 @@ class WatchdogSettings(Struct, frozen=True, kw_only=True):
     ] = {}
     every_s: Annotated[float, Key(duration(10, 86_400), "time between two pings")] = 60.0
     ca_file: Annotated[
-        str, Key(PEM_FILE, "as the `ca` of a channel, for the pings", name="ca", secret=True)
+        str, Key(PEM_FILE, "like the `ca` of a channel, for the pings", name="ca", secret=True)
     ] = ""
     drill: DrillSettings | None = None
 

@@ -214,7 +214,9 @@ def read_header_value(text: str) -> Secret:
 def read_argument(text: str) -> str:
     """One word of a command."""
     if len(text) > ARGUMENT_MAX or "\0" in text:
-        raise InvalidValue("too long, or a null character", f"a word has at most {ARGUMENT_MAX} characters")
+        raise InvalidValue(
+            "too long, or a null character", f"an argument may have at most {ARGUMENT_MAX} characters"
+        )
     return text
 
 
@@ -234,7 +236,7 @@ def read_root_server(text: str) -> str:
             ipaddress.ip_address(address)
             break
     else:
-        raise InvalidValue("a root server is an IP address", "write it like 10.0.0.53 or 10.0.0.53:5353")
+        raise InvalidValue("a root server must be an IP address", "write it like 10.0.0.53 or 10.0.0.53:5353")
     parse_server(text)
     return text
 
@@ -252,7 +254,7 @@ def read_token(text: str) -> Secret:
     """A bearer token."""
     if not re.fullmatch(r"[!-~]{16,200}", text):
         raise InvalidValue(
-            "a token has 16 to 200 characters and no spaces", "`openssl rand -hex 24` makes one"
+            "a token must have 16 to 200 characters and no spaces", "`openssl rand -hex 24` makes one"
         )
     return Secret(text)
 
@@ -261,7 +263,7 @@ def read_ping_key(text: str) -> Secret:
     """The key in the URLs that heartbeats call."""
     if not re.fullmatch(r"[A-Za-z0-9_-]{16,128}", text):
         fix = "it becomes part of a URL: `openssl rand -hex 16` makes one"
-        raise InvalidValue("a ping key has 16 to 128 letters, digits, - or _", fix)
+        raise InvalidValue("a ping key must have 16 to 128 letters, digits, - or _", fix)
     return Secret(text)
 
 
@@ -277,7 +279,7 @@ def read_base_path(text: str) -> str:
 def read_link(text: str) -> str:
     """An http(s) URL that is shown publicly."""
     if parse_http_url(text)[1] is not None:
-        raise InvalidValue("this link is shown to everybody, user info has no place in it", "remove it")
+        raise InvalidValue("this link is public, so it must not contain credentials", "remove them")
     return text
 
 
@@ -314,7 +316,7 @@ def read_timezone(text: str) -> str:
     meant = next((name for name in names if name.casefold() == text.casefold().replace(" ", "_")), "")
     if meant and _is_timezone(meant):
         return meant
-    raise InvalidValue("no such time zone is known here", _timezone_hint(text, names))
+    raise InvalidValue("unknown time zone", _timezone_hint(text, names))
 
 
 def _is_timezone(name: str) -> bool:
@@ -327,7 +329,7 @@ def _is_timezone(name: str) -> bool:
 
 def _timezone_hint(text: str, names: set[str]) -> str:
     if place := _ABBREVIATIONS.get(text.upper()):
-        return f"{text.upper()} names no place: write {place}"
+        return f"{text.upper()} is not a time zone name: write {place}"
     if offset := _OFFSET.fullmatch(text):
         # The tz database inverts the sign: Etc/GMT-1 is an hour ahead.
         fixed = f"Etc/GMT{'-' if offset[1] == '+' else '+'}{int(offset[2])}"

@@ -94,7 +94,7 @@ def test_a_witness_that_has_just_started_listens_first() -> None:
     """It has seen no reports yet, which does not mean that nobody is there."""
     config = with_witness("c", "c")
     early, late = (view("c", boot, reporting=("c",), started_boot=90.0) for boot in (100.0, 106.0))
-    assert "not listened long enough" in reason(Book(), config, early)
+    assert "has just started" in reason(Book(), config, early)
     assert reason(Book(), config, late, boot=106.0) == ""
 
 

@@ -49,7 +49,7 @@ def _drop_brief_alerts(context: Context, close: Close) -> Iterator[Command]:
     """Withdraw the alerts of an incident shorter than `group_wait`, so that they do not count as missed."""
     for item in notifications_of(context, context.state.incidents[close.incident]):
         if groups.is_within_wait(context, item):
-            yield context.drop(item, "it ended within the wait of its group")
+            yield context.drop(item, "it ended within `group_wait`")
 
 
 def _of_subject(context: Context, subject: str, held: HeldVerdict) -> Iterator[Command]:

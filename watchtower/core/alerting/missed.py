@@ -63,7 +63,7 @@ def missed_summaries(context: Context) -> Iterator[Command]:
         )
         room = MISSED_MAX - len(before) if latest and outbox.is_waiting(latest) else 0
         if latest and room:
-            yield context.drop(latest, "more was missed")
+            yield context.drop(latest, "replaced by a longer summary")
             yield _summary(context, name, [*before, *missed[:room]], latest)
         for begin in range(room, len(missed), MISSED_MAX):
             yield _summary(context, name, missed[begin : begin + MISSED_MAX], None)

@@ -274,7 +274,7 @@ def _unwanted_alert(state: State, settings: Settings, item: Notification, active
     if incident is None or not incident.is_open:
         return "the incident ended before it was sent"
     if item.is_retracted:
-        return "its end was reported while there was no quorum"
+        return "its recovery was sent while there was no majority"
     if incident.ack is not None and stops_when_acknowledged(item, settings):
         return f"acknowledged by {incident.ack.by}"
     why = active.matching(incident)

@@ -161,7 +161,7 @@ def _of_alert(pairs: dict[str, str], level_name: str, settings: Settings, notes:
     if level_name and level_name not in LEVELS:
         raise NoMatcher(_unknown("level", level_name, LEVELS))
     used = matching.known(settings)
-    notes += (f"no route asks for the label `{shown_key(label)}`" for label in pairs if label not in used)
+    notes += (f"no route uses the label `{shown_key(label)}`" for label in pairs if label not in used)
     labels = {label: masked(value) for label, value in pairs.items()}
     alert = Alert(labels=labels, starts_wall=0.0, ends_wall=0.0, received_wall=0.0)
     level = Level(level_name) if level_name else prometheus.alert_level(alert)

@@ -35,9 +35,9 @@ class ServiceHealth:
         """Why this peer cannot know the status of any service, or "". A leader election does not count."""
         snap = self.snap
         if snap.cluster.is_quorum_lost:
-            return f"peer {snap.settings.me} has no quorum"
+            return f"peer {snap.settings.me} has no majority"
         if not is_current(snap.view, snap.now):
-            return f"peer {snap.settings.me} has no recent report of any peer"
+            return f"peer {snap.settings.me} has no recent report from any peer"
         return ""
 
     def of(self, name: str) -> tuple[Level, str]:
@@ -73,7 +73,7 @@ class ServiceHealth:
 
 def _verdict(snap: Snapshot, service: Service) -> tuple[Level | None, str]:
     if (held := snap.view.held_verdicts.get(service.name)) is None:
-        return None, "no verdict yet"
+        return None, "no status yet"
     verdict, config = held.verdict, snap.state.config
     if verdict.level is Level.PARTIAL and not verdict.counts.get(Opinion.UP):
         return None, verdict.reason

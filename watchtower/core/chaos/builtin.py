@@ -76,8 +76,10 @@ def plan(name: str, snap: Snapshot, target: str = "") -> BuiltinPlan:
         text = f"Channel {target} will be {_fault_text(fault)} for {fault.for_s:g} s. A real alert ends that."
     else:
         others = " and ".join(peer for peer in snap.state.members if peer != target)
-        role = " alerts now and" if target == snap.state.lease.holder else ""
-        text = f"Peer {target}{role} will be {_fault_text(fault)} for {fault.for_s:g} s. {others} go on."
+        role = " is the alerter and" if target == snap.state.lease.holder else ""
+        text = (
+            f"Peer {target}{role} will be {_fault_text(fault)} for {fault.for_s:g} s. {others} keep running."
+        )
     run = replace(
         run,
         deadline_s=LEAD_S + fault.for_s,
@@ -306,9 +308,7 @@ class _Observations:
         if len(incidents) != 1:
             problem = f"{len(incidents)} incidents"
         elif not items and kind is NoticeKind.RESOLVED and self._is_end_declined(incidents[0]):
-            return RunCheck(
-                expected=expected, held=True, observed="ended, and no message about that is wanted"
-            )
+            return RunCheck(expected=expected, held=True, observed="ended; recovery messages are turned off")
         elif not items:
             problem = "no notification: it is still open, muted, or no route selects a channel"
         elif lost:

@@ -110,7 +110,7 @@ def revision_refusal(state: State, running: Settings, new: Settings) -> str:
         return ""
     what = f"it {'changes' if after else 'removes'} the experiment {run.experiment}"
     if run.outcome is RunOutcome.RUNNING:
-        return f"{what}, which is running: wait for its end, or run `watchtower chaos abort`"
+        return f"{what}, which is running: wait for it to end, or run `watchtower chaos abort`"
     if run.restored is Restored.FAILED and after and (after.action, after.on) == (before.action, before.on):
         return ""
     return f"{what}, which is not restored yet: run `watchtower chaos restore` first"

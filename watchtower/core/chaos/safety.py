@@ -79,7 +79,7 @@ def refusals(experiment: Experiment, settings: Settings | None, snapshot: Cluste
 
 def _by_cluster(experiment: Experiment, settings: Settings | None, now: ClusterSnapshot) -> Iterator[Refusal]:
     if not now.has_quorum:
-        yield Refusal("no-quorum", "the cluster has no quorum", can_force=False)
+        yield Refusal("no-quorum", "the cluster has no majority", can_force=False)
     if now.missing_peers:
         yield Refusal("peer-missing", f"a peer is missing: {', '.join(now.missing_peers)}")
     if down := now.critical_down:
@@ -127,7 +127,7 @@ def abort_reason(
 ) -> str:
     """Why the run must be aborted, or "". Problems that existed `before` were overridden by `--force`."""
     if not now.has_quorum:
-        return "the cluster has lost its quorum"
+        return "the cluster has lost its majority"
     if missing := [name for name in now.missing_peers if name not in before.missing_peers]:
         return f"a peer is missing: {', '.join(missing)}"
     for name in experiment.named:
@@ -142,7 +142,7 @@ def abort_reason(
     if critical := [name for name in now.critical_down if name in down]:
         foreseen = {*experiment.named, *predict(experiment, settings).down}
         if surprises := [name for name in critical if name not in foreseen]:
-            return f"{listed(surprises, NAMES_MAX)} went down, which neither `expect` nor the map foresaw"
+            return f"{listed(surprises, NAMES_MAX)} went down, which neither `expect` nor the map predicted"
     return _held_back(experiment, settings, before, now)
 
 

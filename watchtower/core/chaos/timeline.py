@@ -54,7 +54,7 @@ class Timeline:
                 continue
             steps = latest[name].timeline if name in latest else ()
             walls = (one.at_wall for one in steps if one.level is level and one.at_wall > self._last.at_wall)
-            kind, note = ("resolved", "") if level is Level.UP else ("majority", "the peers' verdict")
+            kind, note = ("resolved", "") if level is Level.UP else ("majority", "confirmed by the peers")
             yield self._event(min(walls, default=snapshot.at_wall), kind, f"{_title(name)} is {level}", note)
 
     def _delivery(self, item: Notification, sent: Notification) -> RunEvent:

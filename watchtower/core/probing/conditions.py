@@ -209,7 +209,7 @@ def _is_of_age(clause: Clause, actual: object, now: object) -> tuple[bool | None
         text = found(clause.field, actual)
         if isinstance(actual, str) and _number(actual) is None and any(map(str.isdigit, actual[:SHOWN_MAX])):
             return None, f"{text}, which cannot be read as a time"
-        return False, f"{text}, which is no time"
+        return False, f"{text}, which is not a time"
     age_s = now - at_wall
     is_so = age_s < clause.value if clause.op == "newer" else age_s > clause.value
     age = span(abs(age_s))

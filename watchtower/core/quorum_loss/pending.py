@@ -57,7 +57,7 @@ def pending_messages(
             subjects=(CLUSTER_SUBJECT,),
             is_again=notice in sent.perhaps,
         )
-    missing_messages: dict[PendingMessage, dict[str, None]] = {}
+    needed: dict[PendingMessage, dict[str, None]] = {}
     for due in _due(step, sent):
         subject, key = due.incident.service, (due.incident.service, due.channel)
         is_announced = step.ledger.covers(due)
@@ -74,20 +74,18 @@ def pending_messages(
             is_forwarded=key in sent.forwarded,
             has_posted=is_posted(subject),
         )
-        missing_messages.setdefault(kind, {})[subject] = None
+        needed.setdefault(kind, {})[subject] = None
     for kind in sorted(
-        missing_messages,
-        key=lambda missing: (
-            missing.channel != step.primary,
-            missing.is_forwarded,
-            missing.step,
-            missing.is_again,
-            missing.channel,
+        needed,
+        key=lambda entry: (
+            entry.channel != step.primary,
+            entry.is_forwarded,
+            entry.step,
+            entry.is_again,
+            entry.channel,
         ),
     ):
-        for group, some in groups.messages(
-            step, kind.channel, missing_messages[kind], may_wait=not kind.step
-        ).items():
+        for group, some in groups.messages(step, kind.channel, needed[kind], may_wait=not kind.step).items():
             yield replace(kind, subjects=tuple(some), is_apart=bool(group))
 
 
@@ -106,7 +104,7 @@ def without_unsent(step: StepContext, message: Outgoing, alerts: Iterable[Unconf
     return replace(message, rest=tuple(incident for incident in message.rest if incident.service in sent))
 
 
-def with_new_alerts(step: StepContext, end: Outgoing, missing_messages: Iterable[PendingMessage]) -> Outgoing:
+def with_new_alerts(step: StepContext, end: Outgoing, needed: Iterable[PendingMessage]) -> Outgoing:
     """Add the new alerts of its group to a recovery in Alertmanager's JSON.
 
     That format lists everything that fires in the group, so the new alerts need no second message.
@@ -114,14 +112,8 @@ def with_new_alerts(step: StepContext, end: Outgoing, missing_messages: Iterable
     channel = end.channels[0]
     if not (end.group and step.is_alertmanager(channel)):
         return end
-    first = (
-        missing
-        for missing in missing_messages
-        if missing.channel == channel and missing.has_posted and not missing.step
-    )
-    news = tuple(
-        name for missing in first for name in missing.subjects if step.group(name, channel) == end.group
-    )
+    first = (entry for entry in needed if entry.channel == channel and entry.has_posted and not entry.step)
+    news = tuple(name for entry in first for name in entry.subjects if step.group(name, channel) == end.group)
     rest = {incident.service: incident for incident in (*end.rest, *map(step.incident, news))}
     return replace(end, news=news, rest=tuple(rest.values()))
 
@@ -143,10 +135,10 @@ def _due(step: StepContext, sent: SentAlerts) -> Iterator[DueStep]:
 
     The primary channel also gets every outage that was not announced before the majority was lost.
     """
-    reported_kinds = step.reported_kinds
-    for due in step.incidents.due(step.own, sent.first_wall) if reported_kinds else ():
+    kinds = step.reported_kinds
+    for due in step.incidents.due(step.own, sent.first_wall) if kinds else ():
         incident = due.incident
-        if is_posted(incident.service) not in reported_kinds or step.settings.is_switch(due.channel):
+        if is_posted(incident.service) not in kinds or step.settings.is_switch(due.channel):
             continue
         is_new = step.turns.is_behind or incident.number not in step.ledger.incidents
         # As in Alertmanager, a group goes only to its receivers, and they get only their groups.

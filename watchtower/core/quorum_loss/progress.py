@@ -159,7 +159,7 @@ class MajorityProgress:
             self._working_boot, self._lost_s = math.inf, self._lost_s + passed_s
         if self._losses < REPEATED or self._lost_s < FRESH_S:
             return None
-        return Stall(reason="the majority is lost again and again", for_s=0.0)
+        return Stall(reason="the majority is lost repeatedly", for_s=0.0)
 
     def _no_alerter(self, state: State, view: View, timing: Timing, boot: float) -> Stall | None:
         unattended_s = boot - max(view.alerted_boot or -math.inf, self._watched_boot)

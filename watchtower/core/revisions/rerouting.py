@@ -259,7 +259,7 @@ def _unrouted(settings: Settings) -> dict[str, str]:
     """The messages that go to one channel or rotation, whatever the routes say."""
     first = next(iter(read_by_people(settings)), "")
     return {
-        "The loss of the quorum": settings.cluster.without_quorum.notify or first,
+        "The loss of the majority": settings.cluster.without_quorum.notify or first,
         "Drills": settings.watchdog.drill.channel if settings.watchdog.drill else "",
         "Audits": settings.audit.notify,
     }

@@ -307,13 +307,13 @@ def read(
     """
     patterns = tuple(masked(unicodedata.normalize("NFC", value)) for value in values)
     if not 1 <= len(patterns) <= PATTERNS_MAX:
-        raise NoMatcher(f"1 to {PATTERNS_MAX} values belong here", "write one, or [one, another]")
+        raise NoMatcher(f"expected 1 to {PATTERNS_MAX} values", "write one, or [one, another]")
     wanted = tuple(pattern for pattern in patterns if not pattern.startswith("!"))
     unwanted = tuple(pattern[1:] for pattern in patterns if pattern.startswith("!"))
     for pattern in (*wanted, *unwanted):
         if not pattern or len(pattern) > PATTERN_MAX or not is_line(pattern):
-            what = f"a value has 1 to {PATTERN_MAX} printable characters"
-            raise NoMatcher(what, "`*` stands for any value at all")
+            what = f"a value must have 1 to {PATTERN_MAX} printable characters"
+            raise NoMatcher(what, "`*` matches any value")
         if pattern.startswith("!"):
             raise NoMatcher("a value is negated twice", "write one `!`, or none")
     if known is not None:
@@ -330,7 +330,9 @@ def read_text(text: str, known: Known | None = None, key: bytes = b"") -> tuple[
     is_not = label.endswith("!")
     label = label.removesuffix("!").strip()
     if not equals or not label:
-        raise NoMatcher("this is no matcher", "write it like team=payments, service=shop-* or severity!=info")
+        raise NoMatcher(
+            "not a valid matcher", "write it like team=payments, service=shop-* or severity!=info"
+        )
     if masked(value) != value and not re.search("[*,]|^!", value):
         return _checked((label_matchers.make(label, "!=" if is_not else "=", value.strip(), key),), known)
     patterns = [pattern.strip() for pattern in masked(value).split(",")]

@@ -51,11 +51,11 @@ def make(label: str, operator: str, value: str, key: bytes = b"") -> Matcher:
     if not 1 <= len(label) <= NAME_MAX or len(value) > VALUE_MAX:
         raise NoMatcher(f"a label name has 1 to {NAME_MAX} characters, and a value at most {VALUE_MAX}")
     if re.search("[\ud800-\udfff]", label + value):
-        raise NoMatcher("a matcher is text in UTF-8")
+        raise NoMatcher("a matcher must be valid UTF-8")
     is_regex = "~" in operator
     stored = passwords.masked_regex(value) if is_regex else passwords.masked(value)
     if is_regex and isinstance(problem := _compiled(stored), str):
-        raise NoMatcher(f"this is no regular expression: {problem}", "the syntax is RE2's, as in Prometheus")
+        raise NoMatcher(f"not a valid regular expression: {problem}", "the syntax is RE2's, as in Prometheus")
     return Matcher(
         label=label,
         patterns=(stored,),
@@ -101,7 +101,7 @@ def _triples(parts: list[str]) -> list[_Triple]:
         found = list(filter(None, map(grammar.fullmatch, parts)))
         if len(found) == len(parts):
             return [(_unquoted(one[1], unescaped), one[2], _unquoted(one[3], unescaped)) for one in found]
-    raise NoMatcher("this is no matcher", 'write it like team="db" or job=~"api.*"')
+    raise NoMatcher("not a valid matcher", 'write it like team="db" or job=~"api.*"')
 
 
 def _unquoted(word: str, unescaped: Callable[[str], str]) -> str:
@@ -120,7 +120,7 @@ def _go_text(text: str) -> str:
     try:
         return _GO_ESCAPE.sub(character, text)
     except UnicodeError:
-        raise NoMatcher("a backslash begins no valid escape", "write two for one backslash") from None
+        raise NoMatcher("invalid escape sequence", "double the backslash to match it literally") from None
 
 
 def operator_of(matcher: Matcher) -> str:

@@ -65,15 +65,15 @@ class Part(Struct, frozen=True, kw_only=True):
         tuple[str, ...],
         Key(
             _NAMES,
-            "where it runs; of several, one is enough. See [the map](dependencies.md#dependency-map)",
+            "where it runs; any one of several is enough. See [the map](dependencies.md#dependency-map)",
             name="zone",
         ),
     ] = ()
     providers: Annotated[
-        tuple[str, ...], Key(_NAMES, "who hosts it; of several, one is enough", name="provider")
+        tuple[str, ...], Key(_NAMES, "who hosts it; any one of several is enough", name="provider")
     ] = ()
     accounts: Annotated[
-        tuple[str, ...], Key(_NAMES, "account at the provider; of several, one is enough", name="account")
+        tuple[str, ...], Key(_NAMES, "account at the provider; any one of several is enough", name="account")
     ] = ()
     people: Annotated[tuple[str, ...], Key(_NAMES, "who has the access and the knowledge to run it")] = ()
     owner: Annotated[str, Key(line(), "team or person named in findings about it")] = ""
@@ -109,7 +109,7 @@ class AcceptedRisk(Struct, frozen=True, kw_only=True):
     finding: Annotated[str, Key(line(), "list item: rule of the finding", unset="every rule")] = ""
     owner: Annotated[str, Key(line(), "list item: who accepts the risk")]
     until: Annotated[date, Key(_DATE, "list item: last day on which it is accepted")]
-    reason: Annotated[str, Key(line(500), "list item: why")] = ""
+    reason: Annotated[str, Key(line(500), "list item: why the risk is accepted")] = ""
 
 
 class AuditSettings(Struct, frozen=True, kw_only=True):

@@ -30,10 +30,12 @@ class ProxyGroups(Struct, frozen=True, kw_only=True):
         tuple[tuple[str, str], ...],
         Key(
             MapOf(SCOPE, 100, noun="group", check_name=_check_group),
-            "by group, its scope; a user has the highest of all. Upper and lower case differ",
+            "the scope of each group; a user gets the highest. Names are case-sensitive",
         ),
     ]
-    separator: Annotated[str, Key(line(1, "character"), "what stands between two groups in the header")] = ","
+    separator: Annotated[
+        str, Key(line(1, "character"), "character that separates the groups in the header")
+    ] = ","
     logout_url: Annotated[str, Key(LINK, "where *Log out* leads these users")] = ""
 
     def named_in(self, header: str) -> list[tuple[str, str]]:

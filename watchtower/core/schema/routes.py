@@ -67,7 +67,7 @@ class Route(Struct, frozen=True, kw_only=True, dict=True):
         ),
     ] = ""
     group_probes: Annotated[
-        bool, Key(FLAG, "`false`: only posted alerts are grouped, and those of services leave at once")
+        bool, Key(FLAG, "`false`: only Prometheus alerts are grouped; alerts of services are sent at once")
     ] = True
 
     @cached_property
@@ -84,7 +84,7 @@ class Inhibition(Struct, frozen=True, kw_only=True):
     target: tuple[Matcher, ...] = ()
     equal: Annotated[
         tuple[str, ...],
-        Key(_LABELS, "labels that must be equal in source and target; one that both lack is equal"),
+        Key(_LABELS, "labels that must be equal in source and target; missing in both counts as equal"),
     ] = ()
     probes: Annotated[
         bool, Key(FLAG, "`false`: source and target are only posted alerts, and never services")

@@ -56,7 +56,7 @@ class StatusPage(Struct, frozen=True, kw_only=True):
     ] = ()
     groups: Annotated[
         tuple[tuple[str, str], ...],
-        Key(_ROWS, "by `group:`, the name of one row that stands for all services of that group"),
+        Key(_ROWS, "by `group:`, the name of one row that represents all services of that group"),
     ] = ()
     notify: Annotated[
         tuple[str, ...],

@@ -319,7 +319,7 @@ def _job_verdict(
     if verdict.level is not Level.DOWN or (last is not None and last.failed_wall):
         return verdict
     if _awaits_refused_pings(view, now):
-        return Verdict(level=None, reason="waiting for pings that were refused while there was no quorum")
+        return Verdict(level=None, reason="waiting for pings that were refused while there was no majority")
     absent = " or ".join(name for name in state.members if name not in (*voting.eligible, *voting.others))
     if absent:
         return replace(verdict, reason=f"{verdict.reason}; a ping to peer {absent} could not be recorded")
@@ -371,7 +371,7 @@ def judge_heartbeat(
     if max(last.at_wall, last.started_wall, last.failed_wall) > now_wall + FUTURE_MAX_S:
         return Verdict(level=None, reason="the time of the last ping is in the future: a clock was wrong")
     if last.failed_wall:
-        what = f"the job ended with exit status {last.exit}" if last.exit else "the job says that it failed"
+        what = f"the job ended with exit status {last.exit}" if last.exit else "the job reported a failure"
         reason = f"{what}: {last.text}" if last.text else what
         return Verdict(level=Level.DOWN, reason=reason, since_wall=last.failed_wall)
     is_in_gap = now_wall - watch.last_wall > BLIND_GAP_S
@@ -442,7 +442,7 @@ def _run_verdict(last: Heartbeat, target: HeartbeatTarget, now_wall: float) -> V
     if now_wall > ends_by:
         reason = f"{since} and has not ended within {coarse_duration(target.grace_s)}"
         return Verdict(level=Level.DOWN, reason=reason, since_wall=ends_by)
-    return Verdict(level=Level.UP, reason=f"{since}, too long after {coarse_duration(target.grace_s)}")
+    return Verdict(level=Level.UP, reason=f"{since}, times out after {coarse_duration(target.grace_s)}")
 
 
 def _ping_verdict(last: Heartbeat, target: HeartbeatTarget, due: float, now_wall: float) -> Verdict:
@@ -653,7 +653,7 @@ def _cluster_verdict(
     if unhealthy and is_alone:  # a single peer has no incident of its own
         reason = f"peer {unhealthy[0]} is unhealthy: {problem}"
         return Verdict(level=Level.DEGRADED, reason=reason, since_wall=now.wall)
-    return Verdict(level=Level.UP, reason="the cluster can judge every service")
+    return Verdict(level=Level.UP, reason="the cluster can monitor every service")
 
 
 def unknown_count(reason: str) -> int:

@@ -31,8 +31,8 @@ from watchtower.core.view import STILL_S, View
 _NONE: Final = dict.fromkeys(Opinion, 0)
 FRESH_S: Final = 15.0
 CLOCK_OFFSET_MAX_S: Final = 5.0
-NO_QUORUM: Final = "no quorum"
-RESUMING: Final = "quorum has just returned, waiting for reports"
+NO_QUORUM: Final = "no majority"
+RESUMING: Final = "the majority has just returned, waiting for reports"
 
 
 def judge(
@@ -103,7 +103,7 @@ def _reason(level: Level | None, counts: dict[Opinion, int], n: int) -> str:
     if level is Level.UP:
         return f"{up} of {n} peers see it up"
     votes = ", ".join(f"{count} {opinion}" for opinion, count in counts.items() if count)
-    return f"the {n} peers do not agree: {votes}" if votes else "no vote of a peer counts now"
+    return f"the {n} peers do not agree: {votes}" if votes else "no peer has an eligible vote"
 
 
 def could_be(level: Level, counts: Mapping[Opinion, int], n: int) -> bool:

@@ -271,7 +271,7 @@ def peer_watchdog_failure(snap: Snapshot) -> str:
     if snap.ready_reason:
         return f"it is not ready: {snap.ready_reason}"
     if snap.cluster.stall_reason:
-        return f"it has no quorum: {snap.cluster.stall_reason}"
+        return f"it has no majority: {snap.cluster.stall_reason}"
     if snap.cluster.last_commit_age_s > COMMIT_AGE_MAX_S:
         return f"no entry was committed for {snap.cluster.last_commit_age_s:.0f} s"
     # Messages do not depend on the resolver, and one of them reports its fault.
@@ -309,7 +309,7 @@ def nobody_reached(snap: Snapshot) -> str:
         return "no channel is configured"
     if not snap.cluster.has_quorum:
         return (
-            "there is no quorum, and no channel accepts messages from this peer"
+            "there is no majority, and no channel accepts messages from this peer"
             if snap.is_notice_undelivered
             else ""
         )
@@ -352,7 +352,7 @@ def unready(
         f"not voting yet: {status.quarantine}" if status.quarantine else "",
         _founding(status) if not state.cluster else "",
         outsider(state, settings.cluster, settings.me),
-        "" if status.can_write else "no quorum",
+        "" if status.can_write else "no majority",
         "" if session else "joining",
     )
     return next(filter(None, reasons), "")

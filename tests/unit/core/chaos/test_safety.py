@@ -53,10 +53,10 @@ def test_refusals(tmp_path: Path, keys: dict[str, Any], now: ClusterSnapshot, ru
     ("keys", "before", "now", "reason"),
     [
         ({}, seen(), seen("redis=down login=down shop=degraded blog=down"), ""),
-        ({}, seen(), seen("mail=down"), "mail went down, which neither `expect` nor the map foresaw"),
+        ({}, seen(), seen("mail=down"), "mail went down, which neither `expect` nor the map predicted"),
         ({}, seen("mail=down"), seen("mail=down"), ""),
         ({}, seen(), seen("shop=unknown"), "the status of shop is unknown"),
-        ({}, seen(), seen(has_quorum=False), "the cluster has lost its quorum"),
+        ({}, seen(), seen(has_quorum=False), "the cluster has lost its majority"),
         ({}, seen(), seen(missing_peers=("b",)), "a peer is missing: b"),
         ({}, seen(missing_peers=("b",)), seen(missing_peers=("b",)), ""),
         ({"at_most": "1"}, seen(), seen("redis=down login=down"), ""),

@@ -336,7 +336,7 @@ def test_what_is_just_over_the_limit_says_by_how_much() -> None:
 def test_what_lies_beyond_any_calendar_is_no_time(at: object) -> None:
     """PostgreSQL has such times."""
     found = judge(parse_condition("value newer 5m", "postgres"), {"value": at, "now": 1767226200.0})
-    assert "which is no time" in str(found)
+    assert "which is not a time" in str(found)
 
 
 def test_the_age_of_a_time_is_shown() -> None:
@@ -344,7 +344,7 @@ def test_the_age_of_a_time_is_shown() -> None:
     found = [judge(newer, {"json": {"at": at}, "now": 1767226200.0}) for at in ("2026-01-01", "soon")]
     assert found == [
         "json.at is 10 min old (limit 5 min)",
-        'json.at is "soon", which is no time (limit 5 min)',
+        'json.at is "soon", which is not a time (limit 5 min)',
     ]
     just_over = judge(parse_condition("json newer 10m", "http"), {"json": 1767225599, "now": 1767226200.0})
     assert just_over == "json is 601.0 s old (limit 10 min)"

@@ -15,7 +15,7 @@ from watchtower.core.settings import LAN, WAN, Timing
 from watchtower.core.view import View, listen
 
 WRITES = "its writes are not confirmed within 2 s"
-UNSTEADY = "the majority is lost again and again"
+UNSTEADY = "the majority is lost repeatedly"
 
 
 class Watcher:

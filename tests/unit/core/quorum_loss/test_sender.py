@@ -544,7 +544,7 @@ def test_an_alert_that_an_unanswered_recovery_may_have_followed_is_retracted(res
     ],
 )
 def test_an_unknown_alert_that_a_recovery_may_have_followed_is_retracted_and_ended(
-    settled_s: int, took_s: int, may_be_reported: bool
+    settled_s: int, took_s: int, is_doubted: bool
 ) -> None:
     """Either may be the channel's last message, and the outage ends before a new alert is sent."""
     book = Book()
@@ -556,14 +556,14 @@ def test_an_unknown_alert_that_a_recovery_may_have_followed_is_retracted_and_end
     peer.loss = QuorumLoss("a", peer._new_id, recoveries=[Recovery("web", "chat", WALL)])
     peer.live(1, WELL, "web")
     command = peer.loss.retraction(instant(peer.now))
-    assert (command is not None) is may_be_reported
+    assert (command is not None) is is_doubted
     if command:
         book.must("a", command)
     peer.state = book.state
     assert peer.live(60, WELL, up=("web",)) == [], "the ledger speaks of it while its incident is open"
     book.must("a", book.closing("web", policy_rev=book.state.policy_rev))
     peer.state = book.state
-    assert peer.live(60, WELL, up=("web",)) == [("chat", Content.RESOLVED, "web")] * may_be_reported
+    assert peer.live(60, WELL, up=("web",)) == [("chat", Content.RESOLVED, "web")] * is_doubted
 
 
 def crossing_on_a_pager() -> tuple[Peer, Book]:

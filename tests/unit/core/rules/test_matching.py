@@ -83,12 +83,12 @@ def test_a_list_may_hold_both_what_is_wanted_and_what_is_not() -> None:
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("team", "this is no matcher; write it like team=payments"),
-        ("=x", "this is no matcher"),
-        ("team~pay.*", "this is no matcher; write it like team=payments, service=shop-*"),
-        ("team=", "a value has 1 to 200 printable characters; `*` stands for any value"),
-        ("team=a,,b", "a value has 1 to 200"),
-        ("team=a\x1b[31m", "a value has 1 to 200"),
+        ("team", "not a valid matcher; write it like team=payments"),
+        ("=x", "not a valid matcher"),
+        ("team~pay.*", "not a valid matcher; write it like team=payments, service=shop-*"),
+        ("team=", "a value must have 1 to 200 printable characters; `*` matches any value"),
+        ("team=a,,b", "a value must have 1 to 200"),
+        ("team=a\x1b[31m", "a value must have 1 to 200"),
         ("team!=!a", "a value is negated twice"),
         ("taem=payments", "nothing has a label `taem`; did you mean `team`?"),
         ("team=paymnets", "nothing has the team `paymnets`; did you mean `payments`?"),

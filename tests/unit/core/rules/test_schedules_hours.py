@@ -204,7 +204,7 @@ def test_what_is_written_otherwise_is_read_too(text: str, expected: str) -> None
         ("24:00-02:00", "nothing lies between", "leave them out"),
         ("08:00-08:00", "nothing lies between", "leave them out"),
         ("mon tue", "two of the same", "mon-fri"),
-        ("mon 08:00-09:00 Europe/Berln", "no such time zone", "did you mean `Europe/Berlin`?"),
+        ("mon 08:00-09:00 Europe/Berln", "unknown time zone", "did you mean `Europe/Berlin`?"),
     ],
 )
 def test_what_is_wrong_is_pointed_at(text: str, what: str, fix: str) -> None:

@@ -135,9 +135,9 @@ def test_a_schedule_missed_while_nobody_watched() -> None:
     ("ping", "reason"),
     [
         (Heartbeat(at_wall=WALL, failed_wall=WALL + 5, exit=3, text="disk full"), "exit status 3: disk full"),
-        (Heartbeat(at_wall=WALL, failed_wall=WALL + 5), "the job says that it failed"),
+        (Heartbeat(at_wall=WALL, failed_wall=WALL + 5), "the job reported a failure"),
         (Heartbeat(failed_wall=WALL + 5, exit=1), "the job ended with exit status 1"),
-        (Heartbeat(at_wall=WALL, failed_wall=WALL + 5, started_wall=WALL + 8), "the job says that it failed"),
+        (Heartbeat(at_wall=WALL, failed_wall=WALL + 5, started_wall=WALL + 8), "the job reported a failure"),
     ],
 )
 def test_a_failure_is_down_at_once(ping: Heartbeat, reason: str) -> None:
@@ -150,10 +150,10 @@ def test_a_failure_is_down_at_once(ping: Heartbeat, reason: str) -> None:
 @pytest.mark.parametrize(
     ("started_s", "now_s", "level", "reason"),
     [
-        (55, 60, Level.UP, "started 5 s ago, too long after 10 s"),
-        (55, 65, Level.UP, "started 10 s ago, too long after 10 s"),
+        (55, 60, Level.UP, "started 5 s ago, times out after 10 s"),
+        (55, 65, Level.UP, "started 10 s ago, times out after 10 s"),
         (55, 66, Level.DOWN, "started 11 s ago and has not ended within 10 s"),
-        (69, 78, Level.UP, "started 9 s ago, too long after 10 s"),  # late, and running
+        (69, 78, Level.UP, "started 9 s ago, times out after 10 s"),  # late, and running
         (71, 78, Level.DOWN, "no ping for 78 s"),  # it was missing before it started
     ],
 )

@@ -227,4 +227,4 @@ def test_without_a_quorum_no_peer_is_called_down() -> None:
     peer_view = view(boot=100.0, has_quorum=False)
     for peer in ("a", "b"):
         verdict = evaluate.judge_peer(peer, NONE, Book().state, peer_view, instant(156.0))
-        assert (verdict.level, verdict.reason) == (None, "no quorum")
+        assert (verdict.level, verdict.reason) == (None, "no majority")

@@ -81,7 +81,7 @@ def test_without_a_majority_peers_notify_by_themselves() -> None:
     alone = replace(made.snap.cluster, leader="", links={"b": False, "c": False})
     assert nobody_reached(seen(book, 900.0, view=peer_view, cluster=alone)) == ""
     unheard = seen(book, 900.0, view=peer_view, cluster=alone, is_notice_undelivered=True)
-    assert nobody_reached(unheard) == "there is no quorum, and no channel accepts messages from this peer"
+    assert nobody_reached(unheard) == "there is no majority, and no channel accepts messages from this peer"
 
 
 def test_a_peer_that_does_not_know_the_latest_says_nothing_of_others() -> None:

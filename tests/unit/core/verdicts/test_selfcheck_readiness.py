@@ -50,5 +50,5 @@ def test_no_member() -> None:
 
 def test_no_majority_and_not_joined() -> None:
     """Without a leader there is no majority; without a session it is joining."""
-    assert reason(status=ClusterStatus(links={"b": True})) == "no quorum"
+    assert reason(status=ClusterStatus(links={"b": True})) == "no majority"
     assert reason(session=0) == "joining"

@@ -38,7 +38,7 @@ def test_a_healthy_alerter_may_ping() -> None:
 @pytest.mark.parametrize(
     ("fields", "word"),
     [
-        ({"ready_reason": "no quorum"}, "not ready"),
+        ({"ready_reason": "no majority"}, "not ready"),
         ({"unhealthy_reason": "resolver"}, "unhealthy"),
         ({"loop_lag_s": 11.0}, "late"),
         ({"probes": ProbeStats(lag_s=11.0)}, "late"),
@@ -57,7 +57,7 @@ def test_a_fault_of_the_resolver_alone_holds_no_ping() -> None:
 def test_a_stall_holds_the_ping() -> None:
     """Entries may still be committed."""
     stalled = replace(well().cluster, stall=Stall(reason="no reports arrive", for_s=20.0))
-    assert selfcheck.peer_watchdog_failure(well(cluster=stalled)) == "it has no quorum: no reports arrive"
+    assert selfcheck.peer_watchdog_failure(well(cluster=stalled)) == "it has no majority: no reports arrive"
 
 
 def test_a_log_that_stands_still_holds_the_ping() -> None:
