@@ -1169,7 +1169,7 @@ def _(patch):
 @fault(
     "trusts-an-alert-that-it-could-not-end",
     UnitTest(
-        "unit.core.test_quorum_loss",
+        "unit.core.quorum_loss.test_sender",
         "test_an_alert_whose_end_could_not_be_sent_does_not_stand_for_the_next_outage",
     ),
 )
@@ -1216,7 +1216,8 @@ def _(patch):
 @fault(
     "retracts-what-came-later",
     UnitTest(
-        "unit.core.test_quorum_loss", "test_an_alert_that_the_majority_sends_after_its_end_is_not_retracted"
+        "unit.core.quorum_loss.test_sender",
+        "test_an_alert_that_the_majority_sends_after_its_end_is_not_retracted",
     ),
 )
 def _(patch):
@@ -1227,7 +1228,9 @@ def _(patch):
 
 @fault(
     "recoveries-cross-alerts",
-    UnitTest("unit.core.test_quorum_loss", "test_an_alert_that_a_recovery_may_have_overtaken_is_retracted"),
+    UnitTest(
+        "unit.core.quorum_loss.test_sender", "test_an_alert_that_a_recovery_may_have_overtaken_is_retracted"
+    ),
 )
 def _(patch):
     """A late recovery stays the last message about a new outage."""
@@ -1236,7 +1239,7 @@ def _(patch):
 
 @fault(
     "orders-by-two-clocks",
-    UnitTest("unit.core.test_quorum_loss", "test_a_second_end_waits_for_a_slow_alert"),
+    UnitTest("unit.core.quorum_loss.test_sender", "test_a_second_end_waits_for_a_slow_alert"),
     PlanFile("sent-after-its-retraction"),
 )
 def _(patch):
@@ -1247,7 +1250,7 @@ def _(patch):
 @fault(
     "trusts-an-end-in-flight",
     UnitTest(
-        "unit.core.test_quorum_loss",
+        "unit.core.quorum_loss.test_sender",
         "test_an_alert_that_is_delivered_while_its_retraction_is_under_way_is_ended_again",
     ),
 )
@@ -1264,7 +1267,7 @@ def _(patch):
 @fault(
     "new-key-for-each-follow-up",
     UnitTest(
-        "unit.core.ledger.test_pages",
+        "unit.core.ledger.test_pagers",
         "test_a_page_keeps_its_key_if_only_a_follow_up_outlasts_a_second_retraction",
     ),
 )
@@ -1275,7 +1278,7 @@ def _(patch):
 
 @fault(
     "prunes-what-opened-a-page",
-    UnitTest("unit.core.ledger.test_pages", "test_a_page_keeps_its_key_through_a_reminder_that_names_none"),
+    UnitTest("unit.core.ledger.test_pagers", "test_a_page_keeps_its_key_through_a_reminder_that_names_none"),
 )
 def _(patch):
     """The key of a page is lost with the reminder that has opened it."""
@@ -1310,7 +1313,7 @@ def _(patch):
 @fault(
     "repeats-need-no-end",
     UnitTest(
-        "unit.core.test_quorum_loss",
+        "unit.core.quorum_loss.test_sender",
         "test_a_later_attempt_elsewhere_does_not_hide_where_an_alert_may_have_arrived",
     ),
 )
@@ -1322,7 +1325,8 @@ def _(patch):
 @fault(
     "leaves-the-end-to-the-idle",
     UnitTest(
-        "unit.core.test_quorum_loss", "test_an_end_is_not_left_to_a_peer_that_has_ended_the_alert_before"
+        "unit.core.quorum_loss.test_sender",
+        "test_an_end_is_not_left_to_a_peer_that_has_ended_the_alert_before",
     ),
 )
 def _(patch):
@@ -1347,7 +1351,8 @@ def _(patch):
 @fault(
     "yields-before-asking",
     UnitTest(
-        "unit.core.test_quorum_loss", "test_the_ledger_takes_nothing_over_before_the_other_peers_are_asked"
+        "unit.core.quorum_loss.test_sender",
+        "test_the_ledger_takes_nothing_over_before_the_other_peers_are_asked",
     ),
 )
 def _(patch):
@@ -1366,7 +1371,7 @@ def _(patch):
     patch(notices.QuorumLossNotices, "_is_wanted", lambda self, one, _: is_wanted(self, one, math.inf))
 
 
-@fault("reuses-an-id", UnitTest("unit.core.test_quorum_loss", "test_an_id_stands_for_one_text"))
+@fault("reuses-an-id", UnitTest("unit.core.quorum_loss.test_sender", "test_an_id_stands_for_one_text"))
 def _(patch):
     """An undelivered alert keeps its id when its subjects change."""
     draft = QuorumLoss._draft
@@ -1382,7 +1387,8 @@ def _(patch):
 @fault(
     "one-channel-for-an-id",
     UnitTest(
-        "unit.core.test_quorum_loss", "test_one_alert_that_two_peers_have_delivered_is_ended_on_both_channels"
+        "unit.core.quorum_loss.test_sender",
+        "test_one_alert_that_two_peers_have_delivered_is_ended_on_both_channels",
     ),
 )
 def _(patch):
