@@ -48,7 +48,8 @@ from watchtower.notify.transport import ThreadTransport
 from watchtower.notify.watchdog import PING_REQUEST, Watchdog
 from watchtower.notify.watchdog import RETRY_S as PING_RETRY_S
 from watchtower.peer.lookahead import looking_ahead, restore_addresses
-from watchtower.peer.loops import Parts, Peer, ProbeScheduler
+from watchtower.peer.parts import Parts, ProbeScheduler
+from watchtower.peer.peer import Peer
 from watchtower.peer.quorum_loss import OtherPeers, Seal
 from watchtower.probes.health import Reference
 from watchtower.probes.kinds.route53.delegation import find_delegations
@@ -58,10 +59,12 @@ from watchtower.probes.scheduler import Scheduler
 from watchtower.probes.supervisor import Workers
 from watchtower.probes.votes import Vantage
 from watchtower.process import trim_heap
+from watchtower.revisions.checks import RevisionChecks
 from watchtower.revisions.editor import ConfigEditor
-from watchtower.revisions.exchange import Revisions
 from watchtower.revisions.follower import RevisionFollower
 from watchtower.revisions.host_file import HostFile, Start
+from watchtower.revisions.proposals import Proposer
+from watchtower.revisions.texts import RevisionTexts
 from watchtower.supervision import TaskSupervisor
 from watchtower.web.routes import Control
 from watchtower.web.server import WebServer
@@ -149,8 +152,8 @@ def build(
 
     cluster = Cluster(settings, boot_id, raft, replica, on_applied=on_applied, on_fatal=peer.on_fatal)
     calls = _calls(raft)
-    revisions = Revisions(file, peer.settings, cluster, calls, clock=clock, new_id=_new_id)
-    follower = RevisionFollower(start, revisions, cluster, clock, settings=peer.settings, use=peer.use)
+    texts = RevisionTexts(file, peer.settings, cluster, calls)
+    follower, editor = _revisions(file, start, texts, peer=peer, cluster=cluster, calls=calls, clock=clock)
     scheduler = _scheduler(settings, clock, peer, cluster, cleanup)
     vantage = Vantage(settings, clock.now())
     history = History(settings, clock) if settings.history.is_on else NoHistory()
@@ -181,7 +184,7 @@ def build(
         # A peer that waits to be added gets the history before it knows who may read it.
         return shared.added_to(snap) if kept and follower.has_ledger else without_history(snap)
 
-    control = _control(peer, cluster, scheduler, shared, follower=follower, revisions=revisions)
+    control = _control(peer, cluster, scheduler, shared, follower=follower, editor=editor, texts=texts)
     peer.attach(
         Parts(
             clock=clock,
@@ -221,7 +224,7 @@ def build(
 
     def start_tasks() -> None:
         tasks.restarted("following revisions", follower.run)
-        tasks.restarted("copying earlier revisions", lambda: revisions.copy_history(follower.changed))
+        tasks.restarted("copying earlier revisions", lambda: texts.copy_history(follower.changed))
         tasks.restarted("the watchdog", watchdog.run, PING_RETRY_S)
         tasks.restarted("reading from AWS", poller.run)
         tasks.restarted("the scheduled audit", audits, AUDIT_RETRY_S)
@@ -235,6 +238,34 @@ def build(
 
     cleanup.push_async_callback(tasks.stop)
     return peer, start_tasks, lambda: tasks.once("a reload", follower.reload(peer.reload))
+
+
+def _revisions(
+    file: HostFile,
+    start: Start,
+    texts: RevisionTexts,
+    *,
+    peer: Peer,
+    cluster: Cluster,
+    calls: Calls,
+    clock: Clock,
+) -> tuple[RevisionFollower, ConfigEditor]:
+    checks = RevisionChecks(file, texts, peer.settings, cluster, calls)
+    proposer = Proposer(texts, cluster, clock, _new_id)
+    follower = RevisionFollower(
+        start,
+        texts,
+        checks,
+        cluster,
+        clock,
+        settings=peer.settings,
+        use=peer.use,
+        is_withdrawn=proposer.is_withdrawn,
+    )
+    editor = ConfigEditor(
+        start.settings.me, lambda: cluster.state, peer.snapshot, texts=texts, checks=checks, proposer=proposer
+    )
+    return follower, editor
 
 
 def _resolver_check(vantage: Vantage, clock: Clock, cleanup: AsyncExitStack) -> ResolverCheck:
@@ -262,7 +293,8 @@ def _control(
     shared: SharedHistory,
     *,
     follower: RevisionFollower,
-    revisions: Revisions,
+    editor: ConfigEditor,
+    texts: RevisionTexts,
 ) -> Control:
     """The operations that the HTTP API may perform on this peer."""
     return Control(
@@ -272,21 +304,21 @@ def _control(
         host_token=HostTokenFile(peer.settings()).read,
         probe_now=scheduler.probe_now,
         transfer=cluster.transfer,
-        backup=partial(_backup, revisions, shared),
+        backup=partial(_backup, texts, shared),
         keep_alerts=peer.keep_alerts,
         drain=peer.drain,
         undrain=peer.undrain,
         share_history=shared.answer,
-        editor=ConfigEditor(peer.settings().me, lambda: cluster.state, peer.snapshot, revisions),
+        editor=editor,
         examiner=PeerExaminer(peer.settings(), lambda: replace(peer.snapshot(), revision=follower.running)),
         audit=audit_on_request,
         can_mention=is_slack,
     )
 
 
-async def _backup(revisions: Revisions, shared: SharedHistory) -> bytes:
+async def _backup(texts: RevisionTexts, shared: SharedHistory) -> bytes:
     """The state comes first: an incident that leaves it meanwhile is then in the history."""
-    raw = await revisions.backup()
+    raw = await texts.backup()
     return await asyncio.to_thread(with_history, raw, AttachedHistory(*await shared.backup()))
 
 

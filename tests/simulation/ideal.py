@@ -25,16 +25,17 @@ from watchtower.core.ledger import state_machine
 from watchtower.core.model import State
 from watchtower.core.settings import PeerSettings
 from watchtower.core.status import ClusterStatus
-from watchtower.peer import loops, quorum_loss
+from watchtower.peer import evaluation, pacing, quorum_loss, reporting
 from watchtower.probes import schedule, scheduler
 
 PACE: Final = (
-    (loops, "PASS_EVERY_S", 1.5),
-    (loops, "REPORT_CHECK_EVERY_S", 2.0),
-    (loops, "IDLE_TICK_S", 1.5),
-    (loops, "GROUP_COMMIT_S", 0.3),
+    (evaluation, "PASS_EVERY_S", 1.5),
+    (reporting, "REPORT_CHECK_EVERY_S", 2.0),
+    (evaluation, "IDLE_TICK_S", 1.5),
+    (reporting, "IDLE_TICK_S", 1.5),
+    (pacing, "GROUP_COMMIT_S", 0.3),
     (quorum_loss, "STEP_EVERY_S", 3.0),
-    (loops, "LAG_CHECK_EVERY_S", 3.0),
+    (reporting, "LAG_CHECK_EVERY_S", 3.0),
     (scheduler, "WAKE_AT_LEAST_S", 3.0),
     (schedule, "SLOT_S_MIN", 0.2),
     (schedule, "SLOT_S_MAX", 0.2),

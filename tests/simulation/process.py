@@ -44,7 +44,8 @@ from watchtower.history.store import NoHistory
 from watchtower.notify.dispatcher import Dispatcher
 from watchtower.notify.message import Message
 from watchtower.notify.watchdog import Watchdog
-from watchtower.peer.loops import Parts, Peer
+from watchtower.peer.parts import Parts
+from watchtower.peer.peer import Peer
 from watchtower.probes.lookups import ResolverCheck
 from watchtower.probes.scheduler import Scheduler
 from watchtower.probes.votes import Vantage
@@ -162,13 +163,16 @@ class Process:
             on_fatal=self.peer.on_fatal,
         )
         stored = self.host.stored
+        texts = SimTexts(stored, self.host.disk, self._settings, self._reachable)
         self.follower: RevisionFollower = RevisionFollower(
             Start(settings=settings, current=stored.current, text=stored.current.text_hash or None),
-            SimTexts(stored, self.host.disk, self._settings, self._reachable),
+            texts,
+            texts,
             self.cluster,
             clock,
             settings=self.peer.settings,
             use=self.peer.use,
+            is_withdrawn=lambda _revision: False,  # the simulated operator waits for no answer
         )
         if self.host.is_older:
             self.cluster.submit = self._submit_older  # type: ignore[method-assign] # it says so when it joins

@@ -15,7 +15,7 @@ from watchtower.core.records.revisions import Revision
 from watchtower.core.rules.access import AccessRules
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
-from watchtower.revisions.exchange import MissingTextError
+from watchtower.revisions.texts import MissingTextError
 
 
 @dataclass
@@ -29,7 +29,7 @@ class Stored:
 
 @dataclass
 class SimTexts:
-    """Stands in for Revisions. `reachable` gives the folders of the peers that answer now."""
+    """Replaces RevisionTexts and RevisionChecks. `reachable` gives the folders of the peers that answer."""
 
     stored: Stored
     disk: SimDisk
@@ -51,10 +51,6 @@ class SimTexts:
     async def rules(self, _current: Current, _text: str | None) -> AccessRules:
         """A simulated host fails to run a revision only if it lacks the text, and then grants nothing."""
         return AccessRules()
-
-    def is_withdrawn(self, _revision: Revision) -> bool:
-        """The simulated operator is never answered."""
-        return False
 
     async def keep(self, text: str) -> None:
         """Store a text."""

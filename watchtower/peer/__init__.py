@@ -1,1 +1,1 @@
-"""A running peer: the loops that connect probes, Raft, the core and delivery. Start at loops.py."""
+"""A running peer: the loops that connect probes, Raft, the core and delivery. Start at peer.py."""

@@ -37,9 +37,11 @@ from watchtower.core.status import Snapshot
 from watchtower.errors import ConfigError
 from watchtower.notify import cautions
 from watchtower.revisions.changes import Change, changes, ignored
-from watchtower.revisions.exchange import DryRun, MissingTextError, Revisions
+from watchtower.revisions.checks import DryRun, RevisionChecks
+from watchtower.revisions.proposals import Proposer
 from watchtower.revisions.service_edits import dependents, service_keys, with_service
 from watchtower.revisions.service_forms import kind_forms
+from watchtower.revisions.texts import MissingTextError, RevisionTexts
 
 _SUMMARY_LINES: Final = 4
 _SUMMARY_LINE_MAX: Final = 110
@@ -50,13 +52,22 @@ class ConfigEditor:
     """The core.editing.Editor of a running peer."""
 
     def __init__(
-        self, me: str, state: Callable[[], State], snapshot: Callable[[], Snapshot], revisions: Revisions
+        self,
+        me: str,
+        state: Callable[[], State],
+        snapshot: Callable[[], Snapshot],
+        *,
+        texts: RevisionTexts,
+        checks: RevisionChecks,
+        proposer: Proposer,
     ) -> None:
         self._me = me
         self._state = state
         self._snapshot = snapshot
-        self._revisions = revisions
-        self._parse = revisions.parse
+        self._texts = texts
+        self._checks = checks
+        self._proposer = proposer
+        self._parse = texts.parse
         # A change is planned and then proposed, with the same texts.
         self._mask = lru_cache(maxsize=1)(partial(mask, parse=self._parse))
         self._unmask = lru_cache(maxsize=1)(partial(unmask, parse=self._parse))
@@ -102,7 +113,7 @@ class ConfigEditor:
         summary, refusal = outcome(
             {peer: clean(one.lacks, LACKS_MAX) if one else None for peer, one in answers.items()}
         )
-        local_keys = await to_thread(ignored, await self._revisions.text(None), given)
+        local_keys = await to_thread(ignored, await self._texts.text(None), given)
         changed = await to_thread(self._changes, old, new)
         plan = Plan(
             base=base,
@@ -130,7 +141,7 @@ class ConfigEditor:
         local = new if change.release else None
         if in_force(snap.state.revisions) is None:
             local = await to_thread(_as_stored, old)
-        return await self._revisions.propose(
+        return await self._proposer.propose(
             None if change.release else new,
             base=base,
             by=by,
@@ -157,21 +168,19 @@ class ConfigEditor:
 
     async def try_service(self, text: str, name: str) -> dict[str, Result | str]:
         """One probe from each peer, or why there is none."""
-        return await self._revisions.try_service(
+        return await self._checks.try_service(
             await to_thread(self._unmask, text, await self._current()), name
         )
 
     async def _side(self, revision: Revision, warnings: list[str]) -> tuple[str, str]:
         """The text that a revision or release put in force, and what to call it."""
         if not revision.is_release:
-            return await self._revisions.text(revision), f"revision {revision.number}"
+            return await self._texts.text(revision), f"revision {revision.number}"
         with suppress(MissingTextError):
             if local := revision.local_file:
-                return await self._revisions.text(
-                    local
-                ), f"the local file of peer {revision.peer} at that time"
+                return await self._texts.text(local), f"the local file of peer {revision.peer} at that time"
         warnings.append("The local file of that time is not kept, and may have been edited since")
-        return await self._revisions.text(None), f"today's local file of peer {self._me}"
+        return await self._texts.text(None), f"today's local file of peer {self._me}"
 
     def _latest(self) -> Snapshot:
         """A snapshot may lack a swap of a moment ago."""
@@ -189,36 +198,36 @@ class ConfigEditor:
 
     async def _text(self, revision: Revision | None = None) -> str:
         revision = revision or in_force(self._state().revisions)
-        text = await (self._revisions.text(revision) if revision else self._revisions.running_text())
+        text = await (self._texts.text(revision) if revision else self._texts.running_text())
         return normalized(text)
 
     async def _current(self) -> str:
         """What a change is compared with. A revision whose text is lost can still be replaced."""
         if revision := in_force(self._state().revisions):
             with suppress(MissingTextError):
-                return await self._revisions.text(revision)
-        return await self._revisions.running_text()
+                return await self._texts.text(revision)
+        return await self._texts.running_text()
 
     async def _new_text(self, change: ChangeBody, old: str) -> str:
         """With its secrets."""
         if change.text is not None:
             return await to_thread(self._unmask, normalized(change.text), old)
         if change.release:
-            return await self._revisions.text(None)
+            return await self._texts.text(None)
         if revision := by_number(self._state().revisions, change.rollback or 0):
-            return await self._revisions.text(revision)
+            return await self._texts.text(revision)
         raise ConfigError(f"revision {change.rollback} is not in the history")
 
     async def _load(self, text: str | None) -> Settings:
         """Raises InvalidConfig if it cannot run here."""
-        settings = await self._revisions.load(text)
+        settings = await self._checks.load(text)
         if text is not None and all(token.scope != "admin" for token in settings.http.tokens):
             raise ConfigError("http.tokens needs a token of scope admin, or nobody could undo this revision")
         return settings
 
     async def _load_everywhere(self, text: str | None) -> tuple[Settings, dict[str, DryRun | None]]:
         """As `_load`, with the answers of all peers. A large text takes seconds, so they begin together."""
-        answers = create_task(self._revisions.check(text))
+        answers = create_task(self._checks.check(text))
         try:
             return await self._load(text), await answers
         finally:

@@ -31,8 +31,8 @@ from watchtower.core.rules.access import AccessRules, Knowledge, grant_hashes, u
 from watchtower.core.settings import Settings, sharing_services
 from watchtower.core.status import Clock, RunningRevision
 from watchtower.errors import ConfigError
-from watchtower.revisions.exchange import RETRY_S, MissingTextError
 from watchtower.revisions.host_file import HostFile, Start, cannot_run, in_one_line
+from watchtower.revisions.texts import RETRY_S, MissingTextError
 
 log = logging.getLogger("watchtower.revision_follower")
 
@@ -46,10 +46,23 @@ _COMPARED_AT_ONCE: Final = 100
 
 
 class Texts(Protocol):
-    """What the follower needs of `Revisions`: everything that uses disk, links or threads."""
+    """The part of `RevisionTexts` that the follower uses. The simulation replaces it."""
 
     async def text(self, revision: Revision | None) -> str:
         """The text of a revision."""
+
+    async def keep(self, text: str) -> None:
+        """Store a text."""
+
+    async def record(self, current: Current, text: str | None) -> tuple[Current, tuple[str, ...]]:
+        """Store what to start with, and find the overridden local edits."""
+
+    async def prune(self, kept: Collection[str]) -> None:
+        """Remove the other texts."""
+
+
+class Checks(Protocol):
+    """The part of `RevisionChecks` that the follower uses. The simulation replaces it."""
 
     async def load(self, text: str | None, *, is_in_force: bool) -> Settings:
         """The settings that this peer would run."""
@@ -57,20 +70,8 @@ class Texts(Protocol):
     async def rules(self, current: Current, text: str | None) -> AccessRules:
         """The rules of access of a revision that this peer cannot run."""
 
-    def is_withdrawn(self, revision: Revision) -> bool:
-        """Whether this peer has answered the request for this revision with an error."""
-
-    async def keep(self, text: str) -> None:
-        """Store a text."""
-
     async def accept(self, text: str | None) -> Settings:
         """Check a proposed text and store it."""
-
-    async def record(self, current: Current, text: str | None) -> tuple[Current, tuple[str, ...]]:
-        """Store what to start with, and find the overridden local edits."""
-
-    async def prune(self, kept: Collection[str]) -> None:
-        """Remove the other texts."""
 
 
 async def _channels_to_notify(old: Settings, new: Settings, swaps: Swaps, at_wall: float) -> tuple[str, ...]:
@@ -90,13 +91,17 @@ class RevisionFollower:
         self,
         start: Start,
         texts: Texts,
+        checks: Checks,
         cluster: Cluster,
         clock: Clock,
         *,
         settings: Callable[[], Settings],
         use: Callable[[Settings], None],
+        is_withdrawn: Callable[[Revision], bool],
     ) -> None:
         self._texts = texts
+        self._checks = checks
+        self._is_withdrawn = is_withdrawn
         self._cluster = cluster
         self._clock = clock
         self._settings = settings
@@ -112,7 +117,7 @@ class RevisionFollower:
         self._accepted: tuple[str, str | None, Settings] | None = None
         self._asked: tuple[str, float] = ("", 0.0)
         self.changed = asyncio.Event()
-        """Set whenever the loop is woken, for `Revisions.copy_history`, which must not delay a switch."""
+        """This wakes `RevisionTexts.copy_history`, which runs separately so as not to delay a switch."""
         self.text = start.text
         self.running = RunningRevision(number=0 if start.text is None else start.current.number)
         self._note_trouble(start.trouble)
@@ -192,7 +197,7 @@ class RevisionFollower:
                 _, text, settings = self._accepted
             else:
                 text = await self._texts.text(revision) if revision else None
-                settings = await self._texts.load(text, is_in_force=True)
+                settings = await self._checks.load(text, is_in_force=True)
             self._use(settings)
         except ConfigError as error:
             self._note_trouble(cannot_run(number, in_one_line(error)))
@@ -207,7 +212,7 @@ class RevisionFollower:
         """Take only the rules of access from a revision, also for a restart without a quorum."""
         is_new = wanted != (self._current.number, self._current.text_hash)
         current = replace(self._current, newer=wanted if is_new else None)
-        self._rules = await self._texts.rules(current, text)
+        self._rules = await self._checks.rules(current, text)
         if (settings := under_rules(self._settings(), self._rules)).http != self._settings().http:
             self._use(settings)
         if current != self._current:
@@ -229,7 +234,7 @@ class RevisionFollower:
         try:
             if self._accepted is None or self._accepted[0] != revision.id:
                 text = None if revision.is_release else await self._texts.text(revision)
-                self._accepted = (revision.id, text, await self._texts.accept(text))
+                self._accepted = (revision.id, text, await self._checks.accept(text))
                 if local := revision.local_file:
                     with suppress(ConfigError):  # only `config diff` needs it
                         await self._texts.keep(await self._texts.text(local))
@@ -242,7 +247,7 @@ class RevisionFollower:
         except Exception:  # a text that trips a bug must not stop every peer that checks it
             log.exception("internal error while checking revision %d", revision.number)
             answer = PeerAnswer(lacks="checking it failed, see the log of this peer")
-        if self._texts.is_withdrawn(revision):
+        if self._is_withdrawn(revision):
             answer = PeerAnswer(lacks="the request for it has failed, so it is withdrawn")
         outcome = await self._cluster.submit(AnswerRevision(number=revision.number, answer=answer))
         return outcome is not None and outcome.ok

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from support.web.world import BOOT, NOW, http_service, serving, world
 
 from watchtower.core.model import Instant, Level
-from watchtower.peer.loops import PASS_EVERY_S
+from watchtower.peer.evaluation import PASS_EVERY_S
 
 DOWN = {"/api/v1/status": '"verdict":"down"'} | dict.fromkeys(
     ("/metrics", "/metrics?view=cluster"), 'verdict="down"} 1'

@@ -10,7 +10,7 @@ import pytest
 
 from watchtower.core.commands import Answer, Command, Gate
 from watchtower.core.ledger.batches import ROUND_ENTRIES_MAX, rounds
-from watchtower.peer.loops import propose
+from watchtower.peer.evaluation import propose
 
 LOST, TOO_LONG, REFUSED = 3, 5, 7
 

@@ -11,7 +11,7 @@ from simulation.stubs import NoWeb
 from simulation.world import World
 
 from watchtower.history.store import NoHistory
-from watchtower.peer import loops
+from watchtower.peer import peer
 
 pytestmark = pytest.mark.slow
 
@@ -53,7 +53,7 @@ def test_alerts_go_on_while_everything_beside_them_fails(monkeypatch: pytest.Mon
     def broken(*_arguments: object) -> None:
         raise KeyError
 
-    monkeypatch.setattr(loops, "log_changes", broken)
+    monkeypatch.setattr(peer, "log_changes", broken)
     monkeypatch.setattr(NoWeb, "on_state", broken)
     monkeypatch.setattr(NoWeb, "on_verdicts", broken)
     monkeypatch.setattr(NoHistory, "take", broken)

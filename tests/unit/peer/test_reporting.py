@@ -15,7 +15,7 @@ from watchtower.core.model import COMMAND_VERSION, Checkpoint, Instant, State
 from watchtower.core.settings import Settings
 from watchtower.core.status import ClusterStatus
 from watchtower.errors import ClusterError
-from watchtower.peer.loops import Reporter
+from watchtower.peer.reporting import Reporter
 
 NOW = instant(100.0)
 MARK = Checkpoint(entries=512, hash="f00d")

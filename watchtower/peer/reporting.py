@@ -1,0 +1,138 @@
+"""The report loop: it writes this peer's votes and health to the log."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable
+from typing import Final
+
+from msgspec.structs import replace
+
+from watchtower import __version__
+from watchtower.clock import IDLE_TICK_S, until_tick
+from watchtower.cluster.raft.node import Cluster
+from watchtower.core.commands import Command, Found, Join, Leaving, Report
+from watchtower.core.ledger import peers
+from watchtower.core.model import COMMAND_VERSION, Instant
+from watchtower.core.settings import (
+    Settings,
+)
+from watchtower.errors import ClusterError
+from watchtower.notify.dispatcher import Dispatcher
+from watchtower.peer.pacing import debounce, pause_after_s
+from watchtower.peer.parts import LocalState, Parts
+from watchtower.peer.shutdown import Shutdown
+from watchtower.probes.votes import Vantage
+
+log = logging.getLogger("watchtower.peer")
+
+REPORT_CHECK_EVERY_S: Final = 0.25
+MANY_VOTES: Final = 50
+"""No pause follows a report with this many votes, because more are likely to be waiting."""
+LAG_CHECK_EVERY_S: Final = 0.5
+
+
+class ReportLoop:
+    """Reports at regular ticks, and whenever `wake` is set. `may_sleep` allows the slower idle ticks."""
+
+    def __init__(
+        self, parts: Parts, local: LocalState, shutdown: Shutdown, may_sleep: Callable[[], bool]
+    ) -> None:
+        self.wake = asyncio.Event()
+        self.loop_lag_s = 0.0
+        self._parts = parts
+        self._clock = parts.clock
+        self._local = local
+        self._shutdown = shutdown
+        self._may_sleep = may_sleep
+        self._reporter = Reporter(parts.cluster, parts.vantage, parts.dispatcher, parts.boot_id)
+        self._lag_due_boot = math.inf
+
+    async def run(self) -> None:
+        """Submit reports until cancelled. Changes that occur during one pause share a report."""
+        pause_s, command = 0.0, None
+        while True:
+            may_sleep = command is None and self._may_sleep() and not self._parts.vantage.failing()
+            wait_s = until_tick(self._clock.now().wall, IDLE_TICK_S if may_sleep else REPORT_CHECK_EVERY_S)
+            await debounce(self.wake, wait_s, pause_s)
+            is_draining, begun = bool(self._shutdown.phase), self._clock.now()
+            # After a suspension this loop may run first, and would report old votes as new.
+            self._note_health(begun)
+            command = self._reporter.next(
+                self._local.settings, begun, is_draining=is_draining, revision=self._parts.revision()
+            )
+            is_large = isinstance(command, Report) and len(command.votes) >= MANY_VOTES
+            pause_s = 0.0 if is_large else pause_after_s(self._clock.now().boot - begun.boot)
+            if command is not None:
+                await self._parts.cluster.submit(command)
+
+    async def measure_lag(self) -> None:
+        """Measure the lag of the event loop until cancelled. A peer that lags reports itself unhealthy."""
+        loop = asyncio.get_running_loop()
+        while True:
+            wait_s = until_tick(loop.time(), LAG_CHECK_EVERY_S)
+            self._lag_due_boot = self._clock.now().boot + wait_s
+            await asyncio.sleep(wait_s)  # noqa: TID251 - the sleep is what is measured
+            now = self._clock.now()
+            self.loop_lag_s = max(0.0, now.boot - self._lag_due_boot)
+            self._note_health(now)
+            self._parts.vantage.slow_disk = self._parts.cluster.slow_disk
+
+    def _note_health(self, now: Instant) -> None:
+        # This uses the boot clock, because the loop's clock stops while the host is suspended.
+        self._parts.vantage.note_loop_lag(now.boot - self._lag_due_boot, now)
+        self._parts.vantage.note_trouble(self._parts.scheduler.trouble())
+
+
+class Reporter:
+    """Derives from the applied state what this process must submit: Found, Join, Leaving or Report."""
+
+    def __init__(self, cluster: Cluster, vantage: Vantage, dispatcher: Dispatcher, boot_id: str) -> None:
+        self._cluster = cluster
+        self._vantage = vantage
+        self._dispatcher = dispatcher
+        self._boot_id = boot_id
+        self._mismatch = ""
+
+    def next(
+        self, settings: Settings, now: Instant, *, is_draining: bool, revision: int = 0
+    ) -> Command | None:
+        """The next command, if any. A draining peer does not join, and a non-member submits nothing.
+
+        Raises ClusterError if the ledger belongs to another cluster.
+        """
+        state, cluster = self._cluster.state, settings.cluster
+        if not state.cluster:
+            return self._founding(settings, now)
+        if reason := peers.foreign_ledger(state, cluster):
+            raise ClusterError(reason)
+        self._log_mismatch(peers.mismatch(state, cluster))
+        if settings.me not in state.members:
+            return None
+        row = state.row(settings.me)
+        if row.boot_id != self._boot_id:
+            join = Join(
+                boot_id=self._boot_id, version=__version__, command_version=COMMAND_VERSION, at_wall=now.wall
+            )
+            return None if is_draining else join
+        if row.leaving_until_wall and not is_draining:
+            return Leaving(for_s=0.0, at_wall=now.wall)
+        report = self._vantage.report(state, now, self._boot_id, self._dispatcher.blocked(), revision)
+        if report is None:
+            return None
+        return replace(report, checkpoint=self._cluster.checkpoint)
+
+    def _founding(self, settings: Settings, now: Instant) -> Found | None:
+        """The first log entry. A new cluster elects a leader only with all peers present, unless forced."""
+        if not self._cluster.status().can_write:
+            return None
+        names = settings.cluster.peer_names
+        return Found(cluster=settings.cluster.name, members=names, at_wall=now.wall)
+
+    def _log_mismatch(self, mismatch: str) -> None:
+        """Log once when the configured peers start or stop differing from the members."""
+        if mismatch != self._mismatch:
+            log.warning("%s", mismatch or "the configuration and the cluster have the same peers again")
+        self._mismatch = mismatch
