@@ -127,7 +127,7 @@ def _log_start(start: Start) -> None:
 def build(
     file: HostFile, start: Start, cleanup: AsyncExitStack
 ) -> tuple[Peer, Callable[[], None], Callable[[], object]]:
-    """Wire a peer, the start of what runs beside it, and its reload. Close `cleanup` after the run."""
+    """Return a peer, a function to start its other tasks, and one to reload. Close `cleanup` afterwards."""
     settings = start.settings
     clock = SteadyClock(SystemClock())
     peer = Peer(settings, clock)

@@ -47,7 +47,7 @@ class TaskSupervisor:
     def restarted(
         self, name: str, work: Callable[[], Work[None]], pause_s: float = RESTART_AFTER_S
     ) -> asyncio.Task[None]:
-        """Run `work` until it returns or is cancelled, and anew after each failure."""
+        """Run `work` until it returns or is cancelled, and restart it after each failure."""
         return self.once(name, self._until_done(name, work, pause_s))
 
     def once(self, name: str, work: Work[_T]) -> asyncio.Task[_T]:
@@ -56,7 +56,7 @@ class TaskSupervisor:
 
     @contextmanager
     def contained(self, name: str) -> Iterator[None]:
-        """For a call from the alert path to what is beside it: log a failure, and let the caller go on."""
+        """Log a failure of the block and continue. The alert path calls everything optional this way."""
         try:
             yield
         except Exception as error:  # noqa: BLE001 - logged with its traceback

@@ -31,27 +31,27 @@ _ITEMS_MAX: Final = 100
 VARIABLES: Final[Mapping[str, str]] = {
     "subject": "the standard subject line",
     "summary": "what has happened, in one sentence",
-    "state": "DOWN, DEGRADED, PARTIAL, WORSE, STILL, FLAPPING, SETTLED, RECOVERED, CLOSED, DIGEST and such",
+    "state": "DOWN, DEGRADED, PARTIAL, WORSE, STILL, FLAPPING, SETTLED, RECOVERED, CLOSED, DIGEST and others",
     "kind": "firing, worsened, changed, resolved, reminder, escalation, flapping, settled, digest, "
     "ceiling, test",
     "level": "up, degraded, partial, down, unknown",
     "severity": "critical, warning, info",
     "service": "the name in the file",
-    "title": "what people call it",
-    "reason": "why it is at this level",
-    "since": "when trouble began, in UTC and in the local time of alerting.timezone",
-    "at": "when this was decided, likewise",
+    "title": "the display name of the service",
+    "reason": "the reason for the status",
+    "since": "when the problem began, in UTC and in the local time of alerting.timezone",
+    "at": "when the notification was created, in the same form",
     "duration": "from the first sign of trouble until then, as in 4 min 12 s",
     "cluster": "the name of the cluster",
     "peer": "the peer that sends",
-    "incident": "the number of the incident, 0 when it is of none",
+    "incident": "the number of the incident, or 0 if there is none",
     "delivery_id": "the id of the delivery",
     "attempt": "which attempt this is",
-    "acknowledge": "the address to acknowledge at",
-    "silence": "the address to set a silence at",
+    "acknowledge": "the link that acknowledges the incident",
+    "silence": "the link that silences the incident",
     "runbook": "the runbook's address",
     "dashboard": "the dashboard's address",
-    "status": "the address of the page about it",
+    "status": "the link to the page with the details",
     "standard": "the whole standard text",
 }
 """The variables of a template: text or numbers, empty where they do not apply."""
@@ -62,12 +62,12 @@ LISTS: Final[Mapping[str, Mapping[str, str]]] = {
         "opinion": "up, degraded, down or unknown",
         "text": "what it saw",
         "latency_ms": "how long the probe took",
-        "suspect": "true while its latest probe contradicts its opinion: `text` is then of that probe",
+        "suspect": "true while its latest probe contradicts its vote; `text` then describes that probe",
     },
-    "facts": {"label": "as in Since, Votes, Cause, Affected", "value": "what is said of it"},
+    "facts": {"label": "as in Since, Votes, Cause, Affected", "value": "the text of the fact"},
     "groups": {"title": "a heading", "lines": "the lines below it, to be joined"},
     "links": {"label": "as in Runbook", "url": "the address"},
-    "notes": {"text": "a caution about the delivery, as that it may be a repeat"},
+    "notes": {"text": "a caution about the delivery, for example that it may be a repeat"},
 }
 """The lists that a template may loop over, and the fields of their items."""
 
@@ -112,8 +112,8 @@ def check(source: str) -> None:
         tree = _environment().parse(source)
     except TemplateSyntaxError as error:
         what = (error.message or "it cannot be read").rstrip(".")
-        fix = "see docs/reference/templates.md for all that a template may say"
-        raise InvalidTemplate(f"this is no template: {what}", fix, error.lineno) from None
+        fix = "see docs/reference/templates.md for the supported syntax"
+        raise InvalidTemplate(f"invalid template: {what}", fix, error.lineno) from None
     except RecursionError:
         raise InvalidTemplate("it is nested too deeply", "simplify it") from None
     _Validator().visit(tree, {}, 0, 0)
@@ -231,9 +231,9 @@ class _Validator:
             raise InvalidTemplate(what, suggestion(node.iter.name, LISTS), node.lineno)
         if fields is None or not isinstance(node.target, nodes.Name):
             fix = f"write {{% for item in evidence %}}; lists are {', '.join(LISTS)} and the lines of a group"
-            raise InvalidTemplate("a loop goes over one of the message's lists", fix, node.lineno)
+            raise InvalidTemplate("a loop must iterate over one of the message's lists", fix, node.lineno)
         if loops >= DEPTH_MAX or node.recursive:
-            raise InvalidTemplate(f"loops stand at most {DEPTH_MAX} deep", "flatten it", node.lineno)
+            raise InvalidTemplate(f"loops can be nested at most {DEPTH_MAX} deep", "flatten it", node.lineno)
         inner = {**scope, node.target.name: fields, "loop": _LOOP}
         for child in (*node.body, *node.else_, *([node.test] if node.test else [])):
             self.visit(child, inner, loops + 1, depth + 1)
@@ -242,7 +242,7 @@ class _Validator:
         owner = node.node.name if isinstance(node.node, nodes.Name) else ""
         if isinstance(node, nodes.Getitem) or owner not in scope:
             fix = "write {% for item in evidence %}{{ item.peer }}{% endfor %}"
-            raise InvalidTemplate("only the items of a loop have parts", fix, node.lineno)
+            raise InvalidTemplate("only the items of a loop have attributes", fix, node.lineno)
         if node.attr not in scope[owner]:
             what = f"`{shown_key(owner)}` has no `{shown_key(node.attr)}`"
             raise InvalidTemplate(what, suggestion(node.attr, scope[owner]), node.lineno)
@@ -272,7 +272,9 @@ def _check_filter(node: nodes.Filter) -> None:
         raise InvalidTemplate(what, suggestion(node.name, FILTERS), node.lineno)
     if any(not isinstance(argument, nodes.Const) for argument in node.args) or node.kwargs:
         raise InvalidTemplate(
-            "a filter takes fixed values", f"as in {{{{ title|{node.name}(20) }}}}", node.lineno
+            "the arguments of a filter must be constants",
+            f"as in {{{{ title|{node.name}(20) }}}}",
+            node.lineno,
         )
 
 
@@ -289,4 +291,4 @@ def _refused(node: nodes.Node) -> tuple[str, str]:
         "Mul": "arithmetic",
         "Pow": "arithmetic",
     }.get(type(node).__name__, f"`{type(node).__name__.lower()}`")
-    return f"{feature} cannot be used in a template", "variables, filters, if and for are all there is"
+    return f"{feature} cannot be used in a template", "use only variables, filters, if and for"

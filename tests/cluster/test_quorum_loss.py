@@ -15,7 +15,7 @@ from support.cluster.processes import PEERS, Cluster, Target, running, wait_for
 from support.sinks.http import HttpSink
 
 from watchtower.cluster.storage.quorum_loss import FILE
-from watchtower.peer.quorum_loss import kept
+from watchtower.peer.quorum_loss import parse_alert_file
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -116,7 +116,8 @@ def test_the_last_peer_reports_outages_and_recoveries(tmp_path: Path) -> None:
             file = cluster.disk("a") / "a" / FILE
             wait_for(
                 lambda: any(
-                    one.taken_by and "db" in one.subjects for one in kept(file.read_bytes(), "test").alerts
+                    one.taken_by and "db" in one.subjects
+                    for one in parse_alert_file(file.read_bytes(), "test").alerts
                 ),
                 10,
                 "what it has sent is on disk",

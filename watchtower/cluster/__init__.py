@@ -1,5 +1,5 @@
 """The replicated log: pysyncobj with our own transport, storage and thread, and the alerting lease.
 
-The only package that imports pysyncobj. Start at `raft.Cluster`, which submits commands and exposes the
-applied State. The design is in docs/internals/cluster.md.
+Only this package imports pysyncobj. Start at `Cluster` in raft/node.py, which submits commands and exposes
+the applied State. The design is in docs/internals/cluster.md.
 """

@@ -41,7 +41,7 @@ class _Pending(Struct, frozen=True, kw_only=True):
 
 
 class Lease:
-    """This peer's part in the lease. One object per process.
+    """This peer's part in the lease. Each process has one.
 
     `timing.lease_s` is the length of its own claims; the wait for another peer uses the length in the applied
     entry. A proposal without effect after `timing.patience_s` is repeated with a new id and start time.
@@ -108,7 +108,7 @@ class Lease:
         """Note the applied lease; call it on every applied state, or at least before every step."""
         self._row = state.lease
         self._my_session = state.row(self._me).session
-        # The renewals too: a late copy of an old renewal brings an id back that was seen long ago.
+        # Compare the count of renewals too, because a late copy of an old renewal brings back an old id.
         seen = (state.lease.epoch, state.lease.renewals, state.lease.entry_id)
         if self._seen != seen:
             self._seen, self._seen_boot = seen, now.boot

@@ -18,7 +18,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.cluster.raft.replica import after
+from watchtower.cluster.raft.replica import state_after
 from watchtower.cluster.storage import snapshot
 from watchtower.cluster.storage.disk import Disk, reason
 from watchtower.cluster.storage.folder import EMPTY, IDENTITY, Folder, Storage, open_folder
@@ -70,7 +70,7 @@ def bootstrap(settings: Settings, *, new_id: NewId) -> str:
         if storage.snapshots.exists or len(journal) > 1 or journal.quarantine not in ("", EMPTY):
             raise ClusterError(
                 f"{folder.disk.place} is not blank: this peer has run before. If the other peers are lost "
-                "for good, `watchtower cluster rescue` begins with what is here"
+                "permanently, `watchtower cluster rescue` starts a cluster from this data"
             )
         journal.set_quarantine("")
         journal.flush()
@@ -100,8 +100,8 @@ def rescue(
         _refuse_unfit(state, settings, folder.disk.place)
         if settings.me not in state.members:
             raise ClusterError(
-                f"{settings.me} is no member by its own ledger (members: {', '.join(state.members)}): "
-                "rescue on one that is"
+                f"{settings.me} is not a member according to its own ledger "
+                f"(members: {', '.join(state.members)}): run the rescue on a member"
             )
         committed = journal.getRaftCommitIndex()
         uncertain = sum(index > committed for command, index, _ in rest if command[:1] != _NO_OP)
@@ -173,7 +173,7 @@ def _folder(settings: Settings, *, must_exist: bool = False) -> Iterator[Folder]
     owned = next((place for place in (path, path.parent) if place.exists()), None)
     if owned is not None and owned.stat().st_uid != os.geteuid():
         raise ClusterError(
-            f"{owned} belongs to another user, whom the peer runs as: run this as that user "
+            f"{owned} belongs to another user, as whom the peer runs: run this as that user "
             f"(sudo -u '#{owned.stat().st_uid}' watchtower cluster ...)"
         )
     folder = open_folder(settings.storage_path, settings.me)
@@ -209,7 +209,7 @@ def _replayed(state: State, entries: Sequence[LogEntry]) -> tuple[State, ForArch
     left: list[Incident | AddNote] = []
     for command, _, _ in entries:
         try:
-            state = after(state, command, left.extend)
+            state = state_after(state, command, left.extend)
         except NewerVersion as newer:
             raise ClusterError(f"{newer}: rescue with the version of watchtower that wrote it") from newer
     return state, tuple(left)
@@ -218,11 +218,11 @@ def _replayed(state: State, entries: Sequence[LogEntry]) -> tuple[State, ForArch
 def _refuse_unfit(state: State, settings: Settings, where: str) -> None:
     if not state.cluster:
         raise ClusterError(
-            f"{where} holds nothing of a cluster: this peer was never in one. Use another peer's"
+            f"{where} contains no cluster state: this peer was never a member. Use another peer's data"
         )
     if state.cluster != settings.cluster.name:
         raise ClusterError(
-            f"{where} is of cluster {state.cluster!r}, the file names {settings.cluster.name!r}"
+            f"{where} belongs to cluster {state.cluster!r}, but the file names {settings.cluster.name!r}"
         )
     if state.gate > COMMAND_VERSION:
         raise ClusterError(f"{where} was written by a newer watchtower: use that version")
@@ -264,4 +264,4 @@ def _begin(disk: Disk, settings: Settings, state: State, last: LogEntry, new_id:
     storage = Storage(disk, cluster=cluster, peer=me, alone=True, new_id=lambda: "unused")
     content = storage.snapshots.load()
     if content is None or content.state != state or storage.journal.quarantine:
-        raise ClusterError(f"what was written to {disk.place} does not read back: is the disk well?")
+        raise ClusterError(f"the data written to {disk.place} cannot be read back: check the disk")

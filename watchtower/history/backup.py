@@ -23,7 +23,7 @@ from watchtower.errors import ClusterError
 from watchtower.history.files import ArchiveFile, SpanFile, pages_of
 
 PAGE_BYTES_MAX: Final = 4 * 2**20
-"""When it is unpacked. A page that ends with the largest incident needs a quarter of it."""
+"""The limit for an unpacked page. One that ends with the largest incident needs a quarter of it."""
 
 
 class _Page(Struct, frozen=True, omit_defaults=True):
@@ -32,12 +32,12 @@ class _Page(Struct, frozen=True, omit_defaults=True):
 
 
 def is_overfull(spans: Spans, archive: Archive, times: int) -> bool:
-    """True if either holds more than so many `times` its limit."""
+    """Whether the spans or the archive exceed their limit by the factor `times`."""
     return spans.count > times * SPANS_MAX or archive.units > times * (INCIDENTS_MAX + NOISE_MAX)
 
 
 async def pack(spans: Spans, archive: Archive) -> list[bytes]:
-    """All of both. They may change meanwhile: the event loop goes on between two pages."""
+    """Pack the spans and the archive. They may change meanwhile, as the event loop runs between pages."""
     packed = [await _packed(_Page(spans=rows)) for rows, _ in pages_of(spans, Cursor())]
     return packed + [await _packed(_Page(incidents=rows)) for rows, _ in pages_of(archive, Cursor())]
 
@@ -47,7 +47,7 @@ async def _packed(page: _Page) -> bytes:
 
 
 def unpack(pages: Iterable[bytes]) -> tuple[Spans, Archive]:
-    """What `pack` was given. Raises ClusterError."""
+    """The inverse of `pack`. Raises ClusterError."""
     spans, archive = Spans(), Archive()
     for packed in pages:
         try:

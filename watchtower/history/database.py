@@ -167,7 +167,7 @@ def is_damage(error: Exception) -> bool:
 def set_aside(path: Path, error: Exception) -> None:
     """Rename a damaged file for inspection, replacing an earlier one."""
     damaged = f"{path.stem}.damaged{path.suffix}"
-    log.error("history is started again: %s was damaged and moved to %s (%s)", path, damaged, error)
+    log.error("a new history was started: %s was damaged and moved to %s (%s)", path, damaged, error)
     for suffix in ("", "-wal", "-shm"):
         try:
             path.with_name(path.name + suffix).replace(path.with_name(damaged + suffix))

@@ -81,7 +81,7 @@ class TableFile(ABC, Generic[_Table, _Row]):
 
     @abstractmethod
     def read(self) -> _Table:
-        """All of it. Raises HistoryError."""
+        """Read the whole table. Raises HistoryError."""
 
     @abstractmethod
     def _writing(self, rows: list[_Row], table: _Table) -> Callable[[], None]:
@@ -93,7 +93,7 @@ class TableFile(ABC, Generic[_Table, _Row]):
             self._writing(rows, table)()
 
     async def load(self) -> _Table | None:
-        """None if the file cannot be read."""
+        """Read the table in a thread. Returns None if the file cannot be read."""
         try:
             table = await asyncio.to_thread(self.read)
         except HistoryError as error:
@@ -203,7 +203,7 @@ class ArchiveFile(TableFile[Archive, Change]):
     def __init__(self, settings: Settings) -> None:
         super().__init__(settings, "incidents", _INCIDENTS, "the incident history")
         self._numbers: set[int] = set()
-        """Those that were read or written. If reading has failed, the others must not be deleted."""
+        """The numbers that were read or written. If reading failed, other rows must not be deleted."""
 
     def read(self) -> Archive:
         """All incidents. Raises HistoryError."""

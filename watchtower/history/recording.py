@@ -1,7 +1,7 @@
-"""Turns the verdicts that this peer derives from the ledger into spans. Pure.
+"""Turns the statuses that this peer derives from the ledger into spans. Pure.
 
 Every peer records, so the history needs no leader and has no gap when one dies. A peer records only while it
-can know the verdicts of the cluster; time in which no peer could is time without data.
+can know the cluster's statuses. Time in which no peer could is time without data.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from watchtower.core.view import STILL_S, HeldVerdict
 STEP_S: Final = 10
 """Lasting spans grow at multiples of this, the same at all peers, so there is rarely anything to merge."""
 GAP_MAX_S: Final = 10
-"""Verdicts hold through a shorter gap, such as an election: the votes behind them are still valid."""
+"""A status holds through a shorter gap, such as an election, because its votes are still valid."""
 EARLY_S: Final = 2
 """A service is down for a moment before its incident opens."""
 _LAYERS: Final = {
@@ -33,7 +33,7 @@ _LAYERS: Final = {
 
 
 def knows_verdicts(snap: Snapshot) -> bool:
-    """True with a quorum, the right time, the configuration in force, and a report of every living peer."""
+    """Whether this peer has a majority, the right time, the current settings and all live peers' reports."""
     me, state, view, now = snap.settings.me, snap.state, snap.view, snap.now
     return (
         snap.cluster.has_quorum
@@ -58,7 +58,7 @@ class Recorder:
         self._removed: set[str] = set()
         self._left: dict[str, int] = {}
         self._watched: list[Span] = []
-        """By this process, in the last day."""
+        """The time that this process has observed in the last day."""
         self._seen_version = 0
         self._rules: tuple[tuple[Matcher, ...], ...] = ()
         self._settings: Settings | None = None
@@ -71,7 +71,7 @@ class Recorder:
         """The layers of `_open`."""
 
     def observe(self, snap: Snapshot) -> None:
-        """Record the verdicts of this moment, if this peer knows them."""
+        """Record the current statuses, if this peer knows them."""
         if not knows_verdicts(snap):
             self.flush()
             return
@@ -98,7 +98,7 @@ class Recorder:
         self._verdicts = verdicts
 
     def _follow_causes(self, snap: Snapshot) -> None:
-        """What maintenance explains is maintenance too, with the waits for its cause before and after."""
+        """Count outages caused by maintenance as maintenance, including the waits before and after."""
         before, now_wall = self._by_cause, snap.now.wall
         opened = filter(None, map(snap.state.open_incident, before))
         waiting = (one.service for one in opened if one.muted and one.muted.why is MuteReason.HELD)
@@ -163,7 +163,7 @@ class Recorder:
         self._find_removed()
 
     def _find_removed(self) -> None:
-        """Also for the past: a peer that was away or wiped learns late that such a service existed."""
+        """Mark removed services, also in the past: a peer that was away or wiped learns of them late."""
         spans = self._spans
         for name in spans.changed(Layer.CONFIGURED, self._seen_version):
             if name not in self._services:

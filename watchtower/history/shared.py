@@ -1,6 +1,6 @@
 """The history that peers share: uptime and resolved incidents, and the collection of latencies.
 
-Each step of ten seconds goes: record up to its start, pull what changed at the others, then show it.
+Every ten seconds a peer records its own spans, pulls the changes of the others, and then shows the result.
 Latencies are not copied; they are collected from the peers when somebody asks.
 """
 
@@ -42,12 +42,12 @@ log = logging.getLogger(__name__)
 
 PULLED_AFTER_S: Final = 2
 PAGE_PAUSE_S: Final = 0.4
-"""Between the pages of what is new. Only a storm has several, and then on all peers at once."""
+"""The pause between two pages of changes. Only a storm has several, and then on all peers at once."""
 SHOWN_AFTER_S: Final = 5
 PAGES_MAX: Final = 100
-"""From one peer in one step. A longer transfer goes on in the next."""
+"""At most this many pages are pulled from one peer in a step. A longer transfer continues in the next."""
 RECORDS_PER_TURN: Final = 100
-"""After so many the event loop goes on."""
+"""The event loop gets a turn after this many records."""
 WAITING_MAX: Final = 10_000
 """Entries of the log whose incidents wait for the file to be read. The other peers have the rest."""
 LOAD_S: Final = 10.0
@@ -56,9 +56,9 @@ GATHER_S: Final = 60.0
 POINTS_MAX: Final = 180
 LATENCIES_MAX: Final = 200
 LATENCIES_KEPT_S: Final = 5.0
-"""Open tabs share one question to the other peers."""
+"""Latencies are cached this long, so that open tabs share one request to the other peers."""
 FAILURES_LOGGED: Final = 30
-"""Steps in a row in which a running peer does not answer, until that is logged."""
+"""A running peer that does not answer for this many steps in a row is logged."""
 _STEPS_S: Final = (300, 600, 1_800, HOUR_S, 2 * HOUR_S, 6 * HOUR_S, DAY_S)
 _MINUTE_S: Final = 60
 
@@ -96,7 +96,7 @@ class Question(Struct, frozen=True, tag=True):
 
 
 class Reply(Struct, frozen=True, tag=True, omit_defaults=True):
-    """Repeats the nonce, so that a recorded reply cannot stand in for a later one."""
+    """The reply to a Question. It repeats the nonce, so that a recorded reply cannot be replayed."""
 
     nonce: str
     process: str = ""
@@ -108,7 +108,7 @@ class Reply(Struct, frozen=True, tag=True, omit_defaults=True):
 
 
 class SharedHistory(LatencyReader):
-    """Lives on the event loop. `post` sends a token to a peer and returns its answer, empty on failure.
+    """Runs in the event loop. `post` sends a token to a peer and returns its answer, empty on failure.
 
     On a peer without `history` it does not run, and only makes backups.
     """
@@ -192,7 +192,7 @@ class SharedHistory(LatencyReader):
             self._save_soon(with_spans=is_due)
 
     async def _fetch(self, peer: PeerSettings) -> None:
-        """A refill is saved at once: this peer may be the survivor of the next minute."""
+        """Pull from a peer. A refill is saved at once, because this peer may soon be the only survivor."""
         if await self.pull(peer) and peer.name not in self._refilled_by:
             self._refilled_by.add(peer.name)
             self._save_soon(with_spans=True)
@@ -228,7 +228,7 @@ class SharedHistory(LatencyReader):
     # Incidents from the ledger
 
     def take(self, items: ForArchive) -> None:
-        """Called in the Raft thread, before the state that lacks these items is published."""
+        """Queue items for the archive. The Raft thread calls this before it publishes the new state."""
         self._waiting.append(items)
 
     def _take_waiting(self) -> None:
@@ -281,7 +281,7 @@ class SharedHistory(LatencyReader):
         pulls = asyncio.gather(*(self.pull(peer, is_urgent=True) for peer in linked))
         done = await asyncio.wait_for(pulls, GATHER_S)
         if failed := [peer.name for peer, is_done in zip(linked, done, strict=True) if not is_done]:
-            return f"it got none from {', '.join(failed)}"
+            return f"it received no history from {', '.join(failed)}"
         if linked:
             return ""
         return "it reaches no other peer" if len(snap.state.members) > 1 else snap.history.off or self.trouble
@@ -387,7 +387,7 @@ class SharedHistory(LatencyReader):
         )
 
     async def _series_of(self, name: str, series: Series, snap: Snapshot) -> list[Rollup]:
-        """Empty if the peer does not answer. One without a link is not waited for."""
+        """The series of one peer, or nothing if it does not answer. A peer without a link is not asked."""
         if name == snap.settings.me:
             with suppress(HistoryError):
                 return await self._own_series(series)

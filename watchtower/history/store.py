@@ -42,14 +42,14 @@ from watchtower.history.rollups import (
 log = logging.getLogger(__name__)
 
 FILE: Final = Path("history") / "samples.sqlite3"
-"""In a subfolder of the data folder, apart from Raft's files."""
+"""The file is in a subfolder of the data folder, apart from Raft's files."""
 QUEUE_MAX: Final = 20_000
 PENDING_MAX: Final = 10_000
 """Rows per table that may wait for a failing disk."""
 NAMES_MAX: Final = 50_000
 TURN_S: Final = 1.0
 EARLY_WRITES_MAX: Final = 5
-"""So many changes of opinion in a turn are written at once."""
+"""Up to this many changes of opinion per turn are written at once."""
 LATE_S: Final = 15.0
 """A bucket is closed this long after its end, because a result is dated by the start of its probe."""
 CHUNK_S: Final = (300, 600)
@@ -160,7 +160,7 @@ class History:
         self._wake.set()
         await asyncio.to_thread(self._thread.join, STOP_S)
         if self._thread.is_alive():
-            log.warning("history was not written to its end: the disk takes too long")
+            log.warning("history was not written completely: the disk is too slow")
 
     async def results(self, service: str, *, before: int | None, limit: int) -> SamplePage:
         """The newest samples before tick `before`. Raises HistoryError."""
@@ -215,7 +215,7 @@ class History:
             async with asyncio.timeout(READ_S):
                 return await asyncio.get_running_loop().run_in_executor(self._readers, read)
         except TimeoutError as error:
-            raise HistoryError("history cannot be read: its disk takes too long") from error
+            raise HistoryError("history cannot be read: its disk is too slow") from error
         except sqlite3.Error as error:
             self._reader_saw_damage = self._reader_saw_damage or database.is_damage(error)
             raise HistoryError(f"history cannot be read: {self._stats.trouble or error}") from error
@@ -225,7 +225,7 @@ class History:
     def _view(self, service: str) -> tuple[sqlite3.Connection, int, Chunk, list[Bucket]]:
         """A consistent view of the file and the unwritten data."""
         if not self._lock.acquire(timeout=READ_S):
-            raise HistoryError("history cannot be read: its disk takes too long")
+            raise HistoryError("history cannot be read: its disk is too slow")
         try:
             db = database.connect(self._path)
             known, tally = self._known.get(service), self._tallies.get(service)
@@ -294,7 +294,7 @@ class History:
 
     def _opened(self) -> HistoryFile:
         if self._file is not None and not self._path.exists():
-            log.warning("history is started again: %s was deleted", self._path)
+            log.warning("a new history was started: %s was deleted", self._path)
             self._file.close()
             self._file = None
         if self._file is None:

@@ -31,9 +31,9 @@ FILE: Final = "addresses.json"
 _NEW: Final = "addresses.new"
 LOOK_EVERY_S: Final = 60.0
 LOOK_AGAIN_S: Final = 5.0
-"""For a name that has had no answer yet."""
+"""A name that has not resolved yet is looked up again after this long."""
 SAVE_EVERY_S: Final = 5.0
-"""At most: some names have other addresses in each answer."""
+"""The file is saved at most this often, because some names have different addresses in each answer."""
 
 _threads: Final = Threads("addresses")
 

@@ -1,4 +1,4 @@
-"""Sends notifications while there is no quorum: the I/O around core/quorum_loss/sender.py.
+"""Sends notifications while there is no majority: the I/O around core/quorum_loss/sender.py.
 
 The sent alerts are saved to a file before and after each message, and published to the other peers at
 `/quorum`. That route needs no login, so they are encrypted and authenticated with the cluster secret (Fernet:
@@ -61,7 +61,7 @@ from watchtower.probes.votes import Vantage
 log = logging.getLogger("watchtower.quorum_loss")
 
 _CONTENT: Final = {
-    Content.NO_MAJORITY: "no quorum",
+    Content.NO_MAJORITY: "no majority",
     Content.DOWN: "down",
     Content.RESOLVED: "resolved",
     Content.MISSED: "missed",
@@ -76,14 +76,14 @@ NEXT_GROUP_S: Final = 0.05
 PROBE_AGAIN_S: Final = 5.0
 TIMEOUT_S: Final = 2.0
 SLOW_TIMEOUT_S: Final = 12.0
-"""For a peer that has not answered within TIMEOUT_S. No round waits for it."""
+"""The timeout for a peer that has not answered within TIMEOUT_S. No round waits for it."""
 FORMAT: Final = 1
 _BAD_JSON: Final = (ValueError, RecursionError)
 
 ANSWER_BYTES_MAX: Final = 2_097_152
 """Alerts for ten thousand services with the longest names on one channel take 900 KB encrypted."""
 SHARED_BYTES_MAX: Final = 750_000
-"""Of posted alerts after compression, so that they fit into an answer beside those."""
+"""The limit for compressed Prometheus alerts, so that they fit into an answer beside the sent alerts."""
 _HEADERS: Final = {"User-Agent": f"watchtower/{__version__}", "Accept-Encoding": "identity"}
 _STATUS: Final = {200: "pass", 503: "fail"}
 
@@ -125,7 +125,7 @@ class QuorumLossNotices:
         self._probed_boot = 0.0
         self._quorum_boot = self._next_step_boot = -math.inf
         self._critical: set[str] | None = None
-        """The critical outages at the latest step; None if there was a quorum."""
+        """The critical outages at the latest step; None if there was a majority."""
         self.sealed = self.sealed_posted = ""
 
     @property
@@ -140,22 +140,22 @@ class QuorumLossNotices:
 
     @property
     def is_notice_undelivered(self) -> bool:
-        """Whether the notification about the lost quorum cannot be delivered."""
+        """Whether the notification about the lost majority cannot be delivered."""
         return self._loss.is_notice_undelivered
 
     @property
     def kept_alerts(self) -> Mapping[str, PostedAlert]:
-        """The posted alerts that this peer keeps, while the ledger may lack some."""
+        """The Prometheus alerts that this peer buffers while some may be missing from the ledger."""
         return {} if self._loss.posted.is_settled else self._loss.posted.kept
 
     def keep(self, sent: Mapping[str, PostedAlert]) -> bool:
-        """Take posted alerts that could not be written. False if some found no room."""
+        """Buffer Prometheus alerts that could not be written. Returns False if some did not fit."""
         return self._loss.posted.receive(sent, self._cluster.state, self._clock.now().wall)
 
     async def run(self) -> None:
         """Step once a second until cancelled. A message in flight then counts as possibly delivered."""
         self._dispatcher.on_notified(self._loss.notified)
-        self._saved = kept(await self._file.load(), self._settings().cluster.name)
+        self._saved = parse_alert_file(await self._file.load(), self._settings().cluster.name)
         away_s = self._clock.now().wall - self._saved.current_wall
         posted, early = self._saved.posted, self._loss.posted.kept
         self._loss = QuorumLoss(
@@ -203,7 +203,7 @@ class QuorumLossNotices:
         self._next_step_boot = now.boot + min(took_s / STEPS_SHARE, STEP_EVERY_S_MAX)
 
     def _votes_if_due(self, now: Instant, *, has_quorum: bool) -> OwnVotes | None:
-        """None shortly after a long step, unless the quorum or the critical outages have changed."""
+        """This peer's votes. None soon after a long step, unless majority or critical outages changed."""
         before, is_early, settings = self._critical, now.boot < self._next_step_boot, self._settings()
         if has_quorum:
             self._critical = None
@@ -251,7 +251,7 @@ class QuorumLossNotices:
                 asking = self._others.ask(settings), self._others.unanswered_when_large(settings)
                 answers, unanswered = await asyncio.gather(*asking)
         except Exception:  # task root: continue as if no peer had answered
-            log.exception("cannot ask the other peers whether they have a quorum")
+            log.exception("cannot ask the other peers whether they have a majority")
         self._is_asking = False
         # Twice in a row: a slow peer may answer one request in time, and the other just too late.
         before, self._only_small = self._only_small, unanswered.intersection(answers)
@@ -265,12 +265,12 @@ class QuorumLossNotices:
                 group.create_task(self._await_answer(peer))
 
     async def _await_answer(self, peer: PeerSettings) -> None:
-        """Otherwise every alert of a peer that is busy, or behind a slow link, would be repeated."""
+        """Wait longer for a busy or distant peer. Otherwise all of its alerts would be repeated."""
         doc, began_boot, had_quorum = None, self._clock.now().boot, self._cluster.status().has_quorum
         try:
             doc = await self._others.ask_patiently(peer)
         except Exception:  # task root: continue as if it had not answered
-            log.exception("cannot ask peer %s whether it has a quorum", peer.name)
+            log.exception("cannot ask peer %s whether it has a majority", peer.name)
         self._awaited.remove(peer.name)
         now = self._clock.now()
         took_s = now.boot - began_boot
@@ -304,7 +304,7 @@ class QuorumLossNotices:
                 await self._save()
                 outcome = await self._dispatcher.notify(channel, outgoing, is_wanted)
                 log.warning(
-                    "no quorum: notification %s to %s %s: %s",
+                    "no majority: notification %s to %s %s: %s",
                     outgoing.id,
                     channel,
                     outcome.value.replace("_", " "),
@@ -315,7 +315,7 @@ class QuorumLossNotices:
                     break
                 maybe_delivered += [channel] if outcome is Outcome.AMBIGUOUS else []
         except Exception:  # task root: the message is retried
-            log.exception("a notification without quorum failed")
+            log.exception("a notification without a majority failed")
         self._loss.sent(outgoing, taken_by, self._clock.now(), tuple(maybe_delivered))
         self._publish()
         await self._save()
@@ -325,7 +325,7 @@ class QuorumLossNotices:
             self._step(group)
 
     def _is_wanted(self, outgoing: Outgoing, begun_boot: float) -> bool:
-        """Once the quorum is back, the ledger alerts, and a later loss is decided anew.
+        """Once the majority is back, the ledger alerts, and a later loss is decided anew.
 
         Called from a channel's thread.
         """
@@ -354,7 +354,7 @@ class QuorumLossNotices:
 
 
 class Posted(Struct, frozen=True, kw_only=True):
-    """All about posted alerts. It is saved and shared apart, where older releases do not look."""
+    """The state of Prometheus alerts. It is saved and shared separately, so older releases ignore it."""
 
     alerts: tuple[UnconfirmedAlert, ...] = ()
     kept: dict[str, PostedAlert] = {}
@@ -373,7 +373,7 @@ class SavedAlerts(Struct, frozen=True, kw_only=True):
     posted: Posted = Posted()
 
 
-def kept(content: bytes, cluster: str) -> SavedAlerts:
+def parse_alert_file(content: bytes, cluster: str) -> SavedAlerts:
     """Parse the alert file. A damaged, newer or foreign file is ignored, so that the peer still starts."""
     empty = SavedAlerts(format=FORMAT, cluster=cluster, alerts=())
     if not content:
@@ -383,7 +383,7 @@ def kept(content: bytes, cluster: str) -> SavedAlerts:
     except _BAD_JSON:
         found = None
     if found is None or (found.format, found.cluster) != (FORMAT, cluster):
-        log.warning("the file of notifications sent without quorum is damaged; it is replaced")
+        log.warning("the file of notifications sent without a majority is damaged; it is replaced")
         return empty
     return found
 
@@ -426,7 +426,7 @@ class Seal:
             return ()
 
     def encrypt_posted(self, posted: Posted) -> str:
-        """Return it as a token; "" if it is empty. At the limit, texts are left out, then mild alerts."""
+        """Return a token, or "" if empty. At the size limit, texts are dropped, then less severe alerts."""
         if not (posted.alerts or posted.kept):
             return ""
         while len(packed := zlib.compress(msgspec.json.encode(posted), 1)) > SHARED_BYTES_MAX and posted.kept:

@@ -32,7 +32,7 @@ class Change(Struct, frozen=True):
 
     @property
     def text(self) -> str:
-        """In one line."""
+        """The change as one line."""
         return f"{self.sign} {self.path}  {self.detail}".rstrip()
 
 

@@ -1,4 +1,4 @@
-"""Turns what an admin sends into a plan or a revision. Texts are shown masked, parsed off the loop."""
+"""Turns an admin's change into a plan or a revision. Texts are masked for display and parsed in threads."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ _WARNINGS_MAX: Final = 20
 
 
 class ConfigEditor:
-    """The core.editing.Editor of a running peer."""
+    """Implements `Editor` of core/revisions/editing.py on a running peer."""
 
     def __init__(
         self,
@@ -110,7 +110,7 @@ class ConfigEditor:
         except InvalidConfig as error:
             refusal = f"{self._me} cannot run it: {error.summary}"
             return Plan(base=base, error=str(error), problems=_problems(error), refusal=refusal)
-        summary, refusal = outcome(
+        summary, refusal = summarize_answers(
             {peer: clean(one.lacks, LACKS_MAX) if one else None for peer, one in answers.items()}
         )
         local_keys = await to_thread(ignored, await self._texts.text(None), given)
@@ -132,7 +132,7 @@ class ConfigEditor:
 
     async def propose(self, change: ChangeBody, by: str) -> Revision:
         """Begin a revision, which the peers then accept or refuse."""
-        # At once: the caller was let in under the revision that this peer knows now, and under no later one.
+        # Check before any await: the caller was authorized under the current revision, not a later one.
         if refusal := self._refusal(change):
             raise ConfigError(refusal)
         base, old = self._base(change), await self._current()
@@ -183,7 +183,7 @@ class ConfigEditor:
         return await self._texts.text(None), f"today's local file of peer {self._me}"
 
     def _latest(self) -> Snapshot:
-        """A snapshot may lack a swap of a moment ago."""
+        """A snapshot with the newest state, so that it includes a swap that was just made."""
         return replace(self._snapshot(), state=self._state())
 
     def _base(self, change: ChangeBody) -> int:
@@ -209,7 +209,7 @@ class ConfigEditor:
         return await self._texts.running_text()
 
     async def _new_text(self, change: ChangeBody, old: str) -> str:
-        """With its secrets."""
+        """The text that the change would put in force, with its secrets."""
         if change.text is not None:
             return await to_thread(self._unmask, normalized(change.text), old)
         if change.release:
@@ -236,7 +236,7 @@ class ConfigEditor:
 
 
 def _summary(change: ChangeBody, changed: Sequence[Change]) -> str:
-    """For the history. Removals come first, and those that do not fit are counted."""
+    """The summary for the history. Removals come first, and those that do not fit are counted."""
     lines = [f"back to revision {change.rollback}"] if change.rollback else []
     lines += ["back to the local files"] if change.release else []
     lines += (one.text for one in changed)
@@ -278,7 +278,7 @@ def _as_stored(text: str) -> str:
 
 
 def _effects(answers: dict[str, DryRun | None], *, is_return: bool) -> Iterator[str]:
-    """Each peer is asked, because each has its own file and variables."""
+    """Describe new access and needed restarts for each peer, since each has its own file and variables."""
     grants: dict[str, list[str]] = {}
     restarts: dict[str, list[str]] = {}
     for peer, answer in sorted(answers.items()):
@@ -297,7 +297,7 @@ def _effects(answers: dict[str, DryRun | None], *, is_return: bool) -> Iterator[
 
 
 def _unchecked_statuses(settings: Settings, changed: Sequence[Change]) -> tuple[str, ...]:
-    """Only of the services that are added or changed: the others have nothing to do with this change."""
+    """Warn of added or changed services whose conditions leave the response status unchecked."""
     paths = {one.path for one in changed}
     warnings = [
         f"{path}: {warning}"
@@ -308,7 +308,7 @@ def _unchecked_statuses(settings: Settings, changed: Sequence[Change]) -> tuple[
 
 
 def _channel_cautions(settings: Settings, changed: Sequence[Change]) -> tuple[str, ...]:
-    """Of all channels, since the alerts of any change go there. Those of changed ones come first."""
+    """Warn about all channels, since the alerts of any change go there. Changed channels come first."""
     paths = tuple(one.path for one in changed)
     warnings = sorted(cautions.warnings(settings), key=lambda warning: not warning.startswith(paths))
     return with_more(warnings[:_WARNINGS_MAX], len(warnings))
@@ -321,7 +321,7 @@ def _problems(error: InvalidConfig) -> tuple[TextProblem, ...]:
     )
 
 
-def outcome(answers: dict[str, str | None]) -> tuple[str, str]:
+def summarize_answers(answers: dict[str, str | None]) -> tuple[str, str]:
     """The summary of the peers' answers, and the refusal or ""."""
     able = sorted(peer for peer, lacks in answers.items() if lacks == "")
     silent = sorted(peer for peer, lacks in answers.items() if lacks is None)

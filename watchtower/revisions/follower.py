@@ -68,14 +68,14 @@ class Checks(Protocol):
         """The settings that this peer would run."""
 
     async def rules(self, current: Current, text: str | None) -> AccessRules:
-        """The rules of access of a revision that this peer cannot run."""
+        """The access rules of a revision that this peer cannot run."""
 
     async def accept(self, text: str | None) -> Settings:
         """Check a proposed text and store it."""
 
 
 async def _channels_to_notify(old: Settings, new: Settings, swaps: Swaps, at_wall: float) -> tuple[str, ...]:
-    """In steps, because many routes and thousands of services take seconds."""
+    """Compare the routing in steps, because many routes and thousands of services take seconds."""
     steps = []
     for step in rerouted(old, new):
         steps.append(step)
@@ -132,11 +132,11 @@ class RevisionFollower:
 
     @property
     def has_ledger(self) -> bool:
-        """A peer that began empty passes through old revisions on its way, so only its join counts."""
+        """Whether the ledger is usable. A peer that began empty replays old revisions until it joins."""
         return self._has_joined or self._had_revision or bool(self._cluster.had_ledger)
 
     def knowledge(self) -> Knowledge:
-        """Whether the settings that run have the last rules of access that this peer has heard of."""
+        """Whether the settings that run have the last access rules that this peer has heard of."""
         cluster = self._cluster
         if base_of(cluster.state.revisions) > self._current.latest[0]:
             return Knowledge.CHANGING
@@ -159,7 +159,10 @@ class RevisionFollower:
             refusal = await reload_peer()
             await self._record()
         if self.text is not None:
-            log.info("revision %d runs: the local file gives only this host's keys", self.running.number)
+            log.info(
+                "revision %d is in force: only this host's own keys are read from the local file",
+                self.running.number,
+            )
         return refusal
 
     async def run(self) -> None:
@@ -209,7 +212,7 @@ class RevisionFollower:
         return True
 
     async def _follow_rules(self, wanted: tuple[int, str], text: str | None) -> None:
-        """Take only the rules of access from a revision, also for a restart without a quorum."""
+        """Take only the access rules from a revision, also for a restart without a majority."""
         is_new = wanted != (self._current.number, self._current.text_hash)
         current = replace(self._current, newer=wanted if is_new else None)
         self._rules = await self._checks.rules(current, text)
@@ -263,7 +266,7 @@ class RevisionFollower:
             self._current, overridden = await self._texts.record(current, self.text)
         except ConfigError as error:
             log.warning(
-                "a restart without quorum would not find revision %d: %s", self._current.number, error
+                "a restart without a majority would not find revision %d: %s", self._current.number, error
             )
             return
         self._record_boot = self._clock.now().boot + RECORD_EVERY_S

@@ -1,7 +1,7 @@
-"""The one judge of a configuration: what a text means on this host, and what a peer starts with.
+"""Validates a configuration on this host, and determines what a peer starts with.
 
-`check`, a start, a reload, a revision, `restore` and `rescue` all ask `HostFile`, and find the same errors.
-They differ only in whether they refuse those of config/tolerated.py.
+`check`, a start, a reload, a revision, `restore` and `rescue` all use `HostFile`, so they find the same
+errors. They differ only in whether they refuse those of config/tolerated.py.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from watchtower.revisions.flatten import flatten_files, read_files
 log = logging.getLogger("watchtower.host_file")
 
 _LOADED_KEPT: Final = 3
-"""The latest file that was read may have been refused."""
+"""Keep three versions, because after a refused reload an older one still runs."""
 _NO_SERVICES: Final = "services: {}\n"
 
 Stored = tuple[Current, Callable[[str], bytes | None]]
@@ -48,7 +48,7 @@ Stored = tuple[Current, Callable[[str], bytes | None]]
 class Start(Struct, frozen=True, kw_only=True):
     """What a peer starts with. `text` is None for the local file; `trouble` as in RunningRevision.
 
-    `rules`: those of the revision that it cannot run. They are part of `settings` already.
+    `rules` are the access rules of a revision that the peer cannot run. `settings` already includes them.
     """
 
     settings: Settings
@@ -103,7 +103,7 @@ class HostFile:
         except ConfigError:
             raise
         except Exception as error:  # noqa: BLE001 - a text that trips a bug is refused like any other
-            # Without the message of the exception, which may quote a secret that no filter knows yet.
+            # Omit the message of the exception, which may quote a secret that no filter knows yet.
             where = traceback.extract_tb(error.__traceback__)[-1]
             raise ConfigError(
                 f"internal error while reading the configuration: {type(error).__name__} in "
@@ -150,16 +150,16 @@ class HostFile:
         )
 
     def rules(self, current: Current, text: str | None, instead: Settings) -> AccessRules:
-        """The rules of access of the latest revision in `current`. `text` is None if that is not at hand."""
+        """The access rules of the latest revision in `current`. `text` is None if that is not at hand."""
         with suppress(ConfigError):
             if text is not None or not current.latest[1]:
                 return load_rules(self.path, self._environ, text)
         return recalled(instead.http, () if current.newer else current.token_hashes or ())
 
     def start(self, stored: Callable[[Settings], Stored] = _in_data_folder) -> Start:
-        """The revision that this peer ran last, which needs no quorum; else the local file.
+        """The revision that this peer ran last, which needs no majority; else the local file.
 
-        A peer that cannot run its revision any more still starts: the others may need it for their quorum.
+        A peer that cannot run its revision any more still starts: the others may need it for their majority.
         """
         try:
             local = self.load(None, is_in_force=True)
@@ -187,7 +187,7 @@ class HostFile:
         elif current.text_hash:
             why = f"its text is missing or damaged in {TextStore(local).path}"
         if current.newer:
-            why = "it could not before its restart either"
+            why = "it could not run it before its restart either"
         if not why:
             return start
         number, text_hash = current.latest
@@ -212,5 +212,5 @@ def in_one_line(error: ConfigError) -> str:
 
 
 def cannot_run(number: int, why: str) -> str:
-    """The `trouble` of a peer."""
+    """The warning of a peer that cannot run the revision in force."""
     return f"this peer cannot run revision {number}: {why}"

@@ -17,14 +17,14 @@ from watchtower.core.values import FLAG
 from watchtower.revisions.service_edits import masked_content
 
 _LEFT_OUT: Final = frozenset({*SERVICE_KEYS, "enabled", "formerly", "confirm.peers"} - {"needs"})
-"""What only the audit reads, and what has a button of its own or no choice."""
+"""Forms omit the keys that only the audit reads, that have their own button, or that offer no choice."""
 _CROSS_REFERENCE: Final = re.compile(r"(?:^|[,;.] )(?:else )?[Ss]ee \[[^]]*\]\([^)]*\)| \(\[how\]\([^)]*\)\)")
 _LINK: Final = re.compile(r"\[([^]]*)\]\([^)]*\)")
 _EMPHASIS: Final = re.compile(r"\*(\w+)\*")
 
 
 def kind_forms(text: str, parse: Parse = parse) -> tuple[KindForm, ...]:
-    """In the order of the registry, with the `defaults:` of a valid text. It imports every kind."""
+    """The form of each kind in registry order, with the `defaults:` of a valid text. Imports every kind."""
     tree = parsed(text, parse)
     section = tree.entries.get("defaults")
     defaults = (masked_content(tree, section.value) if section else None) or {}
@@ -77,5 +77,5 @@ def _choices(key: Key) -> tuple[str, ...]:
 
 
 def _plain(markdown: str) -> str:
-    """Only the backticks stay."""
+    """Remove all Markdown except backticks."""
     return _EMPHASIS.sub(r"\1", _LINK.sub(r"\1", _CROSS_REFERENCE.sub("", markdown)))

@@ -17,7 +17,7 @@ from watchtower.cluster.storage import disk, quorum_loss
 from watchtower.cluster.storage.quorum_loss import FILE, AlertFile
 from watchtower.core.model import Severity, State
 from watchtower.core.status import ClusterStatus, OwnVotes, PeerState, UnconfirmedAlert
-from watchtower.peer.quorum_loss import FORMAT, QuorumDoc, QuorumLossNotices, SavedAlerts, kept
+from watchtower.peer.quorum_loss import FORMAT, QuorumDoc, QuorumLossNotices, SavedAlerts, parse_alert_file
 
 ALERT = UnconfirmedAlert(id="m1", by="a", channel="chat", subjects=("web",), at_wall=1.0, taken_by="chat")
 WHOLE = msgspec.json.encode(SavedAlerts(format=FORMAT, cluster="test", alerts=(ALERT,)))
@@ -114,7 +114,7 @@ def test_the_alerts_of_other_peers_are_saved_once_for_each_change() -> None:
             await step(notices)
 
     asyncio.run(main())
-    assert [kept(call.args[0], "test").alerts for call in file.save.await_args_list] == [
+    assert [parse_alert_file(call.args[0], "test").alerts for call in file.save.await_args_list] == [
         (ALERT,),
         (resolved,),
     ]
@@ -179,5 +179,5 @@ def test_a_disk_that_hangs_is_not_waited_for(tmp_path: Path, monkeypatch: pytest
 )
 def test_a_file_that_cannot_be_used_is_as_none(content: bytes) -> None:
     """Torn, rotten, of a newer release or of another cluster: the peer starts, and speaks."""
-    assert kept(content, "test").alerts == ()
-    assert kept(WHOLE, "test").alerts == (ALERT,)
+    assert parse_alert_file(content, "test").alerts == ()
+    assert parse_alert_file(WHOLE, "test").alerts == (ALERT,)

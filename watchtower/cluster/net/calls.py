@@ -24,7 +24,7 @@ Handler = Callable[[str, bytes], Awaitable[bytes]]
 
 
 class Calls:
-    """This peer's end. All but `received` runs in the application's loop.
+    """This peer's end of the calls. All methods except `received` run in the application's loop.
 
     `handlers` make the replies to requests without arguments, by their body; `handler` makes all others.
     """

@@ -1,7 +1,7 @@
 """Raft messages on the wire: JSON of an allow-list of types, validated before pysyncobj sees them.
 
 Bytes are base64 and tuples are arrays. Anything that could make pysyncobj raise, unpickle or change its
-membership is rejected. `hello`, `pre_vote` and `pre_vote_answer` are our additions, handled in transport.py.
+membership is rejected. `hello`, `pre_vote` and `pre_vote_answer` are our additions, handled in raft/guard.py.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from msgspec import Meta, Struct
 from watchtower.core.commands import ENTRY_BYTES_MAX
 
 BATCH_BYTES_MAX: Final = 8 * 2**20
-"""Commands in one append_entries. Larger than the whole log, so one batch is always enough."""
+"""The limit for the commands in one append_entries. It exceeds the whole log, so one batch is enough."""
 FRAME_BYTES_MAX: Final = 12 * 2**20
 """A full batch in base64, with its indexes."""
 CHUNK_BYTES_MAX: Final = 2**20
@@ -31,7 +31,7 @@ _NO_OP: Final = 1
 
 Name = Annotated[str, Meta(max_length=64)]
 Disks = Annotated[dict[Name, Name], Meta(max_length=64)]
-"""Peer -> the disk it has, as the sender knows it."""
+"""The disk id of each peer, as the sender knows it."""
 
 
 class FrameError(ValueError):
@@ -187,14 +187,14 @@ def _check_append(message: Message) -> None:
     indexes = [index for _, index, _ in entries]
     first = message.get("prevLogIdx")
     if indexes and (first is None or indexes != list(range(first + 1, first + 1 + len(indexes)))):
-        raise FrameError("entries that do not follow one another")
+        raise FrameError("entries that are not consecutive")
     terms = [message.get("prevLogTerm") or 0, *(term for _, _, term in entries), message["term"]]
     if entries and terms != sorted(terms):
         # In a journal it would read as damage at the next start.
-        raise FrameError("entries of a term that is not their leader's or an earlier one")
+        raise FrameError("entries with an invalid term")
 
 
 def _check_command(command: bytes, allowed: tuple[int, ...]) -> None:
     """Reject pysyncobj's membership and version commands, and empty ones, which would stop every peer."""
     if not command or command[0] not in allowed or len(command) > ENTRY_BYTES_MAX + 1:
-        raise FrameError("a command that is none of ours")
+        raise FrameError("an unsupported command")

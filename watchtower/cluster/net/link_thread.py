@@ -91,7 +91,7 @@ class Inbox:
 
     @property
     def is_full(self) -> bool:
-        """True when nothing more should be put that can be done without."""
+        """Whether callers should drop the work that is not essential."""
         return len(self._work) >= INBOX_MAX or self._bytes >= INBOX_BYTES_MAX
 
     def put(self, work: Work, size_bytes: int = 0) -> None:
@@ -102,7 +102,7 @@ class Inbox:
             self._changed.notify()
 
     def take(self, timeout_s: float) -> list[Work]:
-        """All that is there; if nothing is, what arrives within `timeout_s`."""
+        """Return all queued work. If there is none, wait for up to `timeout_s`."""
         with self._changed:
             if not self._work:
                 self._changed.wait(timeout_s)

@@ -39,11 +39,11 @@ _log = logging.getLogger("watchtower.cluster.links")
 _REPEAT_AFTER_S: Final = 10.0
 _CALLERS_MAX: Final = 256
 _BROKE_OFF: Final = (
-    "it broke off the TLS handshake: no peer at all, or one with another cluster secret or cluster name"
+    "it aborted the TLS handshake: it is not a peer, or has another cluster secret or cluster name"
 )
 _REASONS: Final = {
     "CERTIFICATE_VERIFY_FAILED": "its certificate does not come from our cluster secret and cluster name",
-    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it showed no certificate",
+    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it presented no certificate",
     "TLSV1_ALERT_UNKNOWN_CA": "it does not trust our certificate: another cluster secret or cluster name",
     "TLSV1_ALERT_DECRYPT_ERROR": "it does not trust our certificate: another cluster secret or cluster name",
 }
@@ -59,7 +59,7 @@ Answer = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 HEADER: Final = "Watchtower-Process"
 QUESTION: Final = "?"
 ASK_EVERY_S: Final = 15.0
-"""Longer than a broken link can appear to be up at its other end."""
+"""This is longer than a broken link can appear to be up at its other end."""
 DUPLICATE_TTL_S: Final = 40.0
 """A running duplicate is detected repeatedly; one that was not seen for this long has stopped."""
 CALLERS_KEPT: Final = 8
@@ -288,7 +288,9 @@ class Links:
         return ""
 
     def _wrong_host(self, peer: PeerSettings, why: str) -> str:
-        self._rejections.record(f"the host at {peer.raft_host}:{peer.raft_port}, asked as {peer.name}", why)
+        self._rejections.record(
+            f"the host at {peer.raft_host}:{peer.raft_port}, dialled as peer {peer.name}", why
+        )
         return why
 
     async def _run(self, peer: str, answer: Socket) -> None:
@@ -514,7 +516,7 @@ class Listener:
         if transport in self._welcome:
             self._welcome.discard(transport)
         elif not transport.is_closing():
-            self._rejections.record(f"a caller from {address}", "it did not say what it wants in time")
+            self._rejections.record(f"a caller from {address}", "it did not send its request in time")
             transport.abort()
 
 
@@ -567,7 +569,7 @@ class Rejections:
 def handshake_reason(error: Exception) -> str:
     """Why a TLS handshake failed, without any text from the other side."""
     if isinstance(error, ssl.SSLError):
-        return _REASONS.get(error.reason or "", f"no TLS of our kind ({error.reason or 'broken off'})")
+        return _REASONS.get(error.reason or "", f"incompatible TLS ({error.reason or 'broken off'})")
     if isinstance(error, ConnectionAbortedError | TimeoutError):
         return "it did not finish the TLS handshake in time"
     return _BROKE_OFF

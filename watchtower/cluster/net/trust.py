@@ -35,7 +35,7 @@ _CA_NAME: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "watchtower
 class Trust:
     """The TLS contexts of one peer of one cluster, and the names it reads from certificates.
 
-    Raises ClusterError when there is no secret, or when the peer's name fits into no certificate.
+    Raises ClusterError if there is no secret, or if the peer's name is not valid in a certificate.
     """
 
     def __init__(self, *, cluster: str, peer: str, secrets: tuple[Secret, ...]) -> None:
@@ -46,7 +46,7 @@ class Trust:
         roots = "".join(dict.fromkeys(_pem(certificate) for _, certificate in authorities))
         identity = _identity(*authorities[0], self._san(peer))
         self.server = self._context(ssl.PROTOCOL_TLS_SERVER, roots, identity)
-        # No session resumption: a session would outlive the rotation of a secret.
+        # Sessions are not resumed, because one would outlive the rotation of a secret.
         self.server.num_tickets = 0
         self.client = self._context(ssl.PROTOCOL_TLS_CLIENT, roots, identity)
 
@@ -112,7 +112,7 @@ def _identity(ca_key: Ed25519PrivateKey, ca: x509.Certificate, san: str) -> byte
         name = x509.DNSName(san)
     except ValueError as error:
         raise ClusterError(
-            f"the names in {san!r} fit into no certificate: use ASCII letters and digits"
+            f"the names in {san!r} are not valid in a certificate: use ASCII letters and digits"
         ) from error
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "watchtower peer")])
     identifier = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key())

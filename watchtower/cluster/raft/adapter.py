@@ -1,7 +1,7 @@
 """The adapter to pysyncobj, which replaces its sockets, poller, pickles, fork and files.
 
 `Consensus` is one SyncObj with our journal, our snapshots and the guard as its transport. Access to its
-private attributes is in inside.py.
+private attributes is in internals.py.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from pysyncobj.node import Node
 
 from watchtower.cluster.net.frames import BATCH_BYTES_MAX, CHUNK_BYTES_MAX
 from watchtower.cluster.raft.guard import GuardTransport
-from watchtower.cluster.raft.internals import Inside, check_version, now_s
+from watchtower.cluster.raft.internals import Internals, check_version, now_s
 from watchtower.cluster.raft.replica import Replica
 from watchtower.cluster.storage.disk import reason
 from watchtower.cluster.storage.journal import DamageError, Journal, LogEntry
@@ -81,7 +81,7 @@ class Consensus:
             nodeClass=Member,
             transportClass=guard,
         )
-        self.inside = Inside(self._object)
+        self.inside = Internals(self._object)
         self.inside.disable_dump_file()
         self.guard: GuardTransport = self.inside.transport
         self.guard.attach(self.inside)
@@ -92,7 +92,7 @@ class Consensus:
         New entries leave in one message. They wait `gather_s` for others, unless a commit must be sent.
         """
         committed, tail = self.inside.commit_index, self.inside.tail
-        # Before the commit, which waits for the disk: they share its sync, and followers write meanwhile.
+        # Send before the commit waits for the disk: entries share its sync, and followers write meanwhile.
         self.inside.take_proposals()
         if self.inside.tail != tail:
             self.inside.replicate(gather_s)
@@ -376,7 +376,7 @@ def _unpacked(packed: bytes) -> bytes:
     try:
         raw = unpacking.decompress(packed, SNAPSHOT_BYTES_MAX + 1)
     except zlib.error as error:
-        raise DamageError("is damaged on its way") from error
+        raise DamageError("was damaged in transit") from error
     if len(raw) > SNAPSHOT_BYTES_MAX or not unpacking.eof:
-        raise DamageError("is longer than any snapshot, or not whole")
+        raise DamageError("is too large or incomplete")
     return raw

@@ -17,7 +17,7 @@ from watchtower.cluster.net.frames import Message
 from watchtower.cluster.raft.adapter import Consensus, SnapshotExchange
 from watchtower.cluster.raft.guard import changes_members, term_at
 from watchtower.cluster.raft.internals import Tail, now_s
-from watchtower.cluster.raft.replica import Replica, after
+from watchtower.cluster.raft.replica import Replica, state_after
 from watchtower.cluster.storage.folder import EMPTY, WITHOUT_OTHERS, Storage
 from watchtower.core.commands import Answer, NewerVersion
 from watchtower.core.settings import Settings
@@ -32,11 +32,11 @@ _COMPACT_AGAIN_S: Final = 10.0
 _HEAL_EVERY_S: Final = 0.5
 _ERRORS_PER_LINE: Final = 100
 _CATCH_UP_S: Final = 1.0
-"""A leader waits this long for its successor. Well below the lease, which cannot be renewed meanwhile."""
+"""A leader waits this long for its successor. The lease cannot be renewed meanwhile, so this is short."""
 _HAND_OVER_S: Final = 0.5
 """A leader refuses proposals for this long after a handover, so that the successor's log stays complete."""
 SLEEP_S_MAX: Final = 1.25 * IDLE_TICK_S
-"""For the work that has no deadline, such as snapshots. Usually a renewal of the lease comes first."""
+"""This bounds the wait of work without a deadline, such as snapshots. A lease renewal usually comes first."""
 _RETRY_S: Final = 0.05
 _PAST_S: Final = 0.001
 """A timer of pysyncobj fires only after its deadline."""
@@ -186,13 +186,14 @@ class Engine:
     def note_pause(self, pause_s: float) -> None:
         """This peer has not listened for `pause_s`, so that time does not count as silence of the others.
 
-        All peers hash the state at the same entry, for one. After an election timeout, they have moved on.
+        For example, all peers pause at the same entry to hash the state. A pause beyond an election timeout
+        is not excused.
         """
         timing = self._timing
         if not timing.heartbeat_s < pause_s < timing.raft_max_s:
             return
         for peer, contact_s in self._contact_s.items():
-            # Otherwise a peer that always wakes late would wait for a dead one without end.
+            # Otherwise a peer that always wakes late would wait for a dead one forever.
             if now_s() - contact_s < timing.raft_min_s + timing.raft_max_s:
                 self._consensus.inside.extend_timeout(peer, pause_s)
 
@@ -263,7 +264,7 @@ class Engine:
         if not to:
             return "" if any(links.values()) else "no other peer is connected and up to date"
         if to not in links:
-            return f"{to} is no other member"
+            return f"{to} is not one of the other members"
         return "" if links[to] else f"{to} is not connected"
 
     def _continue_transfer(self, to: str, on_reason: OnReason) -> None:
@@ -326,7 +327,7 @@ class Engine:
         state = self.replica.state
         for command in ahead:
             with suppress(NewerVersion):  # the replica stops there once it is committed
-                state = after(state, command)
+                state = state_after(state, command)
         self._remembered = (inside.tail, state.members)
 
     def _follow_members(self) -> None:
@@ -361,7 +362,7 @@ class Engine:
             tick_errors=self._errors + self.replica.failures,
             rejected_connections=self.rejected,
             namesakes=self.namesakes,
-            # The first entry is written by every peer alone; a second one only a leader commits.
+            # Every peer writes the first entry alone. Only a leader can commit a second one.
             had_quorum=inside.commit_index > 1 or inside.applied_index > 1,
             trouble=journal.trouble or self._exchange.trouble,
             quarantine=guard.waits_for,

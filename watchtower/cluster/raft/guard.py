@@ -22,14 +22,14 @@ from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 from watchtower.cluster.net.frames import LogEntry, Message
-from watchtower.cluster.raft.internals import Inside, Tail, now_s
+from watchtower.cluster.raft.internals import Internals, Tail, now_s
 from watchtower.cluster.storage.journal import Journal
 from watchtower.core.model import State
 
 _log = logging.getLogger("watchtower.cluster.transport")
 
 _RESIZE: Final = b'"type":"resize"'
-"""Occurs only in commands that change the members (core/commands.py)."""
+"""These bytes occur only in commands that change the members (core/commands.py)."""
 
 _PROMISES: Final = ("next_node_idx", "request_vote", "response_vote")
 """Messages that other peers rely on. The journal is flushed before they are sent."""
@@ -83,7 +83,7 @@ class GuardTransport(Transport):  # type: ignore[misc] # pysyncobj is untyped
         self.quarantine = Quarantine(self._me, self._nodes, journal.quarantine, disk_id)
         self.stale_acks = 0
 
-    def attach(self, inside: Inside) -> None:
+    def attach(self, inside: Internals) -> None:
         """Attach the SyncObj that created this transport."""
         self._inside = inside
 
@@ -123,7 +123,7 @@ class GuardTransport(Transport):  # type: ignore[misc] # pysyncobj is untyped
     def one_flush(self) -> Iterator[None]:
         """Hold back the promises of the block, and flush once for all of them.
 
-        With a flush for each message, a peer with a slow disk would fall behind without end.
+        With a flush for each message, a peer with a slow disk would fall further and further behind.
         """
         journal, committed = self._journal, self._journal.getRaftCommitIndex()
         journal.defers_flush = True
@@ -202,7 +202,7 @@ class GuardTransport(Transport):  # type: ignore[misc] # pysyncobj is untyped
         if self._is_halted():
             return
         if kind == "hello":
-            # Even while the disk is not writable, because it is sent only once per link.
+            # Handle it even while the disk is not writable, because it is sent only once per link.
             self._on_hello(peer, message)
         elif not self._may_send():
             return
@@ -359,8 +359,8 @@ class GuardTransport(Transport):  # type: ignore[misc] # pysyncobj is untyped
         hello = convert({key: value for key, value in message.items() if key != "type"}, Hello)
         if self.quarantine.hello(peer, hello):
             _log.warning(
-                "Peer %s has another disk than before, because it was lost or two peers run under this name: "
-                "its earlier votes are void.",
+                "Peer %s has a different disk now, because the old one was lost or two peers run under "
+                "this name: its earlier votes are void.",
                 peer,
             )
             if self._inside.role == "leader":
@@ -569,10 +569,10 @@ class Quarantine:
     def missing(self) -> str:
         """What this peer waits for, for display."""
         if self.floor is not None:
-            return "a leader that sends what is missing"
+            return "a leader to send the missing entries"
         members = self._members(self._hellos.values())
         if self._me not in members:
-            return "being taken into the cluster: `watchtower cluster resize`"
+            return "admission to the cluster: `watchtower cluster resize`"
         silent = sorted(members - self._hellos.keys() - {self._me})
         return f"an answer from {', '.join(silent)}" if silent else "more peers that have voted before"
 

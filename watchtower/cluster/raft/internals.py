@@ -78,7 +78,7 @@ def now_s() -> float:
     return float(syncobj_module.monotonicTime())
 
 
-class Inside:
+class Internals:
     """The internals of one SyncObj. Raises ClusterError if an attribute is missing."""
 
     def __init__(self, syncobj: SyncObj) -> None:
@@ -189,7 +189,7 @@ class Inside:
 
     @property
     def role(self) -> Role:
-        """A hint only: two peers may both consider themselves leader."""
+        """The role of this peer. It is only a hint, because two peers may both consider themselves leader."""
         return _ROLES[int(self._get("raftState"))]
 
     @property

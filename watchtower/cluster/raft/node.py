@@ -42,7 +42,7 @@ from watchtower.supervision import TaskSupervisor
 _log = logging.getLogger("watchtower.cluster.raft")
 
 FOLDER_CHECK_EVERY_S: Final = 0.9
-"""Below the idle tick, so that no tick of a sole member is missed."""
+"""This is shorter than the idle tick, so that no tick of a sole member is missed."""
 SLOW_DISK_REPORTED_AFTER_S: Final = 60.0
 _GAP_WINDOW_S: Final = 30.0
 _HAND_OVER_S: Final = 0.5
@@ -176,7 +176,7 @@ class Cluster:
         return self._replica.checkpoint
 
     async def transfer(self, to: str = "") -> str:
-        """Hand Raft leadership to `to`, or to the most up-to-date peer. "" or why not."""
+        """Hand Raft leadership to `to`, or to the most up-to-date peer. Returns "" or the error."""
         answer: asyncio.Future[str] = self._loop.create_future()
 
         def on_reason(reason: str) -> None:
@@ -260,7 +260,7 @@ class Cluster:
     def _end(self, reason: str) -> None:
         if not self._fatal:
             self._fatal = reason
-            _log.critical("This peer cannot go on: %s.", reason)
+            _log.critical("This peer cannot continue: %s.", reason)
             self._on_fatal(reason)
 
     async def _watch(self) -> None:
@@ -358,7 +358,7 @@ class RaftThread:
 
     @property
     def is_alive(self) -> bool:
-        """True while the thread runs, and that of the links."""
+        """Whether both this thread and the thread of the links are running."""
         return self._thread.is_alive() and not (self._links and self._links.has_ended)
 
     @property
@@ -501,7 +501,7 @@ class RaftThread:
                 return
         if not self.status.trouble:
             place = self._folder.disk.place
-            _log.error("The data folder %s was deleted or moved away: it is written anew.", place)
+            _log.error("The data folder %s was deleted or moved away: it is being recreated.", place)
         with suppress(OSError), self.disk_times.waiting():  # the engine hits the same error and logs it
             self._folder.recreate()
         self._engine.rewrite()
@@ -577,7 +577,7 @@ class _Gaps:
 
     @contextmanager
     def sleeping(self, at_most_s: float) -> Iterator[None]:
-        """Leave the block out, as far as it keeps to `at_most_s`."""
+        """Exclude the block from the gap, up to `at_most_s`."""
         last, began = self._last, self._now_s()
         self._last += at_most_s
         yield
@@ -594,5 +594,5 @@ class _Gaps:
 
     @property
     def worst_s(self) -> float:
-        """Seconds; safe to read from any thread."""
+        """The longest gap in seconds. Any thread may read it."""
         return max(self._current, self._previous, self._now_s() - self._last)

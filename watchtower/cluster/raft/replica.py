@@ -99,7 +99,9 @@ class Replica(SyncObjConsumer):  # type: ignore[misc] # pysyncobj is untyped
             _log.exception("The state at entry %d could not be hashed.", self.state.entries)
 
 
-def after(state: State, command: bytes, on_archive: Callable[[ForArchive], None] | None = None) -> State:
+def state_after(
+    state: State, command: bytes, on_archive: Callable[[ForArchive], None] | None = None
+) -> State:
     """The state after one log command; unchanged if that is invalid or fails. Raises NewerVersion."""
     text = command[1:].decode("utf-8", "replace")
     if command[:1] != _REGULAR or len(text) > commands.ENTRY_BYTES_MAX:

@@ -51,7 +51,7 @@ from watchtower.errors import ClusterError
 EMPTY: Final = "its data folder is empty"
 WITHOUT_OTHERS: Final = (
     "restore a backup (`watchtower cluster restore`), "
-    "or begin with what is left (`watchtower cluster rescue`)"
+    "or start from the remaining data (`watchtower cluster rescue`)"
 )
 """The hint for damage when there is no peer to recover from."""
 
@@ -105,7 +105,7 @@ class Storage:
         except OSError as error:
             raise ClusterError(
                 f"the data folder {disk.place} cannot be used: {reason(error)}. "
-                "`storage.path` must name a folder that this user may write, with room in it."
+                "`storage.path` must name a folder that this user can write to, with free space."
             ) from error
 
     @property
@@ -125,7 +125,7 @@ class Storage:
         """
         self.journal.rewrite()
         self._write_identity()
-        finding = "The data folder was deleted or moved away while this peer ran: written anew."
+        finding = "The data folder was deleted or moved away while this peer ran: it was recreated."
         self._findings = [*(one for one in self._findings if one != finding), finding]
 
     # Recovery
@@ -137,7 +137,9 @@ class Storage:
             self._finish_renames(names)
             identity = self._load(IDENTITY, self._parse_identity)
             if identity is None:
-                self._findings.append(f"{IDENTITY} {self._problems.get(IDENTITY, _MISSING)}: written anew.")
+                self._findings.append(
+                    f"{IDENTITY} {self._problems.get(IDENTITY, _MISSING)}: it was recreated."
+                )
             self._resume(identity.disk_id if identity is not None else "")
         else:
             self._begin(None, "" if self._alone else EMPTY)
@@ -158,7 +160,8 @@ class Storage:
             self._forget(content)
         if reading is not None and reading.is_torn:
             self._findings.append(
-                "A crash tore the end of the journal: cut off; it had not been confirmed to anybody."
+                "A crash left a torn write at the end of the journal. "
+                "It was never acknowledged and was removed."
             )
 
     def _fits(self, content: Content | None, entries: list[LogEntry]) -> bool:
@@ -192,7 +195,7 @@ class Storage:
         if source.name == SNAPSHOT_PREVIOUS:
             self._disk.rename(SNAPSHOT_PREVIOUS, SNAPSHOT)
         self._disk.sync_folder()
-        self._findings.append(f"{damage}; repaired from the files before it, nothing is lost.")
+        self._findings.append(f"{damage}; repaired from the previous files, nothing is lost.")
 
     def _forget(self, content: Content | None) -> None:
         """Start in quarantine, since acknowledged data may be lost. Raises ClusterError on a sole member."""
@@ -459,7 +462,7 @@ def open_folder(storage_path: str, peer: str) -> Folder:
     except OSError as error:
         raise ClusterError(
             f"the data folder {path} cannot be used: {reason(error)}. "
-            "`storage.path` must name a folder that this user may write."
+            "`storage.path` must name a folder that this user can write to."
         ) from error
 
 
@@ -519,7 +522,7 @@ def located(settings: Settings, config_path: Path) -> Settings:
     if others:
         warning = (
             f"two folders hold a journal of peer {settings.me}: {chosen / settings.me}, which is used, and "
-            f"{others[0] / settings.me}. Move the one that is not wanted away"
+            f"{others[0] / settings.me}. Move the unwanted one away"
         )
     return replace(settings, storage_path=str(chosen), storage_warning=warning)
 

@@ -29,7 +29,7 @@ _IDENTITY_BYTES_MAX: Final = 4_096
 
 
 class ForeignData:
-    """Create it before the peer opens its folder."""
+    """Watches for the data of another peer. Create it before this peer opens its folder."""
 
     def __init__(self, settings: Settings) -> None:
         self._volume = Path(settings.storage_path)
@@ -43,7 +43,7 @@ class ForeignData:
         self._is_suspect = is_noted or bool(self._written)
 
     def check(self) -> str:
-        """The finding; "" for good once the folders are gone or one is in use. It waits for the disk."""
+        """Return the finding. It stays "" once the folders are gone or one is in use. Blocks on the disk."""
         self._written = {name: at for name, at in self._written.items() if self._is_folder_of(name)}
         # A network file system may not show the lock of another host, but it shows the writes.
         if any(

@@ -51,7 +51,7 @@ class HostTokenFile:
         return made
 
     async def read(self) -> HostToken | None:
-        """The token, if there is one. Anybody can make a peer look, so all requests share one thread."""
+        """Return the token, if any. Anybody can trigger this read, so all requests share one thread."""
         if self._reading is None or self._reading.done():
             self._reading = asyncio.get_running_loop().run_in_executor(None, self._read)
         done, _ = await asyncio.wait([self._reading], timeout=_READ_S)

@@ -38,7 +38,7 @@ MARK: Final = "journal.mark"
 FORMAT: Final = 1
 
 OLD: Final = (
-    "was written by a watchtower from before its first release: move the folder away and start again, "
+    "was written by a pre-release version of watchtower: move the folder away and start again, "
     "while a majority of the other peers runs"
 )
 
@@ -502,7 +502,7 @@ def _begin(raw: bytes) -> int:
         raise ClusterError(OLD)
     version = line.removeprefix(_MAGIC)
     if version == line or not newline or not version.isdigit():
-        raise DamageError("is no journal of watchtower")
+        raise DamageError("is not a watchtower journal")
     begin = len(line) + 1
     if int(version) != FORMAT:
         if record_at(raw, begin, _HEAD_SALT) is not None:
@@ -538,7 +538,7 @@ def _apply(reading: Reading, kind: int, payload: bytes) -> None:
         entries = reading.entries
         entry = (payload[_ENTRY.size :], index, term)
         if not is_ours(entry) or (entries and (index != entries[-1][1] + 1 or term < entries[-1][2])):
-            raise DamageError(f"holds an entry {index} that cannot be there")
+            raise DamageError(f"contains an invalid entry {index}")
         entries.append(entry)
     elif kind == Kind.CUT:
         (index,) = _NUMBER.unpack(payload)

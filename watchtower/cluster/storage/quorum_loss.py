@@ -1,4 +1,4 @@
-"""The file in the data folder that records what a peer has sent without a quorum."""
+"""The file in the data folder that records what a peer has sent without a majority."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _NEW: Final = "unconfirmed.new"
 
 
 class AlertFile:
-    """Keeps the notifications sent without a quorum across restarts, in the locked data folder.
+    """Keeps the notifications sent without a majority across restarts, in the locked data folder.
 
     A failing disk must not stop notifications: it costs at most WAIT_S and a line in the log. One thread does
     all the work, and skips outdated content, so nothing piles up behind a disk that hangs.
@@ -35,11 +35,11 @@ class AlertFile:
         """The end of a write that has not begun."""
         self._lock = threading.Lock()
         self._trouble = ""
-        # Now, because the host may have no thread left when it is needed.
+        # Start the thread now, because the host may have none left when it is needed.
         threading.Thread(target=self._work, name="alert-file", daemon=True).start()
 
     async def load(self) -> bytes:
-        """Its content; empty when there is none, or it cannot be read."""
+        """The content of the file. It is empty if the file is missing or unreadable."""
         return await self._within(self._queue(lambda: FolderDisk(self._path).read(FILE) or b""))
 
     async def save(self, content: bytes) -> None:
@@ -82,8 +82,8 @@ class AlertFile:
         trouble = reason(result) if isinstance(result, OSError) else ""
         if trouble and trouble != self._trouble:
             log.warning(
-                "The notifications sent without quorum cannot be recorded on disk (%s): after a restart they "
-                "may be sent again.",
+                "The notifications sent without a majority cannot be recorded on disk (%s): "
+                "after a restart they may be sent again.",
                 trouble,
             )
         self._trouble = trouble

@@ -31,7 +31,7 @@ class Current(Struct, frozen=True, kw_only=True):
     """The latest applied revision that a peer has run. Without `text_hash` it runs its local file.
 
     `local_hash` names the text of the local file before the edits that the revision overrides.
-    `token_hashes`: of what the revision grants over HTTP; None until it has run here.
+    `token_hashes` are the hashes of what the revision grants over HTTP, or None until it has run here.
     `newer`: the number and text hash of a later revision that is in force, and that the peer could not run.
     """
 
@@ -43,7 +43,7 @@ class Current(Struct, frozen=True, kw_only=True):
 
     @property
     def latest(self) -> tuple[int, str]:
-        """The number and text hash of the revision whose rules of access count."""
+        """The number and text hash of the revision whose access rules count."""
         return self.newer or (self.number, self.text_hash)
 
 
@@ -65,7 +65,7 @@ class TextStore:
         return text if text is not None and hash_of_text(text) == text_hash else None
 
     def missing(self, hashes: Collection[str]) -> list[str]:
-        """Those without a file. No text is read. Raises OSError."""
+        """The hashes that have no file. No text is read. Raises OSError."""
         present = {file.stem for file in self.path.glob("*.yaml")}
         return [one for one in hashes if one not in present]
 

@@ -33,7 +33,7 @@ _FIRST_LINE_MAX: Final = 64
 _BACKUP_MAGIC: Final = b"watchtower-backup"
 _BACKUP_FORMAT: Final = 1
 BYTES_MAX: Final = 512 * 2**20
-"""Of a backup. The largest state, uptime and archive need about half of it if nothing can be compressed."""
+"""The limit for a backup. The largest state, uptime and archive need about half of it uncompressed."""
 
 _Part = TypeVar("_Part")
 
@@ -112,12 +112,12 @@ def decode(raw: bytes, cluster: str) -> Content:
     try:
         content = msgspec.json.decode(body, type=Content)
     except BAD_JSON as error:
-        raise ClusterError(f"does not fit this version of watchtower: {error}") from error
+        raise ClusterError(f"is incompatible with this version of watchtower: {error}") from error
     if content.cluster != cluster:
-        raise ClusterError(f"is of cluster {content.cluster!r}, this is {cluster!r}")
+        raise ClusterError(f"belongs to cluster {content.cluster!r}, not to {cluster!r}")
     last, before = content.last, content.before
     if not is_ours(last) or not is_ours(before) or last[1] != before[1] + 1:
-        raise DamageError("holds entries that cannot be there")
+        raise DamageError("contains invalid entries")
     return content
 
 
@@ -133,7 +133,7 @@ def _refuse(raw: bytes, first: bytes, body: memoryview) -> None:
     if not raw:
         raise DamageError("is empty")
     if fields[0] != _MAGIC or len(fields) != 4:
-        raise DamageError("is no snapshot of watchtower")
+        raise DamageError("is not a watchtower snapshot")
     is_ours = fields[2:] == first_line(_MAGIC, FORMAT, body).split(b" ")[2:]
     if fields[1].isdigit() and int(fields[1]) != FORMAT and not is_ours:
         raise ClusterError(f"has format {int(fields[1])}, this watchtower knows format {FORMAT}")
@@ -147,7 +147,7 @@ class _Attached(Struct, frozen=True):
 
 
 class AttachedHistory(Struct, frozen=True):
-    """More such keys: the pages of history/backup.py, and why they may be incomplete."""
+    """Further keys beside the State: the pages of history/backup.py, and why they may be incomplete."""
 
     pages: list[bytes] = field(name="history", default_factory=list)
     gap: str = field(name="history_gap", default="it runs an earlier release")
@@ -169,7 +169,7 @@ def encode_backup(state: State, revision_text: str = "") -> bytes:
 
 
 def with_history(raw: bytes, history: AttachedHistory) -> bytes:
-    """What `encode_backup` has returned, with the history."""
+    """Add the history to the result of `encode_backup`."""
     return _backup(raw.partition(b"\n")[2], history)
 
 
@@ -182,7 +182,7 @@ def decode_backup(raw: bytes) -> State:
     """The state in a backup. Raises ClusterError if the file is not a valid backup."""
     header, _, body = raw.partition(b"\n")
     if not header[:64].startswith(_BACKUP_MAGIC + b" "):
-        raise ClusterError("this is no watchtower backup")
+        raise ClusterError("this is not a watchtower backup")
     if header.split(b" ")[1] != b"%d" % _BACKUP_FORMAT:
         raise ClusterError("this backup was written by a newer watchtower: use that version to restore it")
     if header != first_line(_BACKUP_MAGIC, _BACKUP_FORMAT, body):
@@ -194,4 +194,4 @@ def _decoded(body: bytes, kind: type[_Part]) -> _Part:
     try:
         return msgspec.json.decode(body, type=kind)
     except BAD_JSON as error:
-        raise ClusterError(f"this backup does not fit this version of watchtower: {error}") from error
+        raise ClusterError(f"this backup is incompatible with this version of watchtower: {error}") from error

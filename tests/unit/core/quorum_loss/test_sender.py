@@ -45,7 +45,7 @@ from watchtower.core.status import (
 )
 from watchtower.core.versions import ATTEMPT_DURATIONS_SINCE, RETRACTIONS_SINCE
 from watchtower.core.view import HeldVerdict
-from watchtower.peer.quorum_loss import SavedAlerts, kept
+from watchtower.peer.quorum_loss import SavedAlerts, parse_alert_file
 
 WEB, DB = service("web"), service("db")
 ALONE = ClusterStatus(links={"b": False, "c": False}, had_quorum=True)
@@ -931,7 +931,7 @@ def restart(peer: Peer, away_s: float = 1.0) -> None:
     saved = SavedAlerts(
         format=1, cluster="c", alerts=loss.alerts, recoveries=loss.recoveries, unsent=loss.unsent
     )
-    found = kept(json.encode(saved), "c")
+    found = parse_alert_file(json.encode(saved), "c")
     peer.now += away_s
     peer.loss = QuorumLoss("a", peer._new_id, found.alerts, away_s, found.recoveries, unsent=found.unsent)
 
