@@ -25,7 +25,7 @@ from packaging.version import Version
 ROOT = Path(__file__).resolve().parent.parent
 GROUPS = ("quick", "rest")
 PROJECT, LOCK = ROOT / "pyproject.toml", ROOT / "requirements.txt"
-EXTRAS = ("amqp", "grpc", "test", "lint")
+EXTRAS = ("amqp", "grpc", "docs", "test", "lint")
 BOUND = re.compile(r'"(?P<name>[\w.-]+)~=[^";]+')
 
 

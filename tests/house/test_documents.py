@@ -87,14 +87,9 @@ def missing_names(path: Path) -> Iterator[str]:
 
 
 def test_every_page_is_listed() -> None:
-    """The README or the index of the runbooks links to each page of the manual."""
-    listed = {
-        (index.parent / match["goal"].partition("#")[0]).resolve()
-        for index in (ROOT / "README.md", ROOT / "docs" / "operations" / "README.md")
-        for match in LINK.finditer(prose_of(index))
-        if match["goal"]
-    }
-    refuse(map(where, set((ROOT / "docs").rglob("*.md")) - listed), "pages that no index lists")
+    index = ROOT / "docs" / "README.md"
+    listed = {index} | {(index.parent / match["goal"]).resolve() for match in LINK.finditer(prose_of(index))}
+    refuse(map(where, set((ROOT / "docs").rglob("*.md")) - listed), "pages that the index does not list")
 
 
 def test_guarantees_are_numbered_in_order_and_name_tests() -> None:

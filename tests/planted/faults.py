@@ -1101,7 +1101,7 @@ def _(patch):
 @fault("forgets-at-restart", PlanFile("without-a-file-of-alerts"))
 def _(patch):
     """A new process does not know which alerts the last one sent."""
-    kept = notices.kept
+    kept = notices.parse_alert_file
     patch(notices, "kept", lambda _content, cluster: kept(b"", cluster))
 
 
