@@ -77,7 +77,6 @@ def test_a_failed_run_is_alerted_and_shown(tmp_path: Path) -> None:
 
 
 def test_a_revision_that_changes_a_running_experiment_is_refused(tmp_path: Path) -> None:
-    """Already in the dry run."""
     chaos = "chaos: {flag: {action: 'POST SINK/on', restore: 'POST SINK/redis', expect: [shop is up]}}"
     with _peers(tmp_path, chaos) as (cluster, _):
         cluster.act("a", RUNS, {"id": "1", "experiment": "flag", "deadline_s": 60})

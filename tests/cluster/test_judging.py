@@ -33,7 +33,6 @@ FIRING, RESOLVED = notified(102.0), notified(112.0, "resolved")
 
 
 def test_a_run_in_which_all_is_well_has_no_violation() -> None:
-    """Notified in time, resolved, nothing else."""
     judgement = judged(FIRING, RESOLVED)
     assert judgement.violations == []
     assert judgement.row("none").notified_s == [2.0]
@@ -57,7 +56,6 @@ def test_a_run_in_which_all_is_well_has_no_violation() -> None:
     ],
 )
 def test_what_is_wrong_is_found(arrivals: tuple[Arrival, ...], phrase: str) -> None:
-    """Each kind of violation is described."""
     assert any(phrase in said for said in judged(*arrivals).violations), judged(*arrivals).violations
 
 

@@ -59,7 +59,6 @@ def test_nothing_is_lost_or_notified_twice_whatever_breaks(
 
 @pytest.mark.timing
 def test_another_peer_sends_in_the_promised_time(tmp_path: Path, measured: Callable[[str], None]) -> None:
-    """After a kill and after a planned stop."""
     with Rig(tmp_path, seed=SEED, is_long=True) as rig:
         judgement = carry_out(rig, (kill_alerter, kill_sender, kill_alerter, kill_any, restart_in_turn) * 3)
     measured(f"{len(rig.faults)} faults\n{table(judgement.rows)}")

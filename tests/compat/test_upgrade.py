@@ -68,7 +68,6 @@ def test_the_new_status_command_sees_an_outage_at_old_peers(release: Release, tm
 def test_every_mix(
     release: Release, tmp_path: Path, old: str, is_led_by_old: bool, is_alerted_by_old: bool
 ) -> None:
-    """Whoever leads and whoever alerts."""
     new = "".join(sorted(set("abc") - set(old)))
     with Mixed(tmp_path, release, old, full=True) as cluster:
         cluster.begin()

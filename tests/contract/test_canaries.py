@@ -382,7 +382,6 @@ def test_nothing_on_disk_holds_a_secret(told: Told, canaries: Canaries) -> None:
 
 
 def test_no_answer_over_http_holds_a_secret(told: Told, canaries: Canaries) -> None:
-    """API, metrics, pages, events, refusals, backup."""
     assert b"watchtower_" in told.answers["a /metrics"]
     assert b"event:" in told.answers["b events"]
     assert b"rejected" in told.answers["a /api/v1/notifications?limit=200"]
@@ -399,7 +398,6 @@ def test_no_verb_prints_a_secret(told: Told, canaries: Canaries) -> None:
 
 
 def test_no_command_line_holds_a_secret(told: Told, canaries: Canaries) -> None:
-    """Neither of a peer nor of its workers."""
     assert len(told.processes) > 3
     assert not leaks(canaries, told.processes)
 

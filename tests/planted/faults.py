@@ -1102,7 +1102,7 @@ def _(patch):
 def _(patch):
     """A new process does not know which alerts the last one sent."""
     kept = notices.parse_alert_file
-    patch(notices, "kept", lambda _content, cluster: kept(b"", cluster))
+    patch(notices, "parse_alert_file", lambda _content, cluster: kept(b"", cluster))
 
 
 @fault("keeps-to-itself", PlanFile("without-sharing-alerts"))

@@ -81,7 +81,6 @@ def decoded_or_refused(raw: bytes) -> Content | None:
 @given(st.binary(max_size=2000), st.sampled_from([b"", *(raw[:25] for raw in FILES.values())]))
 @cpu_at_most(2.0)
 def test_random_bytes_are_refused(noise: bytes, beginning: bytes) -> None:
-    """With the beginning of a real file too."""
     read_or_refuse(beginning + noise, Mark())
     journal.read_mark(beginning + noise)
     decoded_or_refused(beginning + noise)
@@ -115,7 +114,6 @@ def test_without_the_mark_beside_it_only_the_end_may_be_missing(edits: list[Edit
 @given(EDITS)
 @cpu_at_most(2.0)
 def test_a_damaged_snapshot_is_refused(edits: list[Edit]) -> None:
-    """Or it was not damaged."""
     raw = edited(FILES["snapshot"], edits)
     found = decoded_or_refused(raw)
     if found is not None:

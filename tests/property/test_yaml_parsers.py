@@ -66,7 +66,6 @@ def texts(draw):
 @example('a: "\\U00110000"')
 @example("%YAML 1.3\n---\na: b")
 def test_any_text_reads_the_same(text):
-    """Valid or not."""
     assert parse(text) == by_ruamel(text)
 
 

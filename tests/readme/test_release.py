@@ -45,7 +45,6 @@ def test_builds_that_differ_end_the_release(source: Path, tmp_path: Path) -> Non
 
 @pytest.mark.full
 def test_wheel_and_sdist_run_the_tour(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each in a new environment, without the checkout."""
     for name, value in offline_pip().items():
         monkeypatch.setenv(name, value)
     said = run(PYTHON, "-m", "tests.release", "--no-image", "--output", tmp_path / "dist")

@@ -235,7 +235,6 @@ def test_sessions_sees_an_earlier_process(honest: History) -> None:
 
 
 def test_terms_sees_endless_elections(honest: History) -> None:
-    """Far more terms than faults."""
     assert who_objects(doctored(honest, terms=500)) == {"terms"}
 
 
@@ -254,7 +253,6 @@ def test_revisions_sees_one_that_nobody_runs(honest: History, stage: RevisionSta
 
 
 def test_resources_sees_a_heap(honest: History) -> None:
-    """More timers than any peer needs."""
     assert who_objects(doctored(honest, peaks=honest.peaks + type(honest.peaks)(timers=10_000))) == {
         "resources"
     }
@@ -292,7 +290,6 @@ def test_quiet_sees_an_alert_of_what_is_silenced() -> None:
 
 
 def test_amendments_sees_what_is_missing_early_or_repeated() -> None:
-    """An acknowledgement, then another alerter, then the end."""
     history = World(parse(ACKNOWLEDGED)).run()
     assert who_objects(history) == set()
     reply, edit = (one for one in history.amended if one.channel == "hook" and one.incident == 1)

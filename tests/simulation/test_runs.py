@@ -34,7 +34,6 @@ def test_the_run_is_recorded_as_interrupted_and_restored(fault: str) -> None:
 
 @pytest.mark.slow
 def test_a_fault_that_no_probe_saw_is_unchecked_and_blocks_no_later_run() -> None:
-    """Also across a change of the alerter."""
     plan = "seed 1\npeers 3\n8.00 experiment api for 10.00\n12.00 crash alerter for 5.00\n"
     history = World(parse(plan + "50.00 experiment web for 10.00")).run()
     replay = Replay(history)

@@ -42,7 +42,6 @@ def test_three_peers_on_real_raft(place: int, measured: Callable[[str], None]) -
 @pytest.mark.slow
 @pytest.mark.parametrize("place", [0, *(pytest.param(place, marks=pytest.mark.full) for place in (1, 2, 3))])
 def test_five_peers_on_real_raft(place: int, measured: Callable[[str], None]) -> None:
-    """The same of five."""
     must_be_good([outcome.run(plans.draw_plan(place, 5))], measured)
 
 

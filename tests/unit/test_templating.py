@@ -116,7 +116,6 @@ def test_a_loop_that_writes_nothing_ends_in_time(monkeypatch: pytest.MonkeyPatch
 
 
 def test_filters_cannot_grow_a_text() -> None:
-    """Each cuts what it is given."""
     values = {
         **templating.SAMPLE,
         "title": "x" * 1_000_000,

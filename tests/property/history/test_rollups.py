@@ -75,7 +75,6 @@ def test_what_is_no_chunk_is_read_without_harm(data: bytes) -> None:
 
 @given(st.dictionaries(st.integers(0, 255), st.integers(1, 2**40), max_size=60))
 def test_a_histogram_comes_back(histogram: dict[int, int]) -> None:
-    """Whatever the counts are."""
     assert decode(encode(histogram)) == histogram
 
 
@@ -96,7 +95,6 @@ def test_parts_merge_to_the_whole(parts: list[list[tuple[Opinion, float]]]) -> N
 def test_counts_are_exact_and_percentiles_within_five_percent(
     seen: list[tuple[Opinion, float]], share: float
 ) -> None:
-    """Against the sorted list of good probes."""
     good = sorted(ms for opinion, ms in seen if opinion in (Opinion.UP, Opinion.DEGRADED))
     rollup = _rolled(seen)
     shown = figures(rollup, 0.0, 1.0)

@@ -313,7 +313,6 @@ def test_a_backup_is_restored_into_an_empty_folder(settings: Settings, saved: by
 
 
 def test_a_restore_overwrites_nothing(settings: Settings, saved: bytes, ran: Callable[..., None]) -> None:
-    """Whoever means it moves the folder away."""
     ran(founding(settings.cluster.name))
     with pytest.raises(ClusterError, match=r"is not empty .*move it away"):
         offline.restore(settings, saved, new_id=new_id)

@@ -231,7 +231,6 @@ def test_a_file_of_another_version_is_not_touched(opened: HistoryFile) -> None:
 
 
 def test_only_its_owner_may_read_it(opened: HistoryFile) -> None:
-    """What is watched is nobody else's business."""
     assert opened.path.stat().st_mode & 0o777 == 0o600
     assert opened.path.parent.stat().st_mode & 0o777 == 0o700
 

@@ -96,7 +96,6 @@ def test_time_without_probes_counts_neither_way(tmp_path: Path) -> None:
 
 
 def test_nothing_seen_is_no_uptime(tmp_path: Path) -> None:
-    """Neither 0 nor 100 %."""
     made = Stepped(history_settings(tmp_path, "web"))
     made.turn()
     found = day(made)

@@ -82,7 +82,6 @@ def lines(caplog: pytest.LogCaptureFixture, before: State, after: State, me: str
 def test_each_change_of_an_incident_is_a_line(
     caplog: pytest.LogCaptureFixture, known: Incident | None, now: Incident, expected: list[str]
 ) -> None:
-    """Logged with its number, by the alerter only."""
     before = replace(BEFORE, incidents={16: CAUSE} | ({17: known} if known else {}))
     after = replace(BEFORE, incidents={16: CAUSE, 17: now})
     assert lines(caplog, before, after) == [f"incident 17 {line}" for line in expected]

@@ -133,7 +133,6 @@ def test_a_drained_peer_reports_but_neither_joins_nor_returns() -> None:
 
 
 def test_a_mismatch_is_said_once_and_its_end_too(caplog: pytest.LogCaptureFixture) -> None:
-    """Not every half second."""
     book = Book()
     reporter = reporter_on(Log(book.state), "a-1")
     with caplog.at_level(logging.WARNING, "watchtower.peer"):

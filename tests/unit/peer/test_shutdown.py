@@ -137,7 +137,6 @@ def test_without_a_successor_it_waits_a_second_only() -> None:
 
 
 def test_a_drain_is_confirmed_and_ends_by_itself() -> None:
-    """Answered once applied; over when its time is."""
     stage = Stage()
     assert run(stage, lambda shutdown: shutdown.drain(30.0)) == ""
     assert (stage.shutdown.phase, "courier drains" in stage.reported) == ("draining", False)
@@ -225,7 +224,6 @@ def test_leadership_is_offered_until_somebody_can_take_it() -> None:
 
 
 def test_a_transfer_that_never_answers_does_not_hold_the_stop_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Three seconds at most."""
     monkeypatch.setattr("watchtower.peer.shutdown.TRANSFER_S", 0.01)
     stage = Stage()
 

@@ -55,7 +55,6 @@ def revised(folder: Path, text: str | None) -> Settings:
 
 
 def test_the_local_file_as_a_revision_gives_the_same_settings(tmp_path: Path) -> None:
-    """Also when it was saved on Windows."""
     assert revised(tmp_path, "\ufeff" + LOCAL.replace("\n", "\r\n")) == revised(tmp_path, None)
 
 
@@ -188,7 +187,6 @@ def test_a_whole_difference_cuts_nothing() -> None:
 
 
 def test_secrets_come_back_unchanged_after_an_edit() -> None:
-    """Byte for byte, with quotes and anchors."""
     masked = mask(SECRETS)
     assert not re.search(r"hunter2|\b4711", masked)
     assert all(part in masked for part in ("# on call", "${TOKEN}", "@shop.test/cart?", "/bin/check"))
@@ -198,14 +196,12 @@ def test_secrets_come_back_unchanged_after_an_edit() -> None:
 
 @given(st.text(), st.sampled_from(["%s", "| # note\n        %s\n        more\n"]))
 def test_any_secret_comes_back(secret: str, form: str) -> None:
-    """Whatever its characters, also from a block."""
     text = f"services:\n  s:\n    body: {form % json.dumps('hunter2 ' + secret)}\n    title: t\n"
     assert "hunter2" not in mask(text)
     assert as_content(parsed(unmask(mask(text), text))) == as_content(parsed(text))
 
 
 def test_a_placeholder_does_not_get_the_argument_that_took_its_position() -> None:
-    """When the same edited text is applied twice."""
     edited = mask(SECRETS).replace("/bin/check,", "/bin/check, -v,")
     applied = unmask(edited, SECRETS)
     assert "-v, --password, hunter2" in applied

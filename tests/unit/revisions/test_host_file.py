@@ -170,7 +170,6 @@ def test_a_backup_of_an_earlier_release_proves_all_of_its_tokens_or_none(host) -
 
 
 def test_a_placeholder_is_never_a_token(host) -> None:
-    """As after `config show > watchtower.yaml`."""
     host.path.write_text(mask(LOCAL[LOCAL.index("notify:") :]))
     start = host.start()
     assert (tokens(start), start.settings.http.ping_key, len(start.settings.errors)) == ([], None, 4)
@@ -228,7 +227,6 @@ def test_a_restore_does_not_mix_two_versions_of_an_experiment(host, expected, ke
 
 @pytest.mark.parametrize(("more", "code"), [("", 0), ("  typo: {urll: x}\n", 1)])
 def test_check_takes_what_config_show_prints(host, more, code) -> None:
-    """As `apply` does, unless it has other errors."""
     host.path.write_text(mask(LOCAL) + more)
     done = in_process("check", cwd=host.path.parent)
     assert (done.returncode, "a peer must not start with it" in done.stdout) == (code, not code)

@@ -55,13 +55,11 @@ def _file(services: str) -> str:
 
 @pytest.mark.parametrize(("before", "keys", "after"), CASES)
 def test_only_the_service_changes(before: str, keys: ServiceKeys | None, after: str) -> None:
-    """Block and flow style, comments, anchors."""
     assert with_service(_file(before), "a", keys) == _file(after)
 
 
 @pytest.mark.parametrize("text", ["# empty", "http: {}"])
 def test_the_section_is_added_if_there_is_none(text: str) -> None:
-    """Also without a final line break."""
     assert with_service(text, "a", NEW) == f"{text}\nservices:\n  a: tcp://h:1\n"
 
 

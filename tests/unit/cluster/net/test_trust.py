@@ -128,7 +128,6 @@ def test_no_connection_has_no_name() -> None:
 
 
 def test_without_a_secret_there_is_no_trust() -> None:
-    """A missing secret gives a clear error."""
     with pytest.raises(ClusterError, match=r"cluster\.secret is missing"):
         trust_of("a")
 

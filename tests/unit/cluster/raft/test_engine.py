@@ -330,7 +330,6 @@ def test_a_backlog_that_takes_seconds_to_apply_causes_no_election(trio: Trio) ->
 
 @pytest.mark.parametrize(("pause_s", "stays"), [(1.1, True), (1.9, True), (5.0, False)])
 def test_a_short_pause_of_all_peers_causes_no_election(trio: Trio, pause_s: float, stays: bool) -> None:
-    """As when they hash a large state."""
     term = trio.engines["a"].status.term
     trio.clock_s += pause_s
     for engine in trio.engines.values():

@@ -277,7 +277,6 @@ def test_a_refusal_asks_for_all_after_the_commit_index(border: Border, previous:
 def test_promises_that_share_a_flush_leave_after_it(
     border: Border, monkeypatch: pytest.MonkeyPatch, *, is_full: bool
 ) -> None:
-    """All of them, or none if it fails."""
     border.append(1, 0, 5)
     border.kinds()
     sync, sent_at_sync = border.disk.sync, []

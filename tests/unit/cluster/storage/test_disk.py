@@ -79,7 +79,6 @@ def test_a_file_of_impossible_length_is_not_read(tmp_path: Path, monkeypatch: py
 
 
 def test_files_are_for_this_user_alone(tmp_path: Path) -> None:
-    """Whatever the umask."""
     FolderDisk(tmp_path).create("journal", b"x")
     assert (tmp_path / "journal").stat().st_mode & 0o777 == 0o600
 
@@ -98,7 +97,6 @@ def images(disk: SimDisk, name: str, count: int = 300) -> set[bytes | None]:
 
 
 def test_what_was_synced_survives_every_crash() -> None:
-    """Content after sync, names after sync_folder."""
     disk = SimDisk()
     disk.create("journal", b"kept")
     disk.sync("journal")

@@ -95,7 +95,6 @@ def test_a_folder_of_another_peer_or_cluster_is_refused() -> None:
 
 
 def test_a_folder_from_before_the_first_release_is_refused() -> None:
-    """Both files of it say so."""
     disk = SimDisk()
     disk.put("journal", b"PYSYNCOBJ\0" + bytes(80))
     with pytest.raises(

@@ -113,7 +113,6 @@ def test_a_damaged_journal_is_still_this_peers(here: Path, config: Path) -> None
 
 
 def test_an_absolute_path_is_what_it_says(here: Path, config: Path, tmp_path: Path) -> None:
-    """Whatever lies elsewhere."""
     has_run(here / "data", some_settings())
     settings = located(replace(some_settings(), storage_path=str(tmp_path / "x")), config)
     assert (settings.storage_path, settings.storage_warning) == (str(tmp_path / "x"), "")

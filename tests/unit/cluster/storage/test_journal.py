@@ -278,7 +278,6 @@ def test_an_older_copy_of_the_journal_is_found(disk: SimDisk, journal: Journal) 
 def test_entries_that_would_stop_pysyncobj_are_damage(
     disk: SimDisk, journal: Journal, entries: list[cluster_journal.LogEntry]
 ) -> None:
-    """Also in a file whose checksums are right."""
     raw, _, _ = cluster_journal.image(Reading(head=on_disk(disk).head, entries=entries), 1)
     with pytest.raises(DamageError, match="that cannot be there"):
         cluster_journal.read(raw, Mark())

@@ -26,14 +26,12 @@ def payloads(raw: bytes) -> list[bytes]:
 
 
 def test_what_is_written_is_read() -> None:
-    """Any bytes, none included."""
     raw = batch(b"one", b"", b"\0" * 100)
     assert payloads(raw) == [b"one", b"", b"\0" * 100]
 
 
 @pytest.mark.parametrize("bit", range(8))
 def test_a_flipped_bit_ends_the_scan_there(bit: int) -> None:
-    """Wherever it is: checksum, length, kind or payload."""
     raw = batch(b"one", b"two", is_marked=False)
     for place in range(len(raw)):
         damaged = bytearray(raw)

@@ -39,7 +39,6 @@ def test_the_order_of_what_is_in_the_state_survives() -> None:
 
 
 def test_every_flipped_bit_is_found() -> None:
-    """The first line's included."""
     raw = encode(content())
     for place in range(len(raw)):
         damaged = bytearray(raw)
@@ -81,13 +80,11 @@ def with_body(raw: bytes, body: bytes) -> bytes:
 
 
 def test_a_snapshot_of_another_cluster_is_refused() -> None:
-    """Whoever sends it."""
     with pytest.raises(ClusterError, match="is of cluster 'prod', this is 'staging'"):
         decode(encode(content()), "staging")
 
 
 def test_the_one_before_is_kept() -> None:
-    """Two snapshots on disk, no more."""
     disk = SimDisk()
     memory = Memory(disk, alone=True)
     written = []
@@ -189,7 +186,6 @@ def test_two_peers_are_sent_to_at_once_and_a_new_snapshot_begins_again(sender: S
 
 
 def test_a_peer_without_snapshot_sends_none() -> None:
-    """And one whose disk cannot be read neither."""
     memory = Memory(SimDisk())
     assert memory.exchange.getTransmissionData("b") is None
     disk, _ = used_disk()
