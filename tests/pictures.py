@@ -39,7 +39,7 @@ async def alert() -> bytes:
         file.write(mail_parts(SAMPLES["cause_with_dependents"]()).html)
         file.flush()
         async with chromium() as tab:
-            await tab.emulate(440, 700)
+            await tab.emulate(440, 500)
             await tab.open(Path(file.name).as_uri())
             return await tab.picture()
 

@@ -12,7 +12,7 @@ from support.web.chromium import chromium
 
 pytestmark = pytest.mark.timeout(600)
 
-SEARCHES = {"replace+dead+host": "operations/membership", "mute+database": "guide/muting"}
+SEARCHES = {"replace+dead+host": "operations/replace-a-host", "mute+database": "guide/muting"}
 
 
 def test_the_site_has_no_dead_link_and_can_be_searched(tmp_path):

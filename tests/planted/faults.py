@@ -1292,7 +1292,12 @@ def _(patch):
     patch(announce, "_is_only_seen_up", lambda *_: False)
 
 
-@fault("votes-outlast-a-drain", PlanFile("drained-just-after-an-absence"))
+@fault(
+    "votes-outlast-a-drain",
+    UnitTest(
+        "unit.probes.test_votes", "test_a_down_vote_on_a_peer_ends_when_it_answers_that_it_is_not_ready"
+    ),
+)
 def _(patch):
     """Down votes from a peer's absence stand while it is drained, and count when the drain ends."""
     patch(votes, "_is_unready_peer", lambda *_: False)

@@ -51,10 +51,10 @@ def test_what_is_pending_is_unknown_and_the_rest_votes() -> None:
 
 @pytest.mark.parametrize(
     ("seen", "facts", "expected"),
-    [(DOWN, {"status": 503.0}, UP), (DOWN, {}, DOWN), (DEGRADED, {"status": 503.0}, DEGRADED)],
+    [(DOWN, {}, DOWN), (DEGRADED, {"status": 503.0}, DEGRADED)],
 )
-def test_a_peer_that_answers_is_not_down_when_it_is_ready_again(seen, facts, expected) -> None:
-    """It was drained as soon as it was back. That says nothing of its link, nor does a local error."""
+def test_other_votes_on_a_peer_outlast_an_inconclusive_probe(seen, facts, expected) -> None:
+    """A drain says nothing about the link to the peer, and neither does a local error."""
     watch = Watch("peer/b", target=PeerTarget(peer="b", url="http://b.example"))
     watch.see("peer/b", seen, seen)
     watch.vantage.take(replace(result("peer/b", UNKNOWN), facts=facts), watch.now)
@@ -454,3 +454,14 @@ def test_another_revision_is_reported_at_once() -> None:
     assert watch.report(revision=1) is None
     assert not watch.report(revision=0).revision
     assert watch.report(revision=0) is None
+
+
+def test_a_down_vote_on_a_peer_ends_when_it_answers_that_it_is_not_ready() -> None:
+    """Otherwise the vote would last through a drain, and count against the peer when the drain ends."""
+    watch = Watch("peer/b", target=PeerTarget(peer="b", url="http://b.example"))
+    watch.see("peer/b", DOWN, DOWN)
+    watch.checked()
+    assert watch.vote("peer/b").opinion is DOWN
+    watch.vantage.take(replace(result("peer/b", UNKNOWN), facts={"status": 503}), watch.now)
+    watch.see("peer/b", UP)
+    assert watch.vote("peer/b").opinion is UP
