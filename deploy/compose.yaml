@@ -1,4 +1,4 @@
-# Three peers on one machine, to see a whole cluster at work: docs/install.md.
+# Three peers on one machine, to see a whole cluster at work: docs/operations/containers.md.
 # One machine is one point of failure. For monitoring that counts, start each peer on a host of its own.
 name: watchtower
 

@@ -23,7 +23,7 @@ from watchtower.audit.scheduled import audit_on_request, send_audits
 from watchtower.aws.client import AwsClient
 from watchtower.aws.readings import Poller
 from watchtower.breaker import Purpose
-from watchtower.chaos.duties import Duties
+from watchtower.chaos.duties import ExperimentSupervisor
 from watchtower.chaos.own_faults import OwnFaults
 from watchtower.clock import SteadyClock, SystemClock
 from watchtower.cluster.lease import Lease
@@ -218,7 +218,7 @@ def build(
     )
     audits = partial(send_audits, peer.snapshot, cluster.submit)
     experiments = partial(
-        Duties(peer.snapshot, cluster.submit).run,
+        ExperimentSupervisor(peer.snapshot, cluster.submit).run,
         lambda: bool(peer.settings().chaos or active_run(cluster.state.runs or ())),
     )
 

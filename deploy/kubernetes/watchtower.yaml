@@ -1,4 +1,4 @@
-# Three peers in three zones: docs/install.md. Enter your image below, and create the Secret first:
+# Three peers in three zones: docs/operations/kubernetes.md. Enter your image below, and create the Secret first:
 #   kubectl create namespace watchtower
 #   kubectl -n watchtower create secret generic watchtower \
 #     --from-literal=CLUSTER_SECRET="$(openssl rand -hex 32)" --from-literal=ADMIN_TOKEN="$(openssl rand -hex 32)"

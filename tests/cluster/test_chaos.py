@@ -168,7 +168,7 @@ def test_an_app_without_one_falls_and_the_run_names_the_cause(site: Site) -> Non
     assert done.returncode == 1
     assert done.stdout.splitlines()[-1].startswith(
         "FAILED. login went down: sessions is a single point of failure for it. "
-        "Sessions runs again (checked)."
+        "Sessions is running again (checked)."
     )
     site.wait_alert("single point of failure")
     audit = site.ask("audit").stdout

@@ -102,7 +102,7 @@ def test_commands_follow_the_revision_or_say_that_they_do_not(laptop: Laptop) ->
     assert "/ping/PING_KEY/job" in laptop.typed("heartbeat list")
     laptop.apply(laptop.text.replace(ADMIN_TOKEN, ADMIN_TOKEN[::-1]))
     wait_for(lambda: "revision 3" in laptop.typed("route test"), 30, "an answer without the revoked token")
-    assert re.search("reads only the file .*another token", laptop.typed("audit", None))
+    assert re.search("reads only the file .*a different token", laptop.typed("audit", None))
     laptop.peers.kill()
     for line in ("heartbeat list", "audit", "route test --service old"):
         assert re.search("reads only the file .*no peer answers", laptop.typed(line, None))

@@ -136,7 +136,7 @@ def test_three_become_five_and_three_again(well: Operated, sink: HttpSink) -> No
     before = len(notified(sink))
     well.write(*FIVE)
     refused = well.verb("cluster", "resize", "--yes")
-    assert "runs a file with other peers" in refused.stderr
+    assert "has a different list of peers" in refused.stderr
     well.reload(*THREE)
     assert well.verb("cluster", "resize").returncode == 2
     well.start("d", "e")

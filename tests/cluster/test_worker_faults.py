@@ -113,8 +113,8 @@ def starve(rig: Rig, peer: str) -> Callable[[], None]:
 @pytest.mark.parametrize(
     ("peer", "fault", "phrase"),
     [
-        ("a", kill_twice, "its probe worker was ended by signal 9"),
-        ("b", stop, "its probe worker has said nothing for 2 s"),
+        ("a", kill_twice, "its probe worker was killed by signal 9"),
+        ("b", stop, "its probe worker has not responded for 2 s"),
         ("c", starve, "no free file descriptor"),
     ],
 )

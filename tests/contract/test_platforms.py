@@ -96,7 +96,7 @@ def test_programs_run_and_nothing_outlives_its_parent(feature: str, tmp_path: Pa
     os.mkfifo(tmp_path / "held")
     with os.fdopen(os.open(tmp_path / "held", os.O_RDONLY | os.O_NONBLOCK), "rb") as held:
         done = python(PEER, str(tmp_path), str(TESTS), **without(feature))
-        assert done.stdout == "DOWN full\nits probe worker was ended by signal 9\n", done.stderr
+        assert done.stdout == "DOWN full\nits probe worker was killed by signal 9\n", done.stderr
         # An empty FIFO reads as b"" once it has no writer, and as None before.
         wait_for(lambda: held.read() == b"", 30, "the end of all programs")
 

@@ -26,7 +26,7 @@ from watchtower.cli.demo.services import WebService
 
 pytestmark = pytest.mark.timeout(1200)
 
-HOW_TO = (ROOT / "docs/guide/route53-failover.md").read_text()
+HOW_TO = (ROOT / "docs/operations/route53-failover.md").read_text()
 PREPARE, APPLY, PROBE, DRILL, END_DRILL, _ = re.findall(r"```sh\n(.*?)```", HOW_TO, re.DOTALL)
 (PEERS,) = re.findall(r"```hcl\n(.*?)```", HOW_TO, re.DOTALL)
 PRIMARY, SECONDARY = "127.0.0.21", "127.0.0.22"

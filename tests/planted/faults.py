@@ -50,7 +50,7 @@ from watchtower.core.model import Lease as LeaseRow
 from watchtower.core.quorum_loss import context as loss_context
 from watchtower.core.quorum_loss import pending, retraction, turns, unconfirmed
 from watchtower.core.quorum_loss.peer_answers import PeerAnswers
-from watchtower.core.quorum_loss.sender import QuorumLoss
+from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.records import prometheus
 from watchtower.core.settings import Settings
 from watchtower.core.status import Content
@@ -1077,25 +1077,25 @@ def _(patch):
 @fault("holds-the-word", PlanFile("without-handing-on"))
 def _(patch):
     """A peer that reaches no channel does not hand over to another."""
-    sent = QuorumLoss.sent
+    sent = QuorumLossSender.sent
 
     def faulty_sent(self, *arguments, **named):
         sent(self, *arguments, **named)
         self._turns.is_refused = False
 
-    patch(QuorumLoss, "sent", faulty_sent)
+    patch(QuorumLossSender, "sent", faulty_sent)
 
 
 @fault("tells-no-ends", PlanFile("without-ends-by-one"))
 def _(patch):
     """An alert sent without a majority is never resolved."""
-    patch(QuorumLoss, "_due_recoveries", lambda _self, _now: iter(()))
+    patch(QuorumLossSender, "_due_recoveries", lambda _self, _now: iter(()))
 
 
 @fault("forgets-who-may-know", PlanFile("without-ends-for-who-may-know"))
 def _(patch):
     """A channel where the alert may have been delivered gets no resolution."""
-    patch(QuorumLoss, "_note_copies", lambda *_: None)
+    patch(QuorumLossSender, "_note_copies", lambda *_: None)
 
 
 @fault("forgets-at-restart", PlanFile("without-a-file-of-alerts"))
@@ -1114,7 +1114,7 @@ def _(patch):
 @fault("begins-anew", PlanFile("without-taking-over"))
 def _(patch):
     """Alerts sent without a majority are sent again when it is back."""
-    patch(QuorumLoss, "notified", property(lambda _self: {}))
+    patch(QuorumLossSender, "notified", property(lambda _self: {}))
 
 
 @fault("follows-no-ledger", PlanFile("open-before-the-loss"))
@@ -1151,7 +1151,7 @@ def _(patch):
 @fault("summarizes-nothing-alone", PlanFile("short-outages-alone"))
 def _(patch):
     """Without a majority, an outage that ends behind the rate limit is never mentioned."""
-    patch(QuorumLoss, "_summaries", lambda *_: iter(()))
+    patch(QuorumLossSender, "_summaries", lambda *_: iter(()))
 
 
 @fault("trusts-old-alerts", PlanFile("second-loss"))
@@ -1163,7 +1163,7 @@ def _(patch):
 @fault("misses-the-end-of-another", PlanFile("ended-by-another-peer"))
 def _(patch):
     """An alert without a majority stands for a new outage, though another peer has just ended it."""
-    patch(QuorumLoss, "_with_possible_recoveries", lambda _self, _now, alert: alert)
+    patch(QuorumLossSender, "_with_possible_recoveries", lambda _self, _now, alert: alert)
 
 
 @fault(
@@ -1175,7 +1175,7 @@ def _(patch):
 )
 def _(patch):
     """An alert whose recovery a cut-off peer could not send stands for the next outage."""
-    in_doubt, sent = QuorumLoss._with_possible_recoveries, QuorumLoss.sent
+    in_doubt, sent = QuorumLossSender._with_possible_recoveries, QuorumLossSender.sent
 
     def faulty_sent(self, message, taken_by, *rest):
         sent(self, message, taken_by, *rest)
@@ -1186,20 +1186,20 @@ def _(patch):
     def faulty_in_doubt(self, now, alert):
         return in_doubt(self, now, alert) if self._has_quorum else alert
 
-    patch(QuorumLoss, "_with_possible_recoveries", faulty_in_doubt)
-    patch(QuorumLoss, "sent", faulty_sent)
+    patch(QuorumLossSender, "_with_possible_recoveries", faulty_in_doubt)
+    patch(QuorumLossSender, "sent", faulty_sent)
 
 
 @fault("dates-a-takeover-now", PlanFile("recovery-before-the-takeover"))
 def _(patch):
     """An alert that was sent without a majority counts as sent when the ledger takes it over."""
-    notified = QuorumLoss.notified.fget
+    notified = QuorumLossSender.notified.fget
 
     def faulty_notified(self):
         known = notified(self)
         return known and dict.fromkeys(known, math.inf)
 
-    patch(QuorumLoss, "notified", property(faulty_notified))
+    patch(QuorumLossSender, "notified", property(faulty_notified))
 
 
 @fault("doubts-by-an-old-verdict", PlanFile("up-before-the-loss"))
@@ -1210,7 +1210,7 @@ def _(patch):
         up = (one for one in alert.subjects if self._has_quorum and now.is_agreed_up(one))
         return unconfirmed.with_ending(alert, up)
 
-    patch(QuorumLoss, "_with_possible_recoveries", faulty_in_doubt)
+    patch(QuorumLossSender, "_with_possible_recoveries", faulty_in_doubt)
 
 
 @fault(
@@ -1234,7 +1234,7 @@ def _(patch):
 )
 def _(patch):
     """A late recovery stays the last message about a new outage."""
-    patch(QuorumLoss, "_note_crossed", lambda *_: None)
+    patch(QuorumLossSender, "_note_crossed", lambda *_: None)
 
 
 @fault(
@@ -1312,7 +1312,7 @@ def _(patch):
 @fault("forgets-its-recoveries", PlanFile("recovery-of-an-unknown-incident"))
 def _(patch):
     """A peer that was cut off and restarts leaves its recovery as the last message about an open incident."""
-    patch(QuorumLoss, "recoveries", property(lambda _self: ()))
+    patch(QuorumLossSender, "recoveries", property(lambda _self: ()))
 
 
 @fault(
@@ -1366,7 +1366,7 @@ def _(patch):
     def faulty_is_taken_over(self, now, subject, alert):
         return self._has_quorum and now.ledger.has_taken_over(subject, alert)
 
-    patch(QuorumLoss, "_is_taken_over", faulty_is_taken_over)
+    patch(QuorumLossSender, "_is_taken_over", faulty_is_taken_over)
 
 
 @fault("goes-on-in-the-next-loss", PlanFile("alert-from-an-earlier-loss"))
@@ -1379,14 +1379,14 @@ def _(patch):
 @fault("reuses-an-id", UnitTest("unit.core.quorum_loss.test_sender", "test_an_id_stands_for_one_text"))
 def _(patch):
     """An undelivered alert keeps its id when its subjects change."""
-    draft = QuorumLoss._draft
+    draft = QuorumLossSender._draft
 
     def faulty_draft(self, now, wanted):
         before = set(self._alerts)
         alert = draft(self, now, wanted)
         return replace(alert, id=min(before - set(self._alerts), default=alert.id))
 
-    patch(QuorumLoss, "_draft", faulty_draft)
+    patch(QuorumLossSender, "_draft", faulty_draft)
 
 
 @fault(
@@ -1402,7 +1402,7 @@ def _(patch):
     def faulty_merge(self, known, other):
         self._alerts[known.id] = unconfirmed.merged(known, other)
 
-    patch(QuorumLoss, "_merge", faulty_merge)
+    patch(QuorumLossSender, "_merge", faulty_merge)
 
 
 @fault("believes-a-clock-ahead", PlanFile("alerts-at-a-clock-ahead"))

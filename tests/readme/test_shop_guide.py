@@ -22,6 +22,7 @@ from support.servers.redis import redis
 pytestmark = pytest.mark.timeout(300)
 
 PAGE = (ROOT / "docs/guide/single-points-of-failure.md").read_text()
+NODE_SHOP = (ROOT / "docs/reference/dependencies.md").read_text().partition("## Circuit breakers")[2]
 Shell = Callable[[str], str]
 
 
@@ -45,7 +46,7 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
 def blocks(redis_port: int, shop_port: int, peer_port: int = 0) -> list[tuple[str, str]]:
     """The language and text of each code block, with these ports."""
     ports = {"6390": redis_port, "8390": shop_port, "8391": peer_port}
-    page = re.sub("|".join(ports), lambda match: str(ports[match[0]]), PAGE)
+    page = re.sub("|".join(ports), lambda match: str(ports[match[0]]), PAGE + NODE_SHOP)
     return re.findall(r"^```(\w+)\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
 
 

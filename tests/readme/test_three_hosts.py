@@ -48,7 +48,11 @@ def test_from_nothing_to_an_alert(tmp_path, measured):
         began, (first, *others) = time.monotonic(), documented_commands()
         subprocess.run(["scp", "-F", hosts.ssh_config, *first.split()[1:]], cwd=tmp_path, check=True)
         printed = "".join(hosts.output("a", line, answers * line.endswith("init")) for line in others)
-        for words in ("a runs, and waits for b and c.", "b runs, and waits for c.", "ok    3 of 3 peers"):
+        for words in (
+            "a is running and waiting for b and c.",
+            "b is running and waiting for c.",
+            "ok    3 of 3 peers",
+        ):
             assert words in printed
         shop.status = 503
         wait_for(lambda: "[DOWN]" in alerts.read_text(), 60, "the alert")
@@ -97,7 +101,7 @@ def _operate(hosts):
     hosts.output("a", "sed -i '/listen:/s/8080/80/' watchtower.yaml; watchtower bundle")
     refused = hosts.run("a", INSTALL)
     assert refused.returncode == 1
-    assert re.search(r"cannot listen for HTTP.*previous files are back", refused.stdout, re.DOTALL)
+    assert re.search(r"cannot listen for HTTP.*previous files were restored", refused.stdout, re.DOTALL)
     assert "has joined" in hosts.output("a", "sudo watchtower install")
 
     # Commands find the installed file, peer and data, also from a folder that is closed to them.

@@ -13,7 +13,7 @@ from watchtower.cli.main import main
 def blocks() -> dict[str, str]:
     """The index, the options that commands with `--url` share, and one block per command."""
     contexts = {context.command_path: context for context in commands()}
-    shared = option_rows(contexts["watchtower status"])
+    shared = option_rows(contexts["watchtower channels"])
     index = [
         (f"[`{path.partition(' ')[2]}`](#{path.replace(' ', '-')})", context.command.get_short_help_str(200))
         for path, context in contexts.items()

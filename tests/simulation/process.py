@@ -29,7 +29,7 @@ from simulation.texts import SimTexts, Stored
 from support.core.checked_passes import CheckedAgenda, CheckedObserver
 from support.raft.sim_disk import SimCrash, SimDisk
 
-from watchtower.chaos.duties import Duties
+from watchtower.chaos.duties import ExperimentSupervisor
 from watchtower.clock import SteadyClock
 from watchtower.cluster.net.frames import Message as RaftMessage
 from watchtower.cluster.raft.engine import Engine
@@ -136,7 +136,9 @@ class Process:
         self.main = self.loop.create_task(self.peer.run(), name=self.id)
         self.main.add_done_callback(self._ended)
         if any(fault.kind == "experiment" for fault in world.plan.faults):
-            self._duties = self.loop.create_task(Duties(self.peer.snapshot, self._submit).run(lambda: True))
+            self._duties = self.loop.create_task(
+                ExperimentSupervisor(self.peer.snapshot, self._submit).run(lambda: True)
+            )
         if any(fault.kind == "revise" for fault in world.plan.faults):
             self._following = self.loop.create_task(self.follower.run())
             self._following.add_done_callback(lambda task: self.is_dead or task.result())

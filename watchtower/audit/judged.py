@@ -16,7 +16,7 @@ from watchtower.core.schema.parts import AcceptedRisk, Part
 from watchtower.core.settings import Settings
 
 
-class Judged(Struct, frozen=True, kw_only=True):
+class PeerAudit(Struct, frozen=True, kw_only=True):
     """The map, and the outcomes of the rules by their type."""
 
     parts: list[Part]
@@ -43,12 +43,12 @@ class Judged(Struct, frozen=True, kw_only=True):
         )
 
 
-def peer_audit(settings: Settings, state: State, now_wall: float) -> Judged:
+def peer_audit(settings: Settings, state: State, now_wall: float) -> PeerAudit:
     """Apply the rules, using the experiment results in the ledger."""
     proofs = proofs_of(state.runs or (), settings)
     evidence = Evidence(map=map_of(settings), settings=settings, today=day_of(now_wall), proofs=proofs)
     parts, outcomes = list(evidence.map.parts.values()), list(judge(evidence, now_wall))
-    return Judged(
+    return PeerAudit(
         parts=parts,
         accepted=settings.audit.accepted,
         proofs=proofs,

@@ -23,7 +23,7 @@ from watchtower.audit.failures import double_failures, loss_text
 from watchtower.audit.findings import Outcome
 from watchtower.audit.infrastructure.account import judge_account
 from watchtower.audit.infrastructure.plan import judge_plan
-from watchtower.audit.judged import Judged
+from watchtower.audit.judged import PeerAudit
 from watchtower.audit.map_file import read_map
 from watchtower.audit.monitoring import shared_uplinks
 from watchtower.audit.pairs import find_pairs
@@ -47,6 +47,7 @@ from watchtower.cli.route53 import from_plan_file
 from watchtower.cli.stored_revision import note_only_file
 from watchtower.clock import SystemClock
 from watchtower.config.sources import at_home
+from watchtower.core.chaos.snapshot import RunList
 from watchtower.core.dependencies.dependency_map import DependencyMap, map_of
 from watchtower.core.diagnostics.uplinks import Uplinks
 from watchtower.core.formatting import clean, shown_key, suggestion
@@ -205,13 +206,13 @@ def _aws_sources(terraform: BinaryIO | None, regions: Sequence[str], *, with_aws
 
 def _read(
     client: Client, map_path: Path | None, *, has_sources: bool, may_probe: bool
-) -> tuple[Judged | None, Settings | None, DependencyMap | None]:
+) -> tuple[PeerAudit | None, Settings | None, DependencyMap | None]:
     """Return a peer's audit of the configuration in force or else the file's settings, and the map."""
     cluster, settings = InForce(client), None
     try:
         if has_sources or may_probe:
             cluster.why_not = "--probe and other inputs work only with a file"
-        elif cluster.unless_draft() and (from_peer := cluster.answer("audit", Judged)):
+        elif cluster.unless_draft() and (from_peer := cluster.answer("audit", PeerAudit)):
             return from_peer, None, DependencyMap(from_peer.parts)
         if is_typed("config_path") or may_probe or not has_sources:
             path = cluster.file_instead()
@@ -331,11 +332,11 @@ def remember_run(settings: Settings, *runs: Run) -> None:
 
 def _runs(settings: Settings, client: Client) -> list[Run]:
     """The runs that this machine remembers, and those in the ledger."""
-    runs: list[Run] = []
+    runs: tuple[Run, ...] = ()
     peers = _peers(client)
     try:
-        runs = msgspec.convert(peers.get("/api/v1/chaos/runs")["runs"], list[Run])
-    except (NoAnswerError, msgspec.ValidationError, KeyError, TypeError) as error:
+        runs = msgspec.convert(peers.get("/api/v1/chaos/runs"), RunList).runs
+    except (NoAnswerError, msgspec.ValidationError) as error:
         why = (
             failure_text(error) if isinstance(error, NoAnswerError) else "the response is not a list of runs"
         )

@@ -11,8 +11,8 @@ import msgspec
 from watchtower.chaos.runner import LedgerError, RunRefusedError
 from watchtower.cli.client import READ_TIMEOUT_S, NoAnswerError, Peers, RefusedError
 from watchtower.core.chaos.builtin import BuiltinPlan, Progress
-from watchtower.core.chaos.restores import Match, hashes_of
-from watchtower.core.chaos.snapshot import ClusterSnapshot
+from watchtower.core.chaos.restores import Comparison, Match, hashes_of
+from watchtower.core.chaos.snapshot import ClusterSnapshot, RunList
 from watchtower.core.formatting import clean
 from watchtower.core.records.chaos import Run, RunUpdate
 from watchtower.core.schema.chaos import Experiment
@@ -21,14 +21,6 @@ from watchtower.core.versions import CHAOS_HASHES_SINCE
 CHAOS: Final = "/api/v1/chaos"
 _FINAL_STATUSES: Final = (400, 401, 403, 409)
 _Answer = TypeVar("_Answer")
-
-
-class _RunList(msgspec.Struct):
-    runs: tuple[Run, ...]
-
-
-class _Comparison(msgspec.Struct):
-    match: Match
 
 
 def run_path(run_id: str) -> str:
@@ -80,12 +72,12 @@ class HttpLedger:
         if await self._is_older():
             return Match.UNKNOWN
         return (
-            await self._ask(_Comparison, f"{run_path(run_id)}/compare", hashes_of(experiment, run_id))
+            await self._ask(Comparison, f"{run_path(run_id)}/compare", hashes_of(experiment, run_id))
         ).match
 
     async def runs(self) -> tuple[Run, ...]:
         """The runs, oldest first."""
-        return (await self._ask(_RunList, f"{CHAOS}/runs")).runs
+        return (await self._ask(RunList, f"{CHAOS}/runs")).runs
 
     async def _is_older(self) -> bool:
         return (await self.observe()).gate < CHAOS_HASHES_SINCE

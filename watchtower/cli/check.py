@@ -64,7 +64,7 @@ def check(
     """
     config_path = _named_file(file, config_path)
     try:
-        settings = HostFile(path=config_path, peer=peer, environ=os.environ, is_peer=False).judge(None)
+        settings = HostFile(path=config_path, peer=peer, environ=os.environ, is_peer=False).validate(None)
         if stored_number(config_path, settings):
             note_only_file(config_path, settings, "`watchtower apply --dry-run FILE` compares the two")
         settings = lint.with_storage_warnings(config_path, settings)

@@ -45,7 +45,7 @@ def bundle(*, config_path: Path, output: Path | None, as_json: bool) -> None:
     `init` writes the first bundle. Write it again after you have changed the file or added a secret.
     """
     file = HostFile(path=config_path, peer=None, environ=os.environ, is_peer=False, will_probe=False)
-    settings = file.judge(None)
+    settings = file.validate(None)
     output = output or Path(f"{settings.cluster.name}.bundle")
     try:
         contents = gather(config_path, settings, os.environ)

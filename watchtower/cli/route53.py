@@ -8,13 +8,13 @@ from collections.abc import Callable, Sequence
 from typing import Any, BinaryIO, Final, TypeVar
 
 import click
-from msgspec.structs import asdict
 
+from watchtower.audit.findings import Finding
 from watchtower.audit.report import EXIT_CODES
 from watchtower.audit.route53.account import Survey, read_account
-from watchtower.audit.route53.evidence import Evidence, Finding, Gap, Severity
+from watchtower.audit.route53.evidence import Route53Evidence, UncheckedRules
 from watchtower.audit.route53.plan import read_plan
-from watchtower.audit.route53.report import Report, Subject, judge
+from watchtower.audit.route53.report import Route53Report, Subject, judge
 from watchtower.aws.client import ROUTE53_ACTIONS, AwsError, iam_policy
 from watchtower.aws.inventory import dns_name
 from watchtower.aws.terraform import TerraformError
@@ -22,6 +22,7 @@ from watchtower.cli.options import Duration, dns_options, json_option
 from watchtower.cli.output import print_json
 from watchtower.clock import SystemClock
 from watchtower.core.formatting import clean, listed, plural
+from watchtower.core.model import Severity
 from watchtower.core.settings import DnsSettings
 from watchtower.errors import ConfigError
 
@@ -91,12 +92,12 @@ def audit(
             else asyncio.run(_from_account(zones, dns, timeout, may_probe=not no_probes))
         )
     except AwsError as error:
-        report = Report(result="not_judged", summary=f"Not judged: {error}")
+        report = Route53Report(result="not_judged", summary=f"Audit incomplete: {error}")
     else:
         evidence.rto_s = rto
         report = judge(evidence)
     findings = [(subject, finding) for subject in report.subjects for finding in subject.findings]
-    shown = [one for one in findings if with_hints or one[1].severity is not Severity.HINT]
+    shown = [one for one in findings if with_hints or one[1].severity is not Severity.INFO]
     if as_json:
         print_json(_document(report, shown))
     else:
@@ -119,7 +120,7 @@ def from_plan_file(file: BinaryIO, read: Callable[[bytes], _Read]) -> _Read:
 
 async def _from_account(
     zones: Sequence[str], dns: DnsSettings, timeout_s: float, *, may_probe: bool
-) -> Evidence:
+) -> Route53Evidence:
     clock = SystemClock()
     try:
         evidence = await read_account(clock, [dns_name(zone.removeprefix("/hostedzone/")) for zone in zones])
@@ -130,16 +131,30 @@ async def _from_account(
     return evidence
 
 
-def _gaps(report: Report) -> dict[Gap, list[str]]:
+def _gaps(report: Route53Report) -> dict[UncheckedRules, list[str]]:
     """Each gap once, with the names that it concerns."""
-    gaps: dict[Gap, list[str]] = {gap: [] for gap in report.gaps}
+    gaps: dict[UncheckedRules, list[str]] = {gap: [] for gap in report.gaps}
     for subject in report.subjects:
         for gap in subject.gaps:
             gaps.setdefault(gap, []).append(subject.name)
     return gaps
 
 
-def _document(report: Report, findings: Sequence[tuple[Subject, Finding]]) -> dict[str, Any]:
+def _severity_name(finding: Finding) -> str:
+    return "hint" if finding.severity is Severity.INFO else finding.severity.value
+
+
+def _finding_fields(finding: Finding) -> dict[str, str]:
+    return {
+        "rule": finding.rule,
+        "severity": _severity_name(finding),
+        "summary": finding.summary,
+        "evidence": finding.evidence,
+        "fix": finding.fix,
+    }
+
+
+def _document(report: Route53Report, findings: Sequence[tuple[Subject, Finding]]) -> dict[str, Any]:
     def fields(subject: Subject, *more: str) -> dict[str, Any]:
         return {name: getattr(subject, name) for name in ("name", "type", "zone_id", *more)}
 
@@ -151,7 +166,7 @@ def _document(report: Report, findings: Sequence[tuple[Subject, Finding]]) -> di
             for one in report.subjects
             if one.kind == "failover"
         ],
-        "findings": [fields(subject, "kind") | asdict(finding) for subject, finding in findings],
+        "findings": [fields(subject, "kind") | _finding_fields(finding) for subject, finding in findings],
         "not_checked": [
             {
                 "rules": gap.rules,
@@ -169,7 +184,7 @@ def _status(status: str) -> str:
     return click.style((status if status in ("ok", "hint") else status.upper()).ljust(8), fg=_COLOURS[status])
 
 
-def _print(report: Report, findings: Sequence[tuple[Subject, Finding]]) -> None:
+def _print(report: Route53Report, findings: Sequence[tuple[Subject, Finding]]) -> None:
     names = Counter(one.name for one in report.subjects if one.type)
     types = Counter((one.name, one.type) for one in report.subjects)
 
@@ -191,7 +206,7 @@ def _print(report: Report, findings: Sequence[tuple[Subject, Finding]]) -> None:
         if subject is not previous:
             click.secho(f"\n{label(subject)}", bold=True)
         previous = subject
-        click.echo(f"  {finding.rule} {_status(finding.severity)}  {finding.summary}")
+        click.echo(f"  {finding.rule} {_status(_severity_name(finding))}  {finding.summary}")
         click.echo(f"      evidence  {finding.evidence}\n      fix       {finding.fix}")
     if gaps := _gaps(report):
         click.secho("\nNot checked", bold=True)

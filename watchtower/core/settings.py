@@ -261,7 +261,8 @@ class HttpSettings(Struct, frozen=True, kw_only=True):
         Key(
             ListOf(line(label="service"), 1000),
             "services for which `/route53/<service>/failed` answers, without a token, so that "
-            "[the peers can start a failover](../guide/route53-failover.md#let-the-peers-start-the-failover)",
+            "[the peers can start a failover]"
+            "(../operations/route53-failover.md#let-the-peers-start-the-failover)",
         ),
     ] = ()
     hidden_pages: tuple[str, ...] = ()

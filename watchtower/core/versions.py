@@ -11,7 +11,8 @@ HOURLY_SLOWDOWN_SINCE: Final = 2
 """The default hourly limit slows a channel down. Older senders stop until the next hour."""
 
 MARKED_IDS_SINCE: Final = 3
-"""Ids contain a mark of the cluster's founding. Older incidents keep unmarked ids until they end."""
+"""Delivery ids, mail threads, on-call keys and action links contain a mark of the cluster's founding.
+Older incidents keep unmarked ids until they end."""
 MISSED_SUMMARIES_SINCE: Final = 3
 """Missed alerts are summarized."""
 JOB_RUNS_SINCE: Final = 3

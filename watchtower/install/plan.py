@@ -83,7 +83,7 @@ def _validate(host: Host, steps: list[Step], variables: Mapping[str, str], peer:
     file = partial(HostFile, peer=peer, environ=variables, is_peer=False, will_probe=False)
     with _previewed(host, steps) as path:
         try:
-            settings = file(path=path).judge(None, is_in_force=is_in_force)
+            settings = file(path=path).validate(None, is_in_force=is_in_force)
         except ConfigError as error:
             if is_in_force and host.is_this_system:
                 with suppress(ConfigError):  # the stored revision may override the error

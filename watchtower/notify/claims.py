@@ -27,9 +27,9 @@ from watchtower.core.alerting.delivery import (
     channel_state,
     copies,
     is_copy,
-    is_enough,
     is_hopeless,
     is_in_the_way,
+    is_last_copy,
     next_attempt,
 )
 from watchtower.core.commands import Answer, Claim, Settle
@@ -591,7 +591,7 @@ def outcome_of(item: Notification, ending: Ending, *, is_last: bool) -> Outcome:
     if item.kind is NoticeKind.TEST and ending.outcome is not Outcome.ACCEPTED and not ending.is_fenced:
         return Outcome.DEAD
     if is_copy(ending.outcome, ending.detail):
-        return Outcome.DEAD if is_enough(item) else Outcome.AMBIGUOUS
+        return Outcome.DEAD if is_last_copy(item) else Outcome.AMBIGUOUS
     if ending.outcome is not Outcome.REJECTED or not ending.is_permanent:
         return ending.outcome
     return Outcome.DEAD if is_last or item.kind is NoticeKind.CEILING else Outcome.REJECTED

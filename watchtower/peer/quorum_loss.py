@@ -34,7 +34,7 @@ from watchtower.core.commands import PutAlerts, Retract
 from watchtower.core.formatting import clean, listed
 from watchtower.core.ledger.prometheus import batches
 from watchtower.core.model import Instant, Level, Outcome, Severity
-from watchtower.core.quorum_loss.sender import QuorumLoss
+from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.records.prometheus import Alert as PostedAlert
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.schema.prometheus import alert_severity
@@ -115,7 +115,7 @@ class QuorumLossNotices:
         self._probe_now = probe_now
         self._others = others
         self._file = file
-        self._loss = QuorumLoss(settings().me, new_id)
+        self._loss = QuorumLossSender(settings().me, new_id)
         self._seal = Seal(settings().cluster)
         self._answer = PeerState(has_quorum=False)
         self._saved = SavedAlerts(format=FORMAT, cluster=settings().cluster.name, alerts=())
@@ -158,7 +158,7 @@ class QuorumLossNotices:
         self._saved = parse_alert_file(await self._file.load(), self._settings().cluster.name)
         away_s = self._clock.now().wall - self._saved.current_wall
         posted, early = self._saved.posted, self._loss.posted.kept
-        self._loss = QuorumLoss(
+        self._loss = QuorumLossSender(
             self._settings().me,
             self._new_id,
             (*self._saved.alerts, *posted.alerts),

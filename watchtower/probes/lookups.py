@@ -36,7 +36,7 @@ RELAPSES_MAX: Final = 5
 """Each check that finds the resolver unreliable must be offset by a good check, up to this many."""
 _WAITS: Final = 5
 
-SILENT: Final = "its resolver fails for every name"
+SILENT: Final = "its resolver is failing for every name"
 SLOW: Final = f"its resolver is slow or not responding: no lookup completes within {SLOW_LOOKUP_S:g} s"
 UNRELIABLE: Final = f"its resolver is unreliable: lookups often fail or take more than {SLOW_LOOKUP_S:g} s"
 

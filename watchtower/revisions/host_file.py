@@ -92,7 +92,7 @@ class HostFile:
         self._loaded: dict[str, tuple[Source, ...]] = {}
         self._flattened = lru_cache(maxsize=1)(self._flatten)
 
-    def judge(self, text: str | None, *, is_in_force: bool = False) -> Settings:
+    def validate(self, text: str | None, *, is_in_force: bool = False) -> Settings:
         """The settings of a revision's text on this host, or with None those of the local file.
 
         In a text that is in force, the errors that can be tolerated become `Settings.errors`.
@@ -119,8 +119,8 @@ class HostFile:
         return loaded
 
     def load(self, text: str | None, *, is_in_force: bool = False) -> Settings:
-        """As `judge`, with the data folder of this peer."""
-        loaded = located(self.judge(text, is_in_force=is_in_force), self.path)
+        """Like `validate`, with the data folder of this peer."""
+        loaded = located(self.validate(text, is_in_force=is_in_force), self.path)
         return loaded if self._keep_history else replace(loaded, history=HistorySettings(is_on=False))
 
     def reload(self, text: str | None, running: Settings) -> Settings:

@@ -1,4 +1,4 @@
-# A Route 53 failover pair in front of two load balancers. How to use it: docs/guide/route53-failover.md.
+# A Route 53 failover pair in front of two load balancers. How to use it: docs/operations/route53-failover.md.
 # There is no provider block, so this folder also works as a module.
 
 terraform {

@@ -82,7 +82,7 @@ def test_a_malformed_token_does_not_change_the_exit_code(monkeypatch: pytest.Mon
     monkeypatch.setenv("WATCHTOWER_TOKEN", "two words")
     done = audit()
     assert done.exit_code == 1
-    assert "The peers are not asked" in done.stderr
+    assert "Cannot query the peers" in done.stderr
 
 
 def test_what_if() -> None:
@@ -132,7 +132,7 @@ def test_exit_codes() -> None:
     ("options", "why"),
     [
         ("--without reddis", "did you mean `redis`?"),
-        ("--without redis --checklist", "does not go with"),
+        ("--without redis --checklist", "cannot be combined with"),
         ("--json --markdown", "choose one"),
         ("--config missing.yaml", "missing.yaml"),
         ("--map watchtower.yaml", "JSON"),
@@ -161,7 +161,7 @@ def test_the_audit_works_without_a_place_for_state(monkeypatch: pytest.MonkeyPat
     monkeypatch.setenv("XDG_STATE_HOME", str(FILE.resolve()))
     done = audit("--json")
     assert json.loads(done.stdout)["result"] == "findings"
-    assert "not remembered" in done.stderr
+    assert "Cannot save the result" in done.stderr
 
 
 def test_text_does_not_become_markdown() -> None:
@@ -222,4 +222,4 @@ def test_runs_count_without_a_peer(tmp_path: Path, runs: list[Run], text: str) -
         remember_run(settings, replace(run, started_wall=time.time()))
     result = audit("--checklist")
     assert text in result.stdout
-    assert "as last seen from this machine" in result.stderr
+    assert "cached on this machine" in result.stderr

@@ -146,7 +146,7 @@ def test_a_mail_server_is_shown_with_its_phases_and_greeting() -> None:
             assert f"\n  {shown} " in done.stdout
         done = in_process("probe", f"smtp://127.0.0.1:{sink.port}", "--set", "starttls=true")
         assert done.returncode == 2
-        assert done.stdout.startswith("SMTP CRITICAL - offers no STARTTLS | time=")
+        assert done.stdout.startswith("SMTP CRITICAL - does not offer STARTTLS | time=")
 
 
 def test_a_login_is_shown_with_its_phases_and_without_its_password(

@@ -110,9 +110,9 @@ def test_active_sides_are_listed(aws: Account, policy: str) -> None:
 @pytest.mark.parametrize(
     ("control", "arguments", "reason"),
     [
-        ("deny", {"actions": ["route53:*"]}, "the right route53:ListHostedZones is missing"),
-        ("deny", {"actions": ["cloudwatch:*"]}, "the right cloudwatch:GetMetricData is missing"),
-        ("throttle", {"limits": {"*": [0, 0]}}, "AWS throttles"),
+        ("deny", {"actions": ["route53:*"]}, "the IAM permission route53:ListHostedZones is missing"),
+        ("deny", {"actions": ["cloudwatch:*"]}, "the IAM permission cloudwatch:GetMetricData is missing"),
+        ("throttle", {"limits": {"*": [0, 0]}}, "AWS is throttling"),
         ("api", {"state": "fails"}, "AWS is unavailable"),
     ],
 )
@@ -126,7 +126,7 @@ def test_trouble_with_aws(aws: Account, pair: Pair, control: str, arguments: dic
 def test_without_dns_the_sides_are_still_probed(aws: Account, pair: Pair) -> None:
     pair.secondary.status = 502
     output = said(aws, root=f"127.0.0.19:{aws.dns_port}")
-    assert "the standby 127.0.0.22 does not (HTTP 502); DNS could not be asked" in output
+    assert "the standby 127.0.0.22 does not (HTTP 502); DNS could not be queried" in output
     assert "name the nameservers in `servers`" in output
 
 
@@ -135,9 +135,9 @@ def test_a_private_zone_is_not_down_for_being_unknown_outside(aws: Account) -> N
     vpc = {"VPCRegion": "us-east-1", "VPCId": "vpc-1"}
     zone = aws.zone("shop.test", HostedZoneConfig={"PrivateZone": True}, VPC=vpc)
     with closing(Pair(aws, zone, NAME)), stand_in() as outside:
-        assert "works too; DNS could not be asked" in said(aws, root=outside.nameservers[0])
+        assert "works too; DNS could not be queried" in said(aws, root=outside.nameservers[0])
         outside.zone("shop.test")
-        assert "works too; DNS could not be asked" in said(aws, root=outside.nameservers[0])
+        assert "works too; DNS could not be queried" in said(aws, root=outside.nameservers[0])
 
 
 def test_a_name_that_only_the_resolver_knows(aws: Account, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -182,7 +182,7 @@ def test_check_names_the_host_without_permission(aws: Account, pair: Pair, tmp_p
     result = runner.invoke(check, words)
     assert result.exit_code == 1
     assert f"AWS from {socket.gethostname()}" in result.output
-    assert "the right cloudwatch:GetMetricData is missing" in result.output
+    assert "the IAM permission cloudwatch:GetMetricData is missing" in result.output
 
 
 def test_a_mistyped_name_is_not_blamed_on_aws(aws: Account) -> None:

@@ -102,7 +102,7 @@ def test_alert_key_of_a_service_overrides_the_routes(folder: Path) -> None:
             ("team=payments", "--at", "noon"),
             "--at: 'noon' is not a valid time; write it like '2026-03-29 02:30'",
         ),
-        (("team=payments", "--at", "2026-03-01 12:00 Berlin"), "no such time zone"),
+        (("team=payments", "--at", "2026-03-01 12:00 Berlin"), "unknown time zone"),
     ],
 )
 def test_typos_get_a_suggestion(folder: Path, words: tuple[str, ...], text: str) -> None:

@@ -236,7 +236,7 @@ def test_the_probe_command_needs_no_file(world: Hierarchy, words: str, code: int
 def test_refused_keys(see: See) -> None:
     with pytest.raises(ConfigError, match="list them in `nameservers:`"):
         see("dns: a.test, servers: [authoritative, 127.0.53.1]")
-    with pytest.raises(ConfigError, match="a root server is an IP address"):
+    with pytest.raises(ConfigError, match="a root server must be an IP address"):
         see("dns_zone: a.test", roots="root.test")
 
 

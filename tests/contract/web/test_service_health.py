@@ -196,8 +196,8 @@ def test_no_answer_claims_a_lost_majority(loss: dict[str, Any]) -> None:
     for path in ("status", "services", "cluster", "config/outline"):
         assert _doc(made, f"/api/v1/{path}")["quorum"] is False
     doc = _doc(made, "/api/v1/status")
-    assert (doc["cluster_verdict"], doc["cluster_reason"][:9]) == ("unknown", "no quorum")
-    assert {(one["undecided"], one["reason"]) for one in doc["services"]} == {(True, "no quorum")}
+    assert (doc["cluster_verdict"], doc["cluster_reason"][:11]) == ("unknown", "no majority")
+    assert {(one["undecided"], one["reason"]) for one in doc["services"]} == {(True, "no majority")}
     assert not any(peer["eligible"] for peer in doc["peers"] if peer["link"] is False)
     assert 'watchtower_service_verdict{service="shop",verdict="unknown"} 1' in ask(made, "/metrics")[2]
     assert _codes(made, "service=shop") == (503, 200)

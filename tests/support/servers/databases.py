@@ -19,8 +19,8 @@ from pathlib import Path
 from support.cluster.processes import wait_for
 
 READY_S = 180.0
-TOO_MUCH = "the probe reads at most 16 MiB: ask for less"
-TOO_MANY = "the probe reads at most 200,000 rows: ask for less"
+TOO_MUCH = "the probe reads at most 16 MiB: narrow the query"
+TOO_MANY = "the probe reads at most 200,000 rows: narrow the query"
 
 
 def downloaded(package: str) -> Path:

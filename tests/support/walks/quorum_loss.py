@@ -29,7 +29,7 @@ from watchtower.core.model import (
     Verdict,
 )
 from watchtower.core.quorum_loss.peer_answers import PRESENT_S
-from watchtower.core.quorum_loss.sender import QuorumLoss
+from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.quorum_loss.turns import ASK_EVERY_S, AWAY_S, HANDOVER_S, LOST_S
 from watchtower.core.settings import CLUSTER_SUBJECT, WithoutQuorum
 from watchtower.core.status import ClusterStatus, Content, Outgoing, OwnVotes, UnconfirmedAlert
@@ -143,10 +143,10 @@ class Partitions:
         self._configs = {
             one.me: replace(one, cluster=replace(one.cluster, without_quorum=quorum)) for one in made
         }
-        self.machines: dict[str, QuorumLoss] = {}
+        self.machines: dict[str, QuorumLossSender] = {}
         self._files: dict[str, tuple[UnconfirmedAlert, ...]] = dict.fromkeys(self.names, ())
         self._current_at: dict[str, float] = dict.fromkeys(self.names, -math.inf)
-        self._due: list[tuple[int, str, QuorumLoss, object]] = []
+        self._due: list[tuple[int, str, QuorumLossSender, object]] = []
         self.groups = self.groups or dict.fromkeys(self.names, 0)
         for name in self.names:
             self.start(name)
@@ -157,7 +157,9 @@ class Partitions:
         """A process of the peer starts, with what its file says."""
         self.dead.discard(name)
         away_s = self.now - self._current_at[name]
-        self.machines[name] = QuorumLoss(name, lambda: f"m{next(self._numbers)}", self._files[name], away_s)
+        self.machines[name] = QuorumLossSender(
+            name, lambda: f"m{next(self._numbers)}", self._files[name], away_s
+        )
         if away_s > AWAY_S:
             self.absences.append((name, self.now))
 
@@ -227,7 +229,7 @@ class Partitions:
         linked = 1 + sum(one not in self.stuck for one in self.reached(name))
         return 2 * linked > len(self.names)
 
-    def _step(self, name: str, machine: QuorumLoss) -> None:
+    def _step(self, name: str, machine: QuorumLossSender) -> None:
         now = instant(float(self.now))
         up = [one not in self.stuck and name not in self.stuck for one in self.reached(name)]
         status = ClusterStatus(
@@ -258,7 +260,7 @@ class Partitions:
             answers = {one: self.machines[one].answer() for one in self.reached(name)}
             self._due.append((self.now + ANSWERED_S, name, machine, answers))
 
-    def _ended(self, name: str, machine: QuorumLoss, what: object) -> None:
+    def _ended(self, name: str, machine: QuorumLossSender, what: object) -> None:
         now = instant(float(self.now))
         if isinstance(what, dict):
             machine.on_answers(what, now)

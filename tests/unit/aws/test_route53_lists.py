@@ -8,7 +8,7 @@ import botocore.session
 import pytest
 
 from watchtower.audit.route53.checks import judge_check
-from watchtower.audit.route53.evidence import Evidence
+from watchtower.audit.route53.evidence import Route53Evidence
 from watchtower.aws.alias_targets import KINDS, LOAD_BALANCER, kind_of
 from watchtower.aws.inventory import PRIMARY, SECONDARY, HealthCheck, Inventory, Record, Zone
 from watchtower.aws.partitions import partition_of, region_of
@@ -52,7 +52,7 @@ def test_alias_targets() -> None:
 @pytest.mark.parametrize("kind", [*shape("HealthCheckType").enum, "HTTP3"])
 def test_types_of_health_checks(kind: str) -> None:
     """Only the invented type is reported as unknown."""
-    evidence = Evidence(inventory=Inventory(checks={"c": HealthCheck(id="c", type=kind)}))
+    evidence = Route53Evidence(inventory=Inventory(checks={"c": HealthCheck(id="c", type=kind)}))
     said = repr(list(judge_check(evidence, Zone(id="", name=""), "c", PRIMARY)))
     assert ("does not know" in said) == (kind == "HTTP3")
 

@@ -75,7 +75,7 @@ def test_a_time_is_read_as_it_is_typed(text: str, at: str, zone: str) -> None:
         ("2h", "'2h' is not a valid time"),
         ("2026-12-18 25:00", "there is no such day or time"),
         ("2026-02-30 10:00", "there is no such day or time"),
-        ("18:00 Berlin", "'Berlin': no such time zone is known here; did you mean `Europe/Berlin`?"),
+        ("18:00 Berlin", "'Berlin': unknown time zone; did you mean `Europe/Berlin`?"),
     ],
 )
 def test_invalid_time_is_refused_with_the_cause(text: str, says: str) -> None:

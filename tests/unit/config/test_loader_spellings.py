@@ -204,7 +204,7 @@ def test_time_zones(typed: str, zone: str) -> None:
 )
 def test_invalid_time_zones_are_refused(typed: str, advice: str) -> None:
     """A zone with a similar name may be hours away, so it is not suggested."""
-    with pytest.raises(InvalidValue, match="no such time zone") as caught:
+    with pytest.raises(InvalidValue, match="unknown time zone") as caught:
         read_timezone(typed)
     assert advice in caught.value.fix
 

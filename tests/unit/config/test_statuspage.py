@@ -48,7 +48,7 @@ def test_no_alert_can_be_addressed_to_customers(tmp_path: Path, section: str, te
     [
         ("services: {shp: Checkout}", "did you mean `shop`"),
         ("services: {shop: ' '}", "what customers should read"),
-        ("services: [shop]", "a mapping belongs here"),
+        ("services: [shop]", "expected a mapping"),
         ("groups: {apis: API}", "did you mean `api`"),
         ("accent: 'red; x: y'", "not a colour"),
         ("url: 'https://me:secret@status.test'", "user info"),

@@ -203,7 +203,7 @@ def test_an_object_of_the_operator(tmp_path: Path, spec: object, inside: object,
         ({"kind": "SealedSecret", "spec": {"encryptedData": {"a.yaml": "AgB"}}}, "decrypt it first"),
         ({"kind": "Secret", "data": {"a.yaml": "?"}}, "not base64-encoded text"),
         ({"data": {"a.yaml": TEXT, "b.yaml": TEXT}}, "two configurations"),
-        (config({"routes": [{"match_re": {"a": "("}}]}), "no regular expression"),
+        (config({"routes": [{"match_re": {"a": "("}}]}), "not a valid regular expression"),
     ],
 )
 def test_refusals(tmp_path: Path, document: object, reason: str) -> None:

@@ -10,7 +10,7 @@ from support.core.builders import WALL, instant, service, settings
 from support.notify.claims_bench import ACCEPTED, LOST, NOT_SENT, Bench
 
 from watchtower.core.alerting import delivery
-from watchtower.core.alerting.digests import APART_MAX
+from watchtower.core.alerting.digests import REFUSED_MAX
 from watchtower.core.commands import Coalesce, Enqueue, Split
 from watchtower.core.model import Arrival, NoticeKind, Notification, Outcome, Stage
 from watchtower.core.verdicts import selfcheck
@@ -157,7 +157,7 @@ def test_a_digest_that_is_too_large_arrives_in_parts() -> None:
 @BOTH
 def test_a_channel_that_refuses_all_is_not_flooded_after_its_repair(ending: Ending) -> None:
     bench, _ = storm(128, lambda _named: True, attempts=200, refusal=ending)
-    assert APART_MAX < len(delivery.waiting(bench.book.state)) < 2 * APART_MAX
+    assert REFUSED_MAX < len(delivery.waiting(bench.book.state)) < 2 * REFUSED_MAX
 
 
 def test_a_digest_does_not_wait_for_a_refused_message() -> None:

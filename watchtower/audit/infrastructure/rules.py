@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.audit.findings import Finding, Gap, Outcome, Passed
-from watchtower.audit.route53.report import TEXT_MAX, Report
+from watchtower.audit.route53.report import TEXT_MAX, Route53Report
 from watchtower.aws.deployments import MEMBER_NOUNS, Deployment, Kind
 from watchtower.core.formatting import clean, listed, plural
 from watchtower.core.model import Severity
@@ -161,7 +161,7 @@ def _backups(deployment: Deployment) -> Iterator[_Violation]:
         )
 
 
-def route53_outcomes(report: Report) -> Iterator[Outcome]:
+def route53_outcomes(report: Route53Report) -> Iterator[Outcome]:
     """The outcomes of a Route 53 audit, without the hints that only `watchtower route53 audit` shows."""
     fix = "run `watchtower route53 audit` on the account"
     for gap in report.gaps:

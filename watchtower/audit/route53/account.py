@@ -11,11 +11,11 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from watchtower.audit.route53.evidence import (
-    Evidence,
-    Gap,
     Location,
     Request,
     Response,
+    Route53Evidence,
+    UncheckedRules,
     address_of,
     is_internal,
 )
@@ -44,7 +44,7 @@ _HOST: Final = re.compile(r"(?=.{1,253}$)[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")
 _Item = TypeVar("_Item")
 
 
-async def read_account(clock: Clock, only: Sequence[str], region: str = "") -> Evidence:
+async def read_account(clock: Clock, only: Sequence[str], region: str = "") -> Route53Evidence:
     """Read the zones with the names or ids in `only`, or all, in the partition of `region`.
 
     Raises AwsError if zones or health checks cannot be listed, and ConfigError if one of `only` is missing.
@@ -56,7 +56,7 @@ async def read_account(clock: Clock, only: Sequence[str], region: str = "") -> E
         chosen = [zone for zone in zones if not only or {zone.name, zone.id.lower()} & set(only)]
         for name in set(only) - {key for zone in chosen for key in (zone.name, zone.id.lower())}:
             raise ConfigError(f"no hosted zone {name}; {suggestion(name, (zone.name for zone in zones))}")
-        evidence = Evidence(inventory=Inventory(checks=await route53.list_checks(client)))
+        evidence = Route53Evidence(inventory=Inventory(checks=await route53.list_checks(client)))
         read = [found for zone in chosen if (found := await _read_zone(client, evidence, zone))]
         evidence.inventory = replace(evidence.inventory, zones=tuple(read))
         evidence.has_all_zones = len(read) == len(zones)
@@ -66,20 +66,20 @@ async def read_account(clock: Clock, only: Sequence[str], region: str = "") -> E
 
 
 @contextlib.contextmanager
-def _needed_for(evidence: Evidence, *rules: str, is_essential: bool = True) -> Iterator[None]:
+def _needed_for(evidence: Route53Evidence, *rules: str, is_essential: bool = True) -> Iterator[None]:
     try:
         yield
     except AwsError as error:
-        evidence.gaps.append(Gap(rules, str(error), is_essential))
+        evidence.gaps.append(UncheckedRules(rules, str(error), is_essential))
 
 
-async def _read_zone(client: AwsClient, evidence: Evidence, zone: Zone) -> Zone | None:
+async def _read_zone(client: AwsClient, evidence: Route53Evidence, zone: Zone) -> Zone | None:
     try:
         zone = replace(zone, records=await route53.list_records(client, zone))
     except AwsError as error:
         if error.trouble not in (Trouble.DENIED, Trouble.REFUSED):
             raise
-        evidence.gaps.append(Gap((), f"zone {zone.name}: {error}", is_essential=True))
+        evidence.gaps.append(UncheckedRules((), f"zone {zone.name}: {error}", is_essential=True))
         return None
     if not zone.is_private:
         with _needed_for(evidence, "R19"):
@@ -87,7 +87,7 @@ async def _read_zone(client: AwsClient, evidence: Evidence, zone: Zone) -> Zone 
     return zone
 
 
-async def _read_checks(client: AwsClient, evidence: Evidence, now_wall: float) -> None:
+async def _read_checks(client: AwsClient, evidence: Route53Evidence, now_wall: float) -> None:
     checks = evidence.inventory.checks
     used = {
         check.id
@@ -107,7 +107,7 @@ async def _read_checks(client: AwsClient, evidence: Evidence, now_wall: float) -
             evidence.healthy[key], evidence.percentages[key] = health.is_healthy, health.percentages
         for key in sorted(used - evidence.healthy.keys()):
             evidence.gaps.append(
-                Gap(("R09", "R14"), f"CloudWatch has no recent metrics of health check {key}")
+                UncheckedRules(("R09", "R14"), f"CloudWatch has no recent metrics of health check {key}")
             )
     for region in sorted({check.alarm_region for check in checks.values() if check.alarm_name}):
         names = sorted({check.alarm_name for check in checks.values() if check.alarm_region == region})
@@ -116,7 +116,7 @@ async def _read_checks(client: AwsClient, evidence: Evidence, now_wall: float) -
             evidence.alarms |= {(region, name): states.get(name, "MISSING") for name in names}
 
 
-async def _read_locations(client: AwsClient, evidence: Evidence) -> None:
+async def _read_locations(client: AwsClient, evidence: Route53Evidence) -> None:
     for region in sorted({region_of(name) for name in _outside_names(evidence) if ".elb." in name} - {""}):
         # The name already contains the region, so a failure here costs only a detail and a hint.
         with _needed_for(evidence, "R06", is_essential=False):
@@ -124,7 +124,7 @@ async def _read_locations(client: AwsClient, evidence: Evidence) -> None:
                 evidence.locations[name] = Location(account="this", region=region, zones=zones)
 
 
-def _outside_names(evidence: Evidence, *, is_public: bool = False) -> set[str]:
+def _outside_names(evidence: Route53Evidence, *, is_public: bool = False) -> set[str]:
     """The names that records and their health checks lead to, and that the inventory cannot resolve."""
     ends: set[str] = set()
     for group in (one for one in evidence.groups() if not (is_public and one.zone.is_private)):
@@ -141,7 +141,7 @@ def _outside_names(evidence: Evidence, *, is_public: bool = False) -> set[str]:
 class Survey:
     """Queries DNS and probes each side from this host, and adds the responses to the evidence."""
 
-    def __init__(self, evidence: Evidence, clock: Clock, dns: DnsSettings, timeout_s: float) -> None:
+    def __init__(self, evidence: Route53Evidence, clock: Clock, dns: DnsSettings, timeout_s: float) -> None:
         self._evidence, self._dns, self._timeout_s = evidence, dns, timeout_s
         self._tools = Tools(clock, "audit", lambda _peer: False)
         self._finder = self._tools.finder(dns)
@@ -198,12 +198,12 @@ class Survey:
             reason = (
                 "zones of a local AWS_ENDPOINT_URL are not in the public DNS; name a root with --dns-root"
             )
-            delegations[zone.name] = Gap(("R19",), reason)
+            delegations[zone.name] = UncheckedRules(("R19",), reason)
             return
         try:
             found = await self._finder.find(zone.name, 2 * self._timeout_s)
         except DiscoveryError as error:
-            delegations[zone.name] = Gap(("R19",), str(error))
+            delegations[zone.name] = UncheckedRules(("R19",), str(error))
             return
         if found.name == zone.name and found.delegated:
             delegations[zone.name] = found.delegated
@@ -212,7 +212,9 @@ class Survey:
         elif found.name != zone.name and found.listed and (found.delegated or self._dns.roots):
             delegations[zone.name] = ()
         else:
-            delegations[zone.name] = Gap(("R19",), found.note or f"no nameserver of {found.name} answers")
+            delegations[zone.name] = UncheckedRules(
+                ("R19",), found.note or f"no nameserver of {found.name} answers"
+            )
 
     async def _probe(self, request: Request) -> None:
         # Anyone who can edit a zone controls these addresses, and must not reach the instance metadata.

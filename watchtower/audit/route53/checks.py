@@ -9,9 +9,9 @@ from typing import Final
 from watchtower.audit.findings import Finding
 from watchtower.audit.route53.evidence import (
     WEB_PORTS,
-    Evidence,
     Findings,
-    Gap,
+    Route53Evidence,
+    UncheckedRules,
     address_of,
     check_text,
     path_text,
@@ -37,7 +37,7 @@ _PRIVATE: Final = tuple(
 )
 
 
-def judge_check(evidence: Evidence, zone: Zone, check_id: str, side: str) -> Findings:
+def judge_check(evidence: Route53Evidence, zone: Zone, check_id: str, side: str) -> Findings:
     """Evaluate a health check and its children. `side` names the record that uses it, if any."""
     checks = evidence.inventory.checks
     what = f"the health check of {side}" if side else "the health check"
@@ -52,7 +52,7 @@ def judge_check(evidence: Evidence, zone: Zone, check_id: str, side: str) -> Fin
         label = what if check is top else f"a child of {what}"
         if check.unknown:
             reason = f"{', '.join(check.unknown)} of {check.id}: known only after apply"
-            yield Gap((), reason, is_essential=True)
+            yield UncheckedRules((), reason, is_essential=True)
         yield from _disabled(evidence, check, top, label, side)
         yield from _inverted(evidence, check, label)
         if check.type == "CALCULATED":
@@ -66,22 +66,26 @@ def judge_check(evidence: Evidence, zone: Zone, check_id: str, side: str) -> Fin
             yield from _private(evidence, zone, check, label)
         elif check.type == "RECOVERY_CONTROL":
             reason = f"{label} follows a routing control, and the audit cannot see what switches it"
-            yield Gap(("R07",), reason, is_assumption=check is top)
+            yield UncheckedRules(("R07",), reason, is_assumption=check is top)
         elif "type" not in check.unknown:
-            yield Gap(
+            yield UncheckedRules(
                 (), f"{label} has the type {check.type}, which this release does not know", is_assumption=True
             )
 
 
-def _missing(evidence: Evidence, check_id: str, what: str) -> Finding | Gap:
+def _missing(evidence: Route53Evidence, check_id: str, what: str) -> Finding | UncheckedRules:
     if not evidence.is_terraform:
         proof = f"the account has no health check {check_id}; AWS documents the behaviour as unpredictable"
     elif check_id in evidence.deleted_checks:
         proof = f"the plan destroys health check {check_id}"
     elif is_placeholder(check_id):
-        return Gap((), f"the plan does not identify {what}; audit the state after apply", is_essential=True)
+        return UncheckedRules(
+            (), f"the plan does not identify {what}; audit the state after apply", is_essential=True
+        )
     elif _ID.fullmatch(check_id):
-        return Gap(("R03",), f"{what} ({check_id}) is not in this file and may not exist", is_essential=True)
+        return UncheckedRules(
+            ("R03",), f"{what} ({check_id}) is not in this file and may not exist", is_essential=True
+        )
     else:
         proof = f"{check_id} is not the id of a health check"
     return violation(
@@ -89,7 +93,9 @@ def _missing(evidence: Evidence, check_id: str, what: str) -> Finding | Gap:
     )
 
 
-def _disabled(evidence: Evidence, check: HealthCheck, top: HealthCheck, what: str, side: str) -> Findings:
+def _disabled(
+    evidence: Route53Evidence, check: HealthCheck, top: HealthCheck, what: str, side: str
+) -> Findings:
     if not check.is_disabled:
         return
     stuck = sum(
@@ -108,7 +114,7 @@ def _disabled(evidence: Evidence, check: HealthCheck, top: HealthCheck, what: st
     )
 
 
-def _inverted(evidence: Evidence, check: HealthCheck, what: str) -> Findings:
+def _inverted(evidence: Route53Evidence, check: HealthCheck, what: str) -> Findings:
     if (
         check.is_inverted
         and evidence.has_tags
@@ -143,7 +149,7 @@ def _shallow(check: HealthCheck, what: str) -> Findings:
         )
 
 
-def _port(evidence: Evidence, check: HealthCheck, what: str) -> Findings:
+def _port(evidence: Route53Evidence, check: HealthCheck, what: str) -> Findings:
     ports = evidence.listeners.get(check.address or check.fqdn)
     if ports and check.port not in ports and "port" not in check.unknown:
         yield violation(
@@ -155,7 +161,7 @@ def _port(evidence: Evidence, check: HealthCheck, what: str) -> Findings:
         )
 
 
-def _checkers(evidence: Evidence, zone: Zone, check: HealthCheck, what: str) -> Findings:
+def _checkers(evidence: Route53Evidence, zone: Zone, check: HealthCheck, what: str) -> Findings:
     if 0 < len(check.regions) < REGIONS_MIN and not check.is_private:
         yield violation(
             "R14",
@@ -198,7 +204,7 @@ def _threshold(check: HealthCheck, what: str) -> Findings:
         )
 
 
-def _alarm(evidence: Evidence, check: HealthCheck, what: str) -> Findings:
+def _alarm(evidence: Route53Evidence, check: HealthCheck, what: str) -> Findings:
     name, region = check.alarm_name, check.alarm_region
     state = evidence.alarms.get((region, name))
     others = sorted(
@@ -214,8 +220,10 @@ def _alarm(evidence: Evidence, check: HealthCheck, what: str) -> Findings:
         )
         return
     if state is None and evidence.is_terraform and ("", name) not in evidence.alarms:
-        yield Gap(("R16",), f"the alarm {name} is not in this file and may not exist", is_essential=True)
-    yield Gap(("R07",), f"the metric of the alarm {name} is not checked")
+        yield UncheckedRules(
+            ("R16",), f"the alarm {name} is not in this file and may not exist", is_essential=True
+        )
+    yield UncheckedRules(("R07",), f"the metric of the alarm {name} is not checked")
     if check.insufficient_data == "Healthy":
         yield violation(
             "R16",
@@ -226,9 +234,9 @@ def _alarm(evidence: Evidence, check: HealthCheck, what: str) -> Findings:
         )
 
 
-def _private(evidence: Evidence, zone: Zone, check: HealthCheck, what: str) -> Findings:
+def _private(evidence: Route53Evidence, zone: Zone, check: HealthCheck, what: str) -> Findings:
     # Ignore the local resolver, which may return private addresses where the public gets different ones.
-    ends = Evidence(inventory=evidence.inventory).ends(
+    ends = Route53Evidence(inventory=evidence.inventory).ends(
         _public_view(evidence, zone, check), check.address or check.fqdn
     )
     if not check.is_private and (
@@ -243,7 +251,7 @@ def _private(evidence: Evidence, zone: Zone, check: HealthCheck, what: str) -> F
         )
 
 
-def _public_view(evidence: Evidence, zone: Zone, check: HealthCheck) -> Zone:
+def _public_view(evidence: Route53Evidence, zone: Zone, check: HealthCheck) -> Zone:
     home = evidence.inventory.zone_of(check.fqdn, is_public=True)
     return home if home and home.matching(check.fqdn) else zone
 

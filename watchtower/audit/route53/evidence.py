@@ -26,7 +26,7 @@ USER_NAMES_MAX: Final = 8
 _METADATA_V6: Final = ipaddress.ip_network("fd00:ec2::/32")
 
 
-class Gap(Struct, frozen=True):
+class UncheckedRules(Struct, frozen=True):
     """Rules that could not be checked. With an essential gap the audit is never clean.
 
     A failover that depends on an assumption is not reported as working, but the audit can be clean.
@@ -38,7 +38,7 @@ class Gap(Struct, frozen=True):
     is_assumption: bool = False
 
 
-Findings = Iterator[Finding | Gap]
+Findings = Iterator[Finding | UncheckedRules]
 
 
 def violation(rule: str, severity: Severity, summary: str, evidence: str, fix: str) -> Finding:
@@ -120,7 +120,7 @@ class Group(Struct, frozen=True):
         return found
 
 
-class Evidence(Struct, kw_only=True):
+class Route53Evidence(Struct, kw_only=True):
     """The inventory and the other collected facts. A key that is missing from a mapping is unknown."""
 
     inventory: Inventory
@@ -145,11 +145,11 @@ class Evidence(Struct, kw_only=True):
     """The addresses of names outside the inventory."""
     unresolvable: dict[str, str] = {}
     """The names outside the inventory that public DNS cannot resolve, each with the reason."""
-    delegations: dict[str, tuple[str, ...] | Gap] = {}
+    delegations: dict[str, tuple[str, ...] | UncheckedRules] = {}
     """The NS records in the parent zone, by zone name."""
     responses: dict[Request, Response] = {}
     sensitive: set[str] = set()
-    gaps: list[Gap] = []
+    gaps: list[UncheckedRules] = []
 
     def groups(self) -> Iterator[Group]:
         """All records with a routing policy."""

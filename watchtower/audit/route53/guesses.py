@@ -12,7 +12,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from watchtower.audit.route53.evidence import Evidence, address_of, canonical
+from watchtower.audit.route53.evidence import Route53Evidence, address_of, canonical
 from watchtower.aws.alias_targets import API_GATEWAY, S3
 from watchtower.aws.inventory import Inventory, Record, Zone, is_untraced
 from watchtower.aws.partitions import region_of
@@ -25,7 +25,7 @@ def guess_checks(
 
     Both mappings are keyed by record address.
     """
-    evidence = Evidence(inventory=inventory)
+    evidence = Route53Evidence(inventory=inventory)
     waiting = [(zone, one) for zone in inventory.zones for one in zone.records if one.source in candidates]
     chosen, reasons = {}, {}
     for zone, record in waiting:
@@ -62,7 +62,7 @@ def _top_level_checks(inventory: Inventory, ids: set[str]) -> set[str]:
     return ids - {child for key in ids for child in inventory.checks[key].children}
 
 
-def _checks_probing(evidence: Evidence, zone: Zone, record: Record, ids: set[str]) -> set[str]:
+def _checks_probing(evidence: Route53Evidence, zone: Zone, record: Record, ids: set[str]) -> set[str]:
     """The checks that probe the record's target, or else a name that leads to it."""
     inventory, served = evidence.inventory, evidence.trail(zone, *record.targets).keys()
     found = {key for key in ids if set(map(canonical, record.targets)) & set(_hosts(inventory, key))} or {
@@ -71,7 +71,7 @@ def _checks_probing(evidence: Evidence, zone: Zone, record: Record, ids: set[str
     return _top_level_checks(inventory, found)
 
 
-def _may_probe(evidence: Evidence, zone: Zone, record: Record, check_id: str) -> bool:
+def _may_probe(evidence: Route53Evidence, zone: Zone, record: Record, check_id: str) -> bool:
     """Whether the check may probe the record's target, as far as the plan shows."""
     asked = evidence.ends(zone, *_hosts(evidence.inventory, check_id))
     if not asked or any(map(is_untraced, asked)):

@@ -7,7 +7,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from watchtower.audit.route53.evidence import Evidence, Gap, Location, canonical
+from watchtower.audit.route53.evidence import Location, Route53Evidence, UncheckedRules, canonical
 from watchtower.audit.route53.guesses import guess_checks
 from watchtower.aws.alias_targets import UNKNOWN, kind_of_resource
 from watchtower.aws.inventory import (
@@ -80,13 +80,13 @@ _CHECK_SETTINGS: Final = {
 """The Terraform attribute for each field of a health check. All must be known to evaluate the check."""
 
 
-def read_plan(raw: bytes) -> Evidence:
+def read_plan(raw: bytes) -> Route53Evidence:
     """Read a plan or state. Raises TerraformError if `raw` is neither."""
     with checked_structure():
         return plan_evidence(Plan(raw))
 
 
-def plan_evidence(plan: Plan) -> Evidence:
+def plan_evidence(plan: Plan) -> Route53Evidence:
     """The zones, records and health checks of a plan."""
     return _Reader(plan).evidence()
 
@@ -117,7 +117,7 @@ class _Reader:
         self._zones = {_id(zone): _zone(zone) for zone in zones}
         self._checks = {_id(check): self._check(check) for check in plan.of_type(_CHECK)}
 
-    def evidence(self) -> Evidence:
+    def evidence(self) -> Route53Evidence:
         plan = self._plan
         records: dict[str, list[Record]] = {key: [] for key in self._zones}
         for resource in plan.of_type(_RECORD):
@@ -130,13 +130,13 @@ class _Reader:
             for key, some in records.items()
         )
         gaps = [
-            Gap(
+            UncheckedRules(
                 ("R13", "R14", "R19", "R26", "R29"),
                 "certificates, blocked checkers, registrars and responses to users are not visible in a file",
             )
         ]
         gaps += [
-            Gap((), f"the records in {one.address} are not read")
+            UncheckedRules((), f"the records in {one.address} are not read")
             for one in plan.of_type("aws_route53_records_exclusive")
         ]
         inventory, assumed = guess_checks(
@@ -145,12 +145,14 @@ class _Reader:
         candidates = {key for some in self._candidates.values() for key in some}
         if assumed and (spare := sorted(candidates - inventory.used_checks())):
             reason = f"the plan does not show whether a record uses {listed(spare, 3)}"
-            gaps.append(Gap((), reason, is_essential=True))
+            gaps.append(UncheckedRules((), reason, is_essential=True))
         if plan.is_partial:
             gaps.append(
-                Gap((), "the plan is incomplete: it failed, or was made with -target", is_essential=True)
+                UncheckedRules(
+                    (), "the plan is incomplete: it failed, or was made with -target", is_essential=True
+                )
             )
-        return Evidence(
+        return Route53Evidence(
             inventory=inventory,
             is_terraform=True,
             assumed=assumed,

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from watchtower.audit.route53.evidence import (
-    Evidence,
     Findings,
-    Gap,
     Group,
+    Route53Evidence,
+    UncheckedRules,
     record_text,
     side_text,
     violation,
@@ -17,7 +17,7 @@ from watchtower.aws.routing import fallbacks, is_standby
 from watchtower.core.model import Severity
 
 
-def judge_policy(evidence: Evidence, group: Group) -> Findings:
+def judge_policy(evidence: Route53Evidence, group: Group) -> Findings:
     """Check that every record has a fallback, and that Route 53 learns when to use it."""
     yield from _unmonitored(group)
     if group.is_failover:
@@ -27,7 +27,9 @@ def judge_policy(evidence: Evidence, group: Group) -> Findings:
         for record in group.records if group.is_failover else ():
             yield from _larger_area(evidence, group, record)
     elif group.policy == "geolocation" and not any(member.unknown for member in group.records):
-        yield Gap(("R27",), "a record has a location that this release does not know", is_assumption=True)
+        yield UncheckedRules(
+            ("R27",), "a record has a location that this release does not know", is_assumption=True
+        )
 
 
 def _unmonitored(group: Group) -> Findings:
@@ -51,7 +53,7 @@ def _unmonitored(group: Group) -> Findings:
     )
 
 
-def _failing(evidence: Evidence, group: Group) -> Findings:
+def _failing(evidence: Route53Evidence, group: Group) -> Findings:
     """Report an unhealthy last resort. One unhealthy record among equals only shows that failover works."""
     for record in group.records:
         others = fallbacks(record, group.records)
@@ -82,7 +84,7 @@ def _default(group: Group) -> Findings:
         )
 
 
-def _larger_area(evidence: Evidence, group: Group, record: Record) -> Findings:
+def _larger_area(evidence: Route53Evidence, group: Group, record: Record) -> Findings:
     if evidence.fails_over_behind(group.zone, record):
         return
     larger, side = fallbacks(record, group.records), side_text(record)
@@ -125,13 +127,13 @@ def judge_aliases(group: Group) -> Findings:
 def _target_health(group: Group, record: Record, *, is_checked: bool) -> Findings:
     alias, side = record.alias, side_text(record)
     if record.policy in UNREAD_POLICIES:
-        yield Gap((), f"{record.name} {UNREAD_POLICIES[record.policy]}", is_assumption=True)
+        yield UncheckedRules((), f"{record.name} {UNREAD_POLICIES[record.policy]}", is_assumption=True)
     elif alias is None or (alias.zone_id == group.zone.id and group.zone.contains(alias.name)):
         return
     elif alias.evaluate_target_health:
         if alias.kind.has_health is None and not is_checked and not group.zone.behind(record):
             reason = f"cannot tell whether Route 53 learns of a failure of {alias.name} ({alias.kind.name})"
-            yield Gap(("R02", "R09", "R18"), reason, is_assumption=True)
+            yield UncheckedRules(("R02", "R09", "R18"), reason, is_assumption=True)
     elif alias.kind == LOAD_BALANCER and is_checked and alias.evaluate_target_health is False:
         yield violation(
             "R17",

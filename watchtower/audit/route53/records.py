@@ -7,12 +7,12 @@ from typing import Final
 from watchtower.audit.route53.checks import judge_check
 from watchtower.audit.route53.evidence import (
     USER_NAMES_MAX,
-    Evidence,
     Findings,
-    Gap,
     Group,
     Request,
     Response,
+    Route53Evidence,
+    UncheckedRules,
     address_of,
     check_text,
     path_text,
@@ -44,7 +44,7 @@ TTL_WARNING_S: Final = 60
 TTL_CRITICAL_S: Final = 300
 
 
-def judge_group(evidence: Evidence, group: Group) -> Findings:
+def judge_group(evidence: Route53Evidence, group: Group) -> Findings:
     """Apply every rule for records and for their health checks."""
     if group.is_failover:
         yield from judge_aliases(group)
@@ -68,7 +68,7 @@ def judge_group(evidence: Evidence, group: Group) -> Findings:
         yield from _other_names(evidence, group, served)
     for record in group.records:
         if record.unknown:
-            yield Gap(
+            yield UncheckedRules(
                 (),
                 f"{', '.join(record.unknown)} of {record.source}: known only after apply",
                 is_essential=True,
@@ -82,7 +82,7 @@ def judge_group(evidence: Evidence, group: Group) -> Findings:
             yield from _user_responses(evidence, group, record, served)
 
 
-def time_to_move(evidence: Evidence, group: Group) -> tuple[int | None, str]:
+def time_to_move(evidence: Route53Evidence, group: Group) -> tuple[int | None, str]:
     """The seconds from a failure until clients have left the slowest side, if known, and an explanation."""
     leaving = [record for record in group.records if not is_standby(record, group.records)] or group.records
     ttl_s = max(evidence.inventory.ttl_s(group.zone, record) for record in leaving)
@@ -95,13 +95,15 @@ def time_to_move(evidence: Evidence, group: Group) -> tuple[int | None, str]:
     return total_s, f"clients fail over within {total_s} s ({parts})"
 
 
-def _assumed(evidence: Evidence, group: Group) -> Findings:
+def _assumed(evidence: Route53Evidence, group: Group) -> Findings:
     for record in group.records:
         if any(map(is_untraced, evidence.trail(group.zone, *record.targets))):
-            yield Gap(("R06", "R07"), "the plan does not show what the records point at", is_assumption=True)
+            yield UncheckedRules(
+                ("R06", "R07"), "the plan does not show what the records point at", is_assumption=True
+            )
         for one in group.deciding(record):
             if reason := evidence.assumed.get(one.source):
-                yield Gap(("R07",), reason, is_assumption=True)
+                yield UncheckedRules(("R07",), reason, is_assumption=True)
 
 
 def _pair(group: Group) -> Findings:
@@ -128,7 +130,7 @@ def _pair(group: Group) -> Findings:
         )
 
 
-def _alias_target(evidence: Evidence, group: Group, record: Record) -> Findings:
+def _alias_target(evidence: Route53Evidence, group: Group, record: Record) -> Findings:
     zone, alias = group.zone, record.alias
     if alias is None or alias.zone_id != zone.id or not zone.contains(alias.name):
         return
@@ -138,7 +140,9 @@ def _alias_target(evidence: Evidence, group: Group, record: Record) -> Findings:
     elif zone.behind(record):
         return
     elif evidence.is_terraform and (not is_placeholder(zone.id) or any(map(is_placeholder, zone.by_name))):
-        yield Gap(("R01",), f"{what}, which is not in this file and may not exist", is_essential=True)
+        yield UncheckedRules(
+            ("R01",), f"{what}, which is not in this file and may not exist", is_essential=True
+        )
         return
     else:
         summary = f"{what}, which has no {record.type} record"
@@ -192,7 +196,7 @@ def _primary(group: Group) -> Findings:
         )
 
 
-def _secondary(evidence: Evidence, group: Group, served: list[str]) -> Findings:
+def _secondary(evidence: Route53Evidence, group: Group, served: list[str]) -> Findings:
     secondary = group.side(SECONDARY)
     if secondary is None:
         return
@@ -221,7 +225,7 @@ def _secondary(evidence: Evidence, group: Group, served: list[str]) -> Findings:
     )
 
 
-def _one_target(evidence: Evidence, group: Group) -> Findings:
+def _one_target(evidence: Route53Evidence, group: Group) -> Findings:
     ends = {tuple(evidence.ends(group.zone, *record.targets)) for record in group.records}
     ids = {record.check_id for record in group.records}
     evaluates = any(member.alias and member.alias.evaluate_target_health for member in group.records)
@@ -251,12 +255,12 @@ def _one_target(evidence: Evidence, group: Group) -> Findings:
         )
 
 
-def _maybe_shared(target: str) -> Gap:
+def _maybe_shared(target: str) -> UncheckedRules:
     reason = f"the sides may be the same: all come from {target}; audit the state after apply"
-    return Gap(("R06",), reason, is_essential=True)
+    return UncheckedRules(("R06",), reason, is_essential=True)
 
 
-def _shared(evidence: Evidence, group: Group) -> Findings:
+def _shared(evidence: Route53Evidence, group: Group) -> Findings:
     primary, secondary = group.side(PRIMARY), group.side(SECONDARY)
     if primary is None or secondary is None:
         return
@@ -310,7 +314,7 @@ def _ipv6(group: Group) -> Findings:
         )
 
 
-def _ttl(evidence: Evidence, group: Group) -> Findings:
+def _ttl(evidence: Route53Evidence, group: Group) -> Findings:
     record = max(group.records, key=lambda one: evidence.inventory.ttl_s(group.zone, one))
     ttl_s = evidence.inventory.ttl_s(group.zone, record)
     if ttl_s > TTL_WARNING_S:
@@ -323,7 +327,7 @@ def _ttl(evidence: Evidence, group: Group) -> Findings:
         )
 
 
-def _rto(evidence: Evidence, group: Group) -> Findings:
+def _rto(evidence: Route53Evidence, group: Group) -> Findings:
     checks = (check for record in group.records for check in evidence.checks(group, record))
     tags = [check.tags[RTO_TAG].strip() for check in checks if RTO_TAG in check.tags]
     try:
@@ -331,13 +335,17 @@ def _rto(evidence: Evidence, group: Group) -> Findings:
             (parse_duration(f"{tag}s" if tag.isdecimal() else tag) for tag in tags), default=evidence.rto_s
         )
     except InvalidValue:
-        yield Gap(("R23",), f"the tag {RTO_TAG} is not a duration like 90s or 2m", is_essential=True)
+        yield UncheckedRules(
+            ("R23",), f"the tag {RTO_TAG} is not a duration like 90s or 2m", is_essential=True
+        )
         return
     if rto_s is None:
         return
     total_s, text = time_to_move(evidence, group)
     if total_s is None:
-        yield Gap(("R23",), "without a health check of an endpoint, the time to detect a failure is unknown")
+        yield UncheckedRules(
+            ("R23",), "without a health check of an endpoint, the time to detect a failure is unknown"
+        )
     elif total_s > rto_s:
         yield violation(
             "R23",
@@ -348,7 +356,7 @@ def _rto(evidence: Evidence, group: Group) -> Findings:
         )
 
 
-def _check_target(evidence: Evidence, group: Group, record: Record) -> Findings:
+def _check_target(evidence: Route53Evidence, group: Group, record: Record) -> Findings:
     """Verify that the health check probes the record's target.
 
     In a calculated check, one child must do so.
@@ -399,11 +407,15 @@ def _check_target(evidence: Evidence, group: Group, record: Record) -> Findings:
         )
     else:
         reason = f"cannot tell whether {' and '.join((hosts if is_alike else ends)[:2])} are the same host"
-        yield Gap(("R07",), reason, is_assumption=not is_alike or any(map(is_untraced, ends)))
+        yield UncheckedRules(("R07",), reason, is_assumption=not is_alike or any(map(is_untraced, ends)))
 
 
 def _outvoted(
-    evidence: Evidence, group: Group, record: Record, checks: list[HealthCheck], served: dict[str, bool]
+    evidence: Route53Evidence,
+    group: Group,
+    record: Record,
+    checks: list[HealthCheck],
+    served: dict[str, bool],
 ) -> Findings:
     """Report a calculated check that stays healthy through the children that probe other hosts."""
     top = evidence.inventory.checks[record.check_id]
@@ -426,7 +438,7 @@ def _outvoted(
         )
 
 
-def _are_distinct(evidence: Evidence, ends: list[str]) -> bool:
+def _are_distinct(evidence: Route53Evidence, ends: list[str]) -> bool:
     """Whether the names are certainly different hosts. No existing name leads to a planned resource."""
     if any(map(is_placeholder, ends)):
         return not any(map(is_untraced, ends))
@@ -435,14 +447,14 @@ def _are_distinct(evidence: Evidence, ends: list[str]) -> bool:
     return all(map(address_of, ends)) or all(map(region_of, ends))
 
 
-def _answers(evidence: Evidence, group: Group, *records: Record) -> list[tuple[Request, Response]]:
+def _answers(evidence: Route53Evidence, group: Group, *records: Record) -> list[tuple[Request, Response]]:
     requests = (
         one for record in records if evidence.responses for one in evidence.user_requests(group, record)
     )
     return [(request, evidence.responses[request]) for request in requests if request in evidence.responses]
 
 
-def _served_names(evidence: Evidence, group: Group) -> list[str]:
+def _served_names(evidence: Route53Evidence, group: Group) -> list[str]:
     """The names that must work on every side, because one side serves them.
 
     A name that no side serves may be only an intermediate DNS name.
@@ -457,7 +469,7 @@ def _served_names(evidence: Evidence, group: Group) -> list[str]:
     return evidence.sent_names(group) + [request.name for request, _ in served] or names[:1]
 
 
-def _other_names(evidence: Evidence, group: Group, served: list[str]) -> Findings:
+def _other_names(evidence: Route53Evidence, group: Group, served: list[str]) -> Findings:
     if not any(response.status for _, response in _answers(evidence, group, *group.records)):
         return
     names = evidence.user_names(group)
@@ -467,16 +479,16 @@ def _other_names(evidence: Evidence, group: Group, served: list[str]) -> Finding
             "no side has a valid certificate and a working response"
         )
         is_outermost = any(not evidence.may_be_step(group.zone, name) for name in unserved)
-        yield Gap(("R13", "R26"), reason, is_assumption=is_outermost)
+        yield UncheckedRules(("R13", "R26"), reason, is_assumption=is_outermost)
     if steps := sorted({name for name in evidence.names(group) if "*" not in name} - set(names)):
         reason = f"users are assumed not to request {listed(steps, 3)}: the health checks send {names[0]}"
-        yield Gap(("R13", "R26"), reason)
+        yield UncheckedRules(("R13", "R26"), reason)
     if rest := names[USER_NAMES_MAX:]:
-        yield Gap(("R13", "R26"), f"only {USER_NAMES_MAX} names are probed, not {listed(rest, 3)}")
+        yield UncheckedRules(("R13", "R26"), f"only {USER_NAMES_MAX} names are probed, not {listed(rest, 3)}")
 
 
 def _responses(
-    evidence: Evidence, group: Group, record: Record, served: list[str]
+    evidence: Route53Evidence, group: Group, record: Record, served: list[str]
 ) -> list[tuple[Request, Response]]:
     return [one for one in _answers(evidence, group, record) if one[0].name in served]
 
@@ -485,7 +497,7 @@ def _response_text(request: Request, response: Response) -> str:
     return f"GET {request.url} at {request.address}: {response.text}"
 
 
-def _passing_check(evidence: Evidence, group: Group, record: Record) -> tuple[HealthCheck, str] | None:
+def _passing_check(evidence: Route53Evidence, group: Group, record: Record) -> tuple[HealthCheck, str] | None:
     """A health check that passes from this host or for Route 53, with a description."""
     checks = [check for check in evidence.checks(group, record) if not check.is_inverted]
     if not checks or evidence.healthy.get(checks[0].id) is False:
@@ -498,7 +510,7 @@ def _passing_check(evidence: Evidence, group: Group, record: Record) -> tuple[He
     return (checks[0], "is healthy") if evidence.healthy.get(checks[0].id) else None
 
 
-def _unresolvable(evidence: Evidence, group: Group, record: Record) -> Findings:
+def _unresolvable(evidence: Route53Evidence, group: Group, record: Record) -> Findings:
     """Report a target that does not resolve.
 
     If Route 53 knows of the failure, it fails over or R09 applies.
@@ -516,7 +528,7 @@ def _unresolvable(evidence: Evidence, group: Group, record: Record) -> Findings:
         )
 
 
-def _user_responses(evidence: Evidence, group: Group, record: Record, served: list[str]) -> Findings:
+def _user_responses(evidence: Route53Evidence, group: Group, record: Record, served: list[str]) -> Findings:
     responses, side = _responses(evidence, group, record, served), side_text(record)
     if not responses:
         has_address = any(map(address_of, evidence.ends(group.zone, *record.targets)))
@@ -525,7 +537,7 @@ def _user_responses(evidence: Evidence, group: Group, record: Record, served: li
             if has_address
             else f"cannot resolve {', '.join(record.targets)}"
         )
-        yield Gap(("R13", "R26"), reason)
+        yield UncheckedRules(("R13", "R26"), reason)
     for request, response in responses:
         if response.certificate:
             yield violation(
@@ -536,7 +548,7 @@ def _user_responses(evidence: Evidence, group: Group, record: Record, served: li
                 f"install a valid certificate for {request.name}",
             )
         if not response.status:
-            yield Gap(
+            yield UncheckedRules(
                 ("R13", "R26"), f"no answer from {request.address} port {request.port}: {response.text}"
             )
         elif response.status >= 500 and (passing := _passing_check(evidence, group, record)):

@@ -11,7 +11,14 @@ from msgspec.structs import replace
 
 from watchtower.audit.findings import Finding
 from watchtower.audit.route53.checks import judge_check
-from watchtower.audit.route53.evidence import Evidence, Gap, Group, check_text, side_text, violation
+from watchtower.audit.route53.evidence import (
+    Group,
+    Route53Evidence,
+    UncheckedRules,
+    check_text,
+    side_text,
+    violation,
+)
 from watchtower.audit.route53.records import judge_group, time_to_move
 from watchtower.audit.route53.zones import is_leftover, judge_reach, judge_zone, mark_unused
 from watchtower.aws.inventory import Zone, is_untraced
@@ -38,19 +45,19 @@ class Subject(Struct, frozen=True, kw_only=True):
     summary: str = ""
     moved_after_s: int | None = None
     findings: tuple[Finding, ...] = ()
-    gaps: tuple[Gap, ...] = ()
+    gaps: tuple[UncheckedRules, ...] = ()
 
 
-class Report(Struct, frozen=True, kw_only=True):
+class Route53Report(Struct, frozen=True, kw_only=True):
     """The result of the audit: clean, findings or not_judged. `gaps` holds those without a single subject."""
 
     result: str
     summary: str
     subjects: tuple[Subject, ...] = ()
-    gaps: tuple[Gap, ...] = ()
+    gaps: tuple[UncheckedRules, ...] = ()
 
 
-def judge(evidence: Evidence) -> Report:
+def judge(evidence: Route53Evidence) -> Route53Report:
     """Run the whole audit. The texts in the report are safe to print."""
     mark_unused(evidence)
     groups = list(evidence.groups())
@@ -61,7 +68,9 @@ def judge(evidence: Evidence) -> Report:
         own = [group for group in routed if not is_leftover(evidence, group)]
         about_zone = list(judge_zone(evidence, zone, has_groups=bool(own)))
         if left:
-            about_zone.append(Gap((), f"the records of {listed(left, 3)} in {zone.id}: another zone answers"))
+            about_zone.append(
+                UncheckedRules((), f"the records of {listed(left, 3)} in {zone.id}: another zone answers")
+            )
         # A wrong delegation breaks every failover of the zone, so it is reported with them.
         fatal = [one for one in about_zone if own and isinstance(one, Finding) and one.rule == "R19"]
         subjects += [_group(evidence, group, fatal) for group in own]
@@ -73,9 +82,9 @@ def judge(evidence: Evidence) -> Report:
     gaps = list(evidence.gaps)
     if evidence.inventory.zones and not evidence.is_terraform and not evidence.is_probed:
         reason = "nameservers and sides were not probed; `route53 audit` does that without --no-probes"
-        gaps.append(Gap(("R13", "R19", "R26", "R29"), reason))
+        gaps.append(UncheckedRules(("R13", "R19", "R26", "R29"), reason))
     result = "not_judged" if essential or any(map(_is_unjudged, subjects)) else "clean"
-    return Report(
+    return Route53Report(
         result="findings" if statuses & {"critical", "warning"} else result,
         summary=_headline(evidence, subjects, is_complete=not essential),
         subjects=tuple(subjects),
@@ -87,7 +96,7 @@ def _is_unjudged(subject: Subject) -> bool:
     return any(gap.is_essential for gap in subject.gaps)
 
 
-def _headline(evidence: Evidence, subjects: list[Subject], *, is_complete: bool) -> str:
+def _headline(evidence: Route53Evidence, subjects: list[Subject], *, is_complete: bool) -> str:
     statuses = [
         "assumed" if one.status == "unknown" and not _is_unjudged(one) else one.status
         for one in subjects
@@ -113,7 +122,7 @@ def _headline(evidence: Evidence, subjects: list[Subject], *, is_complete: bool)
     return line if is_complete else f"{line}; the audit is incomplete"
 
 
-def _group(evidence: Evidence, group: Group, inherited: list[Finding]) -> Subject:
+def _group(evidence: Route53Evidence, group: Group, inherited: list[Finding]) -> Subject:
     moved_after_s, text = time_to_move(evidence, group)
     if any(one.area == () and not evidence.fails_over_behind(group.zone, one) for one in group.records):
         text += ", except those of the default record"
@@ -132,12 +141,14 @@ def _group(evidence: Evidence, group: Group, inherited: list[Finding]) -> Subjec
     )
 
 
-def _with_results(evidence: Evidence, subject: Subject, results: Iterable[Finding | Gap]) -> Subject:
+def _with_results(
+    evidence: Route53Evidence, subject: Subject, results: Iterable[Finding | UncheckedRules]
+) -> Subject:
     def shown(text: str) -> str:
         return _printable(evidence, text)
 
     unique = dict.fromkeys(results)
-    gaps = [replace(gap, reason=shown(gap.reason)) for gap in unique if isinstance(gap, Gap)]
+    gaps = [replace(gap, reason=shown(gap.reason)) for gap in unique if isinstance(gap, UncheckedRules)]
     findings = [
         replace(
             finding,
@@ -172,13 +183,13 @@ def _with_results(evidence: Evidence, subject: Subject, results: Iterable[Findin
     )
 
 
-def _printable(evidence: Evidence, text: str) -> str:
+def _printable(evidence: Route53Evidence, text: str) -> str:
     for secret in sorted(evidence.sensitive, key=len, reverse=True):
         text = text.replace(secret, "(sensitive)")
     return clean(_PLACEHOLDER.sub(r"\1", text), TEXT_MAX)
 
 
-def _unused_checks(evidence: Evidence) -> Iterator[Subject]:
+def _unused_checks(evidence: Route53Evidence) -> Iterator[Subject]:
     """Report unused health checks. They move no traffic, so their problems are only hints."""
     checks = evidence.inventory.checks.values()
     used = evidence.inventory.used_checks()

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from watchtower.audit.route53.evidence import Evidence, Findings, Gap, Group, violation
+from watchtower.audit.route53.evidence import Findings, Group, Route53Evidence, UncheckedRules, violation
 from watchtower.aws.inventory import Zone, is_placeholder, served_by
 from watchtower.core.model import Severity
 
 
-def mark_unused(evidence: Evidence) -> None:
+def mark_unused(evidence: Route53Evidence) -> None:
     """Mark the public zones that receive no queries. Parents go first, because they delegate the children."""
     evidence.inventory = replace(evidence.inventory, unused=())
     for zone in sorted(evidence.inventory.zones, key=lambda one: len(one.name)):
@@ -20,7 +20,7 @@ def mark_unused(evidence: Evidence) -> None:
             evidence.inventory = replace(evidence.inventory, unused=(*evidence.inventory.unused, zone.id))
 
 
-def is_leftover(evidence: Evidence, group: Group) -> bool:
+def is_leftover(evidence: Route53Evidence, group: Group) -> bool:
     """Whether these records are never served, because the zone in use has its own failover of that name."""
     zone = group.zone
     if zone.is_private or (zone.id not in evidence.inventory.unused and not zone.cut(group.name)):
@@ -30,7 +30,7 @@ def is_leftover(evidence: Evidence, group: Group) -> bool:
     return bool(home and records and Group(home, group.name, group.type, records).is_failover)
 
 
-def judge_zone(evidence: Evidence, zone: Zone, *, has_groups: bool) -> Findings:
+def judge_zone(evidence: Route53Evidence, zone: Zone, *, has_groups: bool) -> Findings:
     """Check the delegation and the providers of a zone. An unused duplicate without failovers is harmless."""
     if zone.is_private or not zone.name:
         return
@@ -43,7 +43,7 @@ def judge_zone(evidence: Evidence, zone: Zone, *, has_groups: bool) -> Findings:
     yield from _providers(zone)
 
 
-def judge_reach(evidence: Evidence, group: Group) -> Findings:
+def judge_reach(evidence: Route53Evidence, group: Group) -> Findings:
     """Check that queries for the name reach the zone that has its records."""
     zone = group.zone
     if zone.is_private or not zone.name:
@@ -60,17 +60,19 @@ def judge_reach(evidence: Evidence, group: Group) -> Findings:
         return
     if others := _same_name_zones(evidence, zone):
         ids = " or ".join(sorted(one.id for one in (zone, *others)))
-        yield Gap(("R19",), f"cannot tell whether DNS delegates {zone.name} to {ids}", is_assumption=True)
+        yield UncheckedRules(
+            ("R19",), f"cannot tell whether DNS delegates {zone.name} to {ids}", is_assumption=True
+        )
     elif (parent := _parent(evidence, zone)) and not parent.cut(zone.name):
         if is_placeholder(zone.id):
             reason = f"the plan has no NS records for {zone.name} in {parent.name}"
-            yield Gap(("R19",), reason, is_assumption=True)
+            yield UncheckedRules(("R19",), reason, is_assumption=True)
         elif not evidence.is_terraform and not isinstance(_at_parent(evidence, zone), tuple):
             reason = f"{zone.name} is not delegated if the empty hosted zone {parent.name} is in use"
-            yield Gap(("R19",), reason, is_assumption=True)
+            yield UncheckedRules(("R19",), reason, is_assumption=True)
 
 
-def _same_name_zones(evidence: Evidence, zone: Zone) -> list[Zone]:
+def _same_name_zones(evidence: Route53Evidence, zone: Zone) -> list[Zone]:
     """The other public zones with the same name that may be in use."""
     return [
         one
@@ -81,12 +83,12 @@ def _same_name_zones(evidence: Evidence, zone: Zone) -> list[Zone]:
     ]
 
 
-def _parent(evidence: Evidence, zone: Zone) -> Zone | None:
+def _parent(evidence: Route53Evidence, zone: Zone) -> Zone | None:
     parent = evidence.inventory.zone_of(zone.name.partition(".")[2], is_public=True)
     return parent if parent and parent.name and not _same_name_zones(evidence, parent) else None
 
 
-def _at_parent(evidence: Evidence, zone: Zone) -> tuple[str, ...] | Gap | None:
+def _at_parent(evidence: Route53Evidence, zone: Zone) -> tuple[str, ...] | UncheckedRules | None:
     """The NS records at the parent: from DNS, or else from a parent zone in the inventory."""
     seen, parent = evidence.delegations.get(zone.name), _parent(evidence, zone)
     if isinstance(seen, tuple) or parent is None:
@@ -99,9 +101,9 @@ def _at_parent(evidence: Evidence, zone: Zone) -> tuple[str, ...] | Gap | None:
     return values if values and not any(map(is_placeholder, values)) else seen
 
 
-def _delegation(evidence: Evidence, zone: Zone) -> Findings:
+def _delegation(evidence: Route53Evidence, zone: Zone) -> Findings:
     found = _at_parent(evidence, zone)
-    if isinstance(found, Gap):
+    if isinstance(found, UncheckedRules):
         yield found
     if not isinstance(found, tuple) or not zone.nameservers or set(found) == set(zone.nameservers):
         return

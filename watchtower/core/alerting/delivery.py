@@ -284,7 +284,7 @@ def is_copy(outcome: Outcome, detail: str) -> bool:
     return outcome is Outcome.AMBIGUOUS and UNREACHED not in detail and not detail.endswith(UNSEEN)
 
 
-def is_enough(item: Notification) -> bool:
+def is_last_copy(item: Notification) -> bool:
     """True if the next unconfirmed copy is the last."""
     count = copies(item) + 1
     is_informational = item.kind is NoticeKind.CEILING or item.notice.level is Level.UP

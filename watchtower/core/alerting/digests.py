@@ -43,7 +43,7 @@ from watchtower.core.versions import DIGEST_PAGES_SINCE
 
 WAITING_MAX: Final = 3
 """More queued alerts than this become a digest; on a slowed channel, more than one."""
-APART_MAX: Final = 10
+REFUSED_MAX: Final = 10
 """At most this many refused messages are kept out of digests. With more, the channel seems to refuse all."""
 GROUPS_MAX: Final = 30
 """Groups are merged above this queue length: at one message a second, the last one would be late."""
@@ -69,14 +69,14 @@ def _digest(context: Context, channel: ChannelState, items: list[Notification]) 
     """Move queued alerts into a digest. `items` are the channel's unfinished messages, oldest first."""
     known = _unsent_digest(context, channel.name)
     apart = [item for item in items if item.is_singled_out]
-    if 0 < len(apart) <= APART_MAX:
+    if 0 < len(apart) <= REFUSED_MAX:
         # A digest with these items would be refused too, and later items of their lanes would block it.
         held = _blocked_lanes(context.state, apart)
         items = [item for item in items if item.lane not in held and item not in apart]
         known = None if known is None or held & lanes(context.state, known) else known
     joining = _joinable(context, channel, items)
     refused = [item.id for item in items if item.kind is NoticeKind.DIGEST and item.failures >= FAILURES_MAX]
-    if refused and (channel.trouble or len(apart) > APART_MAX):
+    if refused and (channel.trouble or len(apart) > REFUSED_MAX):
         # The digest itself may be what is rejected, so a few alerts are tried singly. The rest is still
         # grouped, because the outbox is limited and shared by all channels.
         joining = _without_first(joining, WAITING_MAX)
@@ -138,7 +138,7 @@ def _split(context: Context, channel: ChannelState, items: list[Notification]) -
     state = context.state
     filtered = [item for item in items if is_filtered(item)]
     alone = [item for item in filtered if not can_split(state, item)]
-    if not filtered or len(alone) > APART_MAX:
+    if not filtered or len(alone) > REFUSED_MAX:
         return
     untried = (
         item

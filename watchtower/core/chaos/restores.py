@@ -31,6 +31,12 @@ class Match(StrEnum):
     UNKNOWN = "unknown"
 
 
+class Comparison(msgspec.Struct, frozen=True):
+    """How the caller's experiment compares with the one that the run has started."""
+
+    match: Match
+
+
 def hashes_of(experiment: Experiment, run_id: str) -> StepHashes:
     """The unkeyed hashes of the steps. Runs survive upgrades, so every release must hash the same data."""
 

@@ -16,6 +16,12 @@ from watchtower.core.status import Snapshot
 _RECENT_S: Final = 60.0
 
 
+class RunList(Struct, frozen=True):
+    """The runs that the ledger keeps, oldest first."""
+
+    runs: tuple[Run, ...]
+
+
 class ClusterSnapshot(Struct, frozen=True, kw_only=True):
     """The state of the cluster at `at_wall`, by the peer's clock.
 

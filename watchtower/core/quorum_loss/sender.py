@@ -69,7 +69,7 @@ ENDED_KEPT: Final = 200
 """Resolved alerts are kept so that a peer that returns late does not send them again."""
 
 
-class QuorumLoss:
+class QuorumLossSender:
     """The alerts sent without a majority, and what peer `me` knows of the other peers.
 
     `new_id` returns a random identifier. `alerts`, `recoveries` and `unsent` were saved `away_s` ago.

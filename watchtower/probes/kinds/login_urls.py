@@ -143,7 +143,7 @@ def _endpoints(hosts: str, ports: str, example: str) -> list[tuple[str, int]]:
         parts = split_url(f"//[{name}]" if is_bare_ipv6 else f"//{name}")
         default = split_url(f"//host:{number}").port
         if not default:
-            raise InvalidValue("there is no such port", "ports go from 1 to 65535")
+            raise InvalidValue("the port is out of range", "use a port from 1 to 65535")
         found.append((checked_host(parts), parts.port or default))
     return list(dict.fromkeys(found))
 

@@ -11,7 +11,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from watchtower.core.chaos import builtin, proposals, restores
-from watchtower.core.chaos.snapshot import ClusterSnapshot, snapshot_of
+from watchtower.core.chaos.snapshot import ClusterSnapshot, RunList, snapshot_of
 from watchtower.core.commands import AbortRun, Command
 from watchtower.core.ledger import chaos as runs
 from watchtower.core.records.chaos import Restored, Run, RunUpdate, StepHashes, in_version
@@ -37,12 +37,6 @@ _ID: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 _EXPERIMENT: Final = re.compile(r"\w[\w.:-]{0,199}")
 
 
-class RunList(Struct, frozen=True):
-    """The runs that the ledger keeps, oldest first."""
-
-    runs: tuple[Run, ...]
-
-
 class AbortBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The author of the request."""
 
@@ -54,12 +48,6 @@ class RestoredBody(AbortBody, frozen=True, forbid_unknown_fields=True):
 
     detail: LongText = ""
     checked: bool = True
-
-
-class Comparison(Struct, frozen=True):
-    """How the caller's experiment compares with the one that the run has started."""
-
-    match: restores.Match
 
 
 def _for_client(run: Run, request: web.Request) -> Run:
@@ -144,10 +132,10 @@ class ChaosApi(Resource):
         return await self._write(request, command, run.id, lambda kept: not kept.is_active)
 
     @route("POST", RUNS + "/{id}/compare", Scope.ADMIN, body=StepHashes)
-    async def compare_run(self, request: web.Request) -> Comparison:
+    async def compare_run(self, request: web.Request) -> restores.Comparison:
         """Whether the steps with these hashes are those of the run. Changes nothing."""
         hashes, run = await json_body(request, StepHashes), self._run(request.match_info["id"])
-        return Comparison(restores.compare(run, hashes, self._snapshot().settings))
+        return restores.Comparison(restores.compare(run, hashes, self._snapshot().settings))
 
     async def _write(
         self, request: web.Request, command: Command, run_id: str, is_done: Callable[[Run], bool]

@@ -21,6 +21,7 @@ from watchtower.core.dependencies import causes, risk
 from watchtower.core.dependencies.causes import Causes
 from watchtower.core.formatting import shown_key, suggestion, to_datetime
 from watchtower.core.model import Heartbeat, Level, Opinion, Reading, Result, ResultKind, Severity, Verdict
+from watchtower.core.rules.aliases import Aliases
 from watchtower.core.rules.schedules import first_due
 from watchtower.core.schema.graph import Graph
 from watchtower.core.settings import Service, Settings
@@ -433,10 +434,8 @@ def service_named(text: str, settings: Settings, also: Iterable[str] = ()) -> tu
     names = {**dict.fromkeys(also, ""), **{name: one.title for name, one in services.items()}}
     if not text or text in names:
         return text, ""
-    lowered = text.casefold()
-    meant = [name for name, title in names.items() if lowered in (name.casefold(), title.casefold())]
-    if len(meant) == 1:
-        return meant[0], ""
+    if found := Aliases({name: (title,) for name, title in names.items()}).resolve(text):
+        return found, ""
     candidates = sorted({*names, *(title for title in names.values() if title)})
     return text, f"no service is called `{shown_key(text)}`; {suggestion(text, candidates)}"
 

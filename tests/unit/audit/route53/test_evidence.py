@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from watchtower.audit.route53.evidence import Evidence, is_internal
+from watchtower.audit.route53.evidence import Route53Evidence, is_internal
 from watchtower.audit.route53.report import judge
 from watchtower.aws.inventory import Alias, HealthCheck, Inventory, Record, Zone
 from watchtower.aws.partitions import region_of
@@ -43,7 +43,10 @@ def test_a_loop_of_aliases_ends() -> None:
     )
     zone = Zone(id="Z", name="test", records=records)
     assert zone.entry("a.test") == "b.test"
-    assert judge(Evidence(inventory=Inventory(zones=(zone,)))).summary == "2 of 2 failovers would not work"
+    assert (
+        judge(Route53Evidence(inventory=Inventory(zones=(zone,)))).summary
+        == "2 of 2 failovers would not work"
+    )
 
 
 @pytest.mark.parametrize(
@@ -61,7 +64,7 @@ def test_other_nameservers_may_be_intended(listed: tuple, at_parent: tuple, resu
         id="Z", name="test", nameservers=("aws",), records=(Record(name="test", type="NS", values=listed),)
     )
     resolved = dict.fromkeys(("aws", "white-label"), ("192.0.2.1",))
-    evidence = Evidence(
+    evidence = Route53Evidence(
         inventory=Inventory(zones=(zone,)), delegations={"test": at_parent}, resolved=resolved
     )
     assert judge(evidence).result == result
@@ -78,5 +81,5 @@ def test_an_unhealthy_standby_of_weight_0(weights: tuple, is_critical: bool) -> 
     )
     checks = {key: HealthCheck(id=key, type="HTTP", fqdn=key) for key in "xy"}
     inventory = Inventory(zones=(Zone(id="Z", name="a", records=records),), checks=checks)
-    report = judge(Evidence(inventory=inventory, healthy={"x": True, "y": False}))
+    report = judge(Route53Evidence(inventory=inventory, healthy={"x": True, "y": False}))
     assert report.subjects[0].status == ("critical" if is_critical else "ok")

@@ -114,15 +114,15 @@ def test_pasted_forms(text, who):
     [
         ('{critical: "@ann"}', "Copy member ID"),
         ("{critical: SECURITYTEAM}", "Copy group ID"),
-        ('{critical: "<@U012ABCDEF><!everyone>"}', "by ID"),
+        ('{critical: "<@U012ABCDEF><!everyone>"}', "need an ID"),
         ("{critical: C012ABCDEF}", "of a conversation"),
         ('{critical: "U012ABCDEF, U012ABCDEG"}', "write a list"),
         ('{critical: "@everyone"}', "@channel"),
         ("{critical: [@here]}", "quotes"),
         ("{critcal: here}", "did you mean `critical`"),
-        ("[here]", "for which severity"),
+        ("[here]", "the severity is missing"),
         (f"{{info: {['here'] * 21}}}", "more than 20"),
-        ("{info: here}\nstatus_pages: {shop: {notify: chat}}", "status page mentions nobody"),
+        ("{info: here}\nstatus_pages: {shop: {notify: chat}}", "status page cannot mention anybody"),
     ],
 )
 def test_errors(tmp_path, value, words):

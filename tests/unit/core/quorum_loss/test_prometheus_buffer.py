@@ -17,7 +17,7 @@ from watchtower.core.commands import PutAlerts
 from watchtower.core.ledger.prometheus import ALERTS_MAX
 from watchtower.core.model import Instant, Matcher, Silence, SilenceKind, State
 from watchtower.core.quorum_loss.prometheus_buffer import AlertBuffer
-from watchtower.core.quorum_loss.sender import QuorumLoss
+from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
 from watchtower.core.status import ClusterStatus, OwnVotes, PeerState
 from watchtower.notify.quorum_loss import describe
@@ -57,7 +57,7 @@ class Peers(Alerter):
     def __init__(self, folder: Path) -> None:
         super().__init__(folder, FILE)
         self.new_id = map(str, count()).__next__
-        self.losses = {name: QuorumLoss(name, self.new_id) for name in "bc"}
+        self.losses = {name: QuorumLossSender(name, self.new_id) for name in "bc"}
         self.others: dict[str, PeerState] = {}
 
     def keep(self, *names: str, to: str = "bc", lasts_s: float = 9_999, **labels: str) -> None:
@@ -146,7 +146,7 @@ def test_such_a_summary_outlasts_a_restart(peers: Peers) -> None:
     peers.keep("A", to="b", team="plain")
     peers.live(5).keep("A", to="b", team="plain", lasts_s=0)
     old = peers.live(10).losses["b"]
-    peers.losses["b"] = QuorumLoss("b", peers.new_id, old.alerts, unsent=old.unsent)
+    peers.losses["b"] = QuorumLossSender("b", peers.new_id, old.alerts, unsent=old.unsent)
     peers.losses["b"].posted.learn(old.posted.kept, State(), WALL + 10)
     assert peers.live(200).received() == ["70 -A"]
 
@@ -321,7 +321,7 @@ def test_a_restarted_peer_waits_for_the_resends_that_it_has_missed(peers: Peers)
     peers.keep("Cause", "Effect", "Watchdog", to="b", team="plain", lasts_s=60)
     old = peers.live(55).losses["b"]
     saved = json.decode(json.encode(Posted(alerts=old.alerts, kept=old.posted.kept)), type=Posted)
-    peers.losses["b"] = QuorumLoss("b", peers.new_id, saved.alerts, away_s=5)
+    peers.losses["b"] = QuorumLossSender("b", peers.new_id, saved.alerts, away_s=5)
     peers.losses["b"].posted.learn(saved.kept, State(), WALL + 60)
     peers.now_s, peers.got = 60, []
     assert (peers.live(150).received(), peers.messages("switch")) == (["120 -Cause"], [])

@@ -27,7 +27,7 @@ from watchtower.core.model import (
 )
 from watchtower.core.quorum_loss.progress import BACK_S
 from watchtower.core.quorum_loss.retraction import second_recovery
-from watchtower.core.quorum_loss.sender import QuorumLoss
+from watchtower.core.quorum_loss.sender import QuorumLossSender
 from watchtower.core.quorum_loss.unconfirmed import merged
 from watchtower.core.schema.parts import Need
 from watchtower.core.schema.statuspage import StatusPage
@@ -72,7 +72,7 @@ class Peer:
         self.ahead_s = 0.0
         self.unhealthy_reason = ""
         self.ids = 0
-        self.loss = QuorumLoss("a", self._new_id)
+        self.loss = QuorumLossSender("a", self._new_id)
         self.broken: set[str] = set()
         self.lossy: set[str] = set()
         self.answers: dict[str, PeerState] = {}
@@ -188,7 +188,7 @@ def test_a_slow_answer_shows_a_quorum_elsewhere_until_a_request_gets_none() -> N
 def test_peers_that_answer_slowly_agree_on_one_sender() -> None:
     """The first by name sends. If it stops answering, this peer goes on where it was."""
     first, peer = Peer(config()), Peer(config())
-    peer.loss = QuorumLoss("b", lambda: f"b{peer.now}")
+    peer.loss = QuorumLossSender("b", lambda: f"b{peer.now}")
     for _ in range(10):
         first.live(6, ALONE, "web")
         peer.live(6, ALONE, "web")
@@ -529,7 +529,7 @@ def test_an_alert_that_an_unanswered_recovery_may_have_followed_is_retracted(res
         peer.loss.sent = lambda *_: None
     peer.live(3, ALONE, up=("web",))
     if restarts:
-        peer.loss = QuorumLoss("a", peer._new_id, peer.loss.alerts, 1.0, peer.loss.recoveries)
+        peer.loss = QuorumLossSender("a", peer._new_id, peer.loss.alerts, 1.0, peer.loss.recoveries)
     peer.state = book.state
     peer.live(2, WELL, "web")
     assert peer.loss.retraction(instant(peer.now)).ids == (item.id,)
@@ -553,7 +553,7 @@ def test_an_unknown_alert_that_a_recovery_may_have_followed_is_retracted_and_end
     book.claim(item)
     book.settle(item, Outcome.ACCEPTED, at_wall=WALL + settled_s, took_s=took_s)
     peer = Peer(config(), book.state)
-    peer.loss = QuorumLoss("a", peer._new_id, recoveries=[Recovery("web", "chat", WALL)])
+    peer.loss = QuorumLossSender("a", peer._new_id, recoveries=[Recovery("web", "chat", WALL)])
     peer.live(1, WELL, "web")
     command = peer.loss.retraction(instant(peer.now))
     assert (command is not None) is is_doubted
@@ -624,7 +624,7 @@ def crossing_two_alerts() -> tuple[Peer, Book, tuple[Notification, ...]]:
     for item in items:
         book.claim(item)
     peer = Peer(config())
-    peer.loss = QuorumLoss(
+    peer.loss = QuorumLossSender(
         "a", peer._new_id, recoveries=[Recovery(one, "chat", WALL) for one in ("web", "db")]
     )
     return peer, book, items
@@ -661,7 +661,7 @@ def test_who_retracts_an_alert_that_followed_an_end_in_flight_ends_it_again(has_
     theirs = crossed_record((web, db))
     second = (second_recovery(book.state, theirs),) if has_second_end else ()
     assert [one.subjects for one in second] == [("web",)] * has_second_end
-    peer.loss = QuorumLoss("a", peer._new_id, [crossed_record((web, db), ("web", "db"))])
+    peer.loss = QuorumLossSender("a", peer._new_id, [crossed_record((web, db), ("web", "db"))])
     returns(peer, book)
     peer.answers = {"b": PeerState(has_quorum=True, alerts=(theirs, *second))}
     assert ends_after_closing(peer, book) == {"web", "db"}
@@ -674,7 +674,7 @@ def test_an_alert_that_is_delivered_while_its_retraction_is_under_way_is_ended_a
     book.opened("db")
     (web,) = book.opened("web")
     peer = Peer(config(), book.state)
-    peer.loss = QuorumLoss("a", peer._new_id, [crossed_record((web,))])
+    peer.loss = QuorumLossSender("a", peer._new_id, [crossed_record((web,))])
     peer.live(1, WELL, "web")
     command = peer.loss.retraction(instant(peer.now))
     book.claim(web)
@@ -725,7 +725,7 @@ def test_an_end_from_an_older_release_does_not_retract_a_later_alert() -> None:
     """Its record does not say whether the alert was still to be sent."""
     peer, book = announced(config(), "web")
     old = {"id": "x", "by": "b", "channel": "chat", "taken_by": "chat", "subjects": [], "at_wall": WALL - 50}
-    peer.loss = QuorumLoss(
+    peer.loss = QuorumLossSender(
         "a", peer._new_id, [convert(old | {"replaces": [*book.state.notifications]}, UnconfirmedAlert)]
     )
     peer.live(1, WELL, "web")
@@ -793,7 +793,7 @@ def test_an_alert_from_before_the_loss_is_retracted_whatever_the_clock_says() ->
 def test_a_recovery_dated_by_a_clock_ahead_retracts_only_once() -> None:
     """The alert that corrects it seems to be older than it."""
     peer, book = announced(config(), "web")
-    peer.loss = QuorumLoss("a", peer._new_id, recoveries=[Recovery("web", "chat", WALL + 3_600)])
+    peer.loss = QuorumLossSender("a", peer._new_id, recoveries=[Recovery("web", "chat", WALL + 3_600)])
     peer.live(1, WELL, "web")
     book.must("a", peer.loss.retraction(instant(peer.now)))
     peer.state = book.state
@@ -824,7 +824,7 @@ def test_a_fallback_that_was_being_tried_at_a_stop_gets_the_recovery() -> None:
     context = Context(peer.state, peer.settings, view(), instant(peer.now + 1))
     (message,) = peer.loss.step(context, ALONE, OwnVotes(down={"web": down(WALL)}))
     peer.loss.tries(message, "mail")
-    peer.loss = QuorumLoss("a", peer._new_id, peer.loss.alerts, 1.0)
+    peer.loss = QuorumLossSender("a", peer._new_id, peer.loss.alerts, 1.0)
     assert ("mail", Content.RESOLVED, "web") in peer.live(30, WELL)
 
 
@@ -851,7 +851,7 @@ def test_a_peer_that_was_away_reports_again_and_says_so(away_s: int, again: list
     """The others may have had a majority meanwhile, and reported the recovery."""
     peer = Peer(config())
     peer.live(30, ALONE, "web")
-    peer.loss = QuorumLoss("a", peer._new_id, peer.loss.alerts, away_s)
+    peer.loss = QuorumLossSender("a", peer._new_id, peer.loss.alerts, away_s)
     assert peer.live(90, ALONE, "web") == again
     assert [one.is_again for _, one in peer.sent] == [False, False] + [True] * len(again)
 
@@ -933,7 +933,9 @@ def restart(peer: Peer, away_s: float = 1.0) -> None:
     )
     found = parse_alert_file(json.encode(saved), "c")
     peer.now += away_s
-    peer.loss = QuorumLoss("a", peer._new_id, found.alerts, away_s, found.recoveries, unsent=found.unsent)
+    peer.loss = QuorumLossSender(
+        "a", peer._new_id, found.alerts, away_s, found.recoveries, unsent=found.unsent
+    )
 
 
 def behind_the_rate_limit() -> tuple[Peer, tuple[str, ...]]:
@@ -1027,7 +1029,7 @@ def test_an_alert_of_another_peer_is_in_doubt_if_a_recovery_from_here_has_follow
 ) -> None:
     """The two did not reach each other then. The service still fails."""
     peer = Peer(config())
-    peer.loss = QuorumLoss("a", peer._new_id, recoveries=[Recovery("web", "chat", WALL + after_s)])
+    peer.loss = QuorumLossSender("a", peer._new_id, recoveries=[Recovery("web", "chat", WALL + after_s)])
     alert = UnconfirmedAlert(
         id="b1", by="b", channel="chat", taken_by="chat", subjects=("web",), at_wall=WALL
     )
@@ -1042,7 +1044,7 @@ def test_without_recoveries_a_peer_that_sees_it_up_causes_no_repeats() -> None:
     wanted = config()
     a = Peer(replace(wanted, alerting=replace(wanted.alerting, resolved=False)))
     b = Peer(replace(a.settings, me="b"))
-    b.loss = QuorumLoss("b", lambda: "of-b")
+    b.loss = QuorumLossSender("b", lambda: "of-b")
     for _ in range(200):
         a.answers, b.answers = {"b": b.loss.answer()}, {"a": a.loss.answer()}
         a.live(1, ALONE, "web")
@@ -1144,7 +1146,7 @@ def test_a_peer_that_cannot_notify_leaves_it_to_the_next() -> None:
 def test_a_peer_with_an_empty_disk_keeps_nobody_silent() -> None:
     """It waits to be refilled and answers that it cannot notify."""
     peer = Peer(replace(config(), me="b"))
-    peer.loss = QuorumLoss("b", peer._new_id)
+    peer.loss = QuorumLossSender("b", peer._new_id)
     peer.answers = {"a": PeerState(has_quorum=False, can_notify=False)}
     assert peer.live(60, replace(ALONE, links={"a": True, "c": False})) == [LOSS]
 
@@ -1169,7 +1171,7 @@ def test_an_end_is_not_left_to_a_peer_that_has_ended_the_alert_before() -> None:
     """That peer comes first by name, but has nothing left to send."""
     alert = UnconfirmedAlert(id="x", by="a", channel="chat", taken_by="chat", subjects=("web",), at_wall=WALL)
     peer = Peer(config())
-    peer.loss = QuorumLoss("b", peer._new_id, (replace(alert, attempts={"a": 1, "b": 1}),), 1.0)
+    peer.loss = QuorumLossSender("b", peer._new_id, (replace(alert, attempts={"a": 1, "b": 1}),), 1.0)
     ended = replace(alert, subjects=(), attempts={"a": 1})
     peer.answers = {"a": PeerState(has_quorum=True, can_notify=True, alerts=(ended,))}
     assert peer.live(60, WELL, up=("web",)) == [("chat", Content.RESOLVED, "web")]

@@ -101,9 +101,9 @@ def test_a_revision_of_a_rotation_notifies_its_people(tmp_path: Path) -> None:
         ("people: ann, every: monday 25:00", "", "not a weekly or daily"),
         ("every: day 09:00", "", "`people` is missing"),
         (f"{WEEKLY}, start: 2026-02-30", "", "not a valid date"),
-        (WEEKLY, "escalation: {web: [{notify: ann}]}", "a rotation has this name"),
+        (WEEKLY, "escalation: {web: [{notify: ann}]}", "a rotation already has this name"),
         (WEEKLY, "status_pages: {p: {title: P, notify: ann}}", "customers would get alerts"),
-        (WEEKLY, "status_pages: {p: {title: P, notify: web}}", "the people of a rotation get alerts"),
+        (WEEKLY, "status_pages: {p: {title: P, notify: web}}", "cannot notify a rotation"),
     ],
 )
 def test_mistakes_are_refused(tmp_path: Path, keys: str, extra: str, error: str) -> None:

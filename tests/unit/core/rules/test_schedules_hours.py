@@ -71,7 +71,7 @@ def test_hours_of_the_week(text: str, at: str, expected: bool, zone: str) -> Non
     ],
 )
 def test_what_spring_leaves_out_is_no_time_at_all(zone: str, before: str, gone: str, after: str) -> None:
-    """A minute before the change and a minute later: nothing lies between, and a longer range goes on."""
+    """A minute before the change and a minute later: time range is empty, and a longer range goes on."""
     assert wall(after, zone) - wall(before, zone) == 60
     skipped = read_hours(f"{gone} {zone}")
     longer = read_hours(f"01:00-05:00 {zone}")
@@ -194,16 +194,16 @@ def test_what_is_written_otherwise_is_read_too(text: str, expected: str) -> None
 @pytest.mark.parametrize(
     ("text", "what", "fix"),
     [
-        ("", "neither days nor times", "mon-fri 08:00-18:00 Europe/Berlin"),
-        ("Europe/Berlin", "neither days nor times", "mon-fri 08:00"),
+        ("", "days or times are required", "mon-fri 08:00-18:00 Europe/Berlin"),
+        ("Europe/Berlin", "days or times are required", "mon-fri 08:00"),
         ("mno-fri", "not a day of the week", "did you mean `mon`?"),
-        ("mon-fr1", "these are no times", "22:00-06:00"),
-        ("8-18", "these are no times", "08:00-18:00"),
+        ("mon-fr1", "not a valid time range", "22:00-06:00"),
+        ("8-18", "not a valid time range", "08:00-18:00"),
         ("25:00-26:00", "no such time of day", "00:00 to 24:00"),
         ("08:60-09:00", "no such time of day", "00:00 to 24:00"),
-        ("24:00-02:00", "nothing lies between", "leave them out"),
-        ("08:00-08:00", "nothing lies between", "leave them out"),
-        ("mon tue", "two of the same", "mon-fri"),
+        ("24:00-02:00", "time range is empty", "leave them out"),
+        ("08:00-08:00", "time range is empty", "leave them out"),
+        ("mon tue", "given only once", "mon-fri"),
         ("mon 08:00-09:00 Europe/Berln", "unknown time zone", "did you mean `Europe/Berlin`?"),
     ],
 )

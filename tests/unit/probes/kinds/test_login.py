@@ -229,7 +229,7 @@ def test_what_a_url_says_about_tls(
         ("postgres://db?host=other", "another one in its options"),
         ("postgres:///shop?host=/run/postgresql", "Unix socket"),
         ("postgres://a,,b", "host is missing"),
-        ("postgres://a,b:0", "no such port"),
+        ("postgres://a,b:0", "port is out of range"),
         ("postgres://" + "a," * 32 + "a", "more than 32 hosts"),
         ("redis://db?ssl_ca_certs=/ca.pem", "write rediss://"),
         ("{url: 'postgres://db?sslmode=require', tls: false}", "conflicts with the options"),

@@ -259,9 +259,7 @@ def read_proxy(text: str) -> Secret:
     if parts.port is None:
         raise InvalidValue("the port is missing", "write it like http://proxy.example.com:3128")
     if parts.path not in {"", "/"} or parts.query or parts.fragment:
-        raise InvalidValue(
-            "only a host and a port belong here", "write it like http://proxy.example.com:3128"
-        )
+        raise InvalidValue("expected only a host and a port", "write it like http://proxy.example.com:3128")
     return Secret(f"{_PROXIES[parts.scheme]}://{parts.netloc}")
 
 
