@@ -74,7 +74,7 @@ def test_leadership_goes_where_it_is_sent(well: Operated) -> None:
         well.must("cluster", "transfer", peer)
         assert well.must("cluster", "leader").startswith(f"{peer} (term ")
     refused = well.verb("cluster", "transfer", "z")
-    assert (refused.returncode, "z is no other member" in refused.stderr) == (1, True)
+    assert (refused.returncode, "z is not one of the other members" in refused.stderr) == (1, True)
 
 
 def test_a_drained_peer_hands_over_and_comes_back(well: Operated, sink: HttpSink) -> None:

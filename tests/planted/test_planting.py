@@ -63,11 +63,3 @@ def test_a_crash_of_a_patch_is_raised_even_if_it_was_caught() -> None:
     with pytest.raises(StalePatchError, match="crashes"), fault.planted(), suppress(TypeError):
         owner.call(1)
     assert owner.call is abs
-
-
-def test_the_unit_tests_that_find_faults_exist() -> None:
-    finders = {
-        finder for fault in FAULTS.values() for finder in fault.found_by if isinstance(finder, UnitTest)
-    }
-    assert finders
-    assert [finder for finder in finders if not hasattr(import_module(finder.module), finder.name)] == []

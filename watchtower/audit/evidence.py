@@ -32,7 +32,7 @@ _PLACEHOLDER: Final = re.compile(
 
 
 def is_mitigated(part: Part) -> bool:
-    """Whether the part has a mitigation. Placeholders such as `none` or `TODO` do not count."""
+    """Whether the part has a mitigation. Placeholders such as `none` do not count."""
     return not _PLACEHOLDER.match(part.mitigation)
 
 

@@ -371,7 +371,7 @@ class Channel(Struct, frozen=True, kw_only=True):
         Key(
             FLAG,
             "`true`: it gets [only the firing alerts of its routes]"
-            "(../guide/prometheus.md#feed-a-dead-mans-switch), at their `repeat`",
+            "(prometheus.md#feed-a-dead-mans-switch), at their `repeat`",
             unset="true for a webhook that only Watchdog is routed to",
         ),
     ] = None

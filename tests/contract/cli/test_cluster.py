@@ -84,7 +84,7 @@ def test_acting_needs_the_right_token(tmp_path: Path) -> None:
     assert "not drained: this needs a token of scope admin (http.tokens in the config)" in without.stderr
     assert "yours has a lower scope" in low.stderr
     assert made.acts[0] == ("drain", 600.0)
-    assert (spoilt.returncode, "no watchtower backup" in spoilt.stderr) == (1, True)
+    assert (spoilt.returncode, "not a watchtower backup" in spoilt.stderr) == (1, True)
     assert not (tmp_path / "kept").exists()
 
 

@@ -122,7 +122,7 @@ def test_tls_without_a_certificate_gets_nothing_parsed(
 
     with caplog.at_level(logging.WARNING):
         against(tmp_path, scenario)
-    assert "Refused a caller from 127.0.0.1: it showed no certificate" in caplog.text
+    assert "Refused a caller from 127.0.0.1: it presented no certificate" in caplog.text
 
 
 def test_a_silent_caller_is_cut_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -222,7 +222,7 @@ def test_another_protocol_version_is_refused(tmp_path: Path, call: dict[str, str
         (b'{"type":"status"}', "unknown type"),
         (
             frames.encode({**HEARTBEAT, "entries": [(b"\2xx", 1, 1)], "prevLogIdx": 0, "prevLogTerm": 0}),
-            "none of ours",
+            "an unsupported command",
         ),
     ],
     ids=["too long", "no JSON", "unknown type", "membership command"],

@@ -262,7 +262,7 @@ def test_the_backup_of_an_empty_peer_is_whole_or_says_so(tmp_path: Path) -> None
             spans, archive = unpack(pages)
             assert (spans.count, archive.numbers(), gap) == (b.shared.spans.count, [7], "")
             del a.urls["c"]
-            assert (await a.shared.backup())[1] == "it got none from c"
+            assert (await a.shared.backup())[1] == "it received no history from c"
         for page in (pages[0][:99], b"text", zlib.compress(b" " * 2**23 + b"{}")):
             with pytest.raises(ClusterError, match="cannot be read"):
                 unpack([page])

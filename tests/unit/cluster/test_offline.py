@@ -198,7 +198,7 @@ def test_a_rescue_of_damaged_files_takes_what_is_left(settings: Settings, ran: C
     offline.rescue(settings, new_id=new_id)
     (offline.folder_of(settings) / "journal").write_bytes(b"garbage")
     begun = offline.rescue(settings, new_id=new_id)
-    assert "journal is no journal of watchtower" in begun.findings[0]
+    assert "journal is not a watchtower journal" in begun.findings[0]
     assert begun.state.members == ("a",)
 
 
@@ -245,7 +245,7 @@ def test_nothing_is_rescued_from_nothing(settings: Settings, ran: Callable[..., 
         offline.rescue(settings, new_id=new_id)
     assert not offline.folder_of(settings).exists()
     ran()
-    with pytest.raises(ClusterError, match="holds nothing of a cluster"):
+    with pytest.raises(ClusterError, match="contains no cluster state"):
         offline.rescue(settings, new_id=new_id)
 
 
@@ -253,7 +253,7 @@ def test_a_peer_that_is_no_member_is_not_rescued(settings: Settings, ran: Callab
     """It may be long behind; a member knows better."""
     found = Found(cluster=settings.cluster.name, members=("b", "c", "d"), at_wall=1.0)
     ran(entry("b", found))
-    with pytest.raises(ClusterError, match="a is no member by its own ledger"):
+    with pytest.raises(ClusterError, match="a is not a member according to its own ledger"):
         offline.rescue(settings, new_id=new_id)
 
 
@@ -323,10 +323,13 @@ def test_a_restore_overwrites_nothing(settings: Settings, saved: bytes, ran: Cal
     [
         (lambda raw: raw[:-1], "is damaged"),
         (lambda raw: raw.replace(b'"last_incident":7', b'"last_incident":8'), "is damaged"),
-        (lambda _: b"not a backup", "no watchtower backup"),
-        (lambda _: b"", "no watchtower backup"),
-        (lambda _: snapshot.encode_backup(State(cluster="other", members=("a",))), "is of cluster 'other'"),
-        (lambda _: snapshot.encode_backup(State()), "holds nothing of a cluster"),
+        (lambda _: b"not a backup", "not a watchtower backup"),
+        (lambda _: b"", "not a watchtower backup"),
+        (
+            lambda _: snapshot.encode_backup(State(cluster="other", members=("a",))),
+            "belongs to cluster 'other'",
+        ),
+        (lambda _: snapshot.encode_backup(State()), "contains no cluster state"),
         (lambda _: snapshot.encode_backup(State(cluster="prod", gate=99)), "newer watchtower"),
     ],
 )

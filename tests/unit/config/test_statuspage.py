@@ -51,7 +51,7 @@ def test_no_alert_can_be_addressed_to_customers(tmp_path: Path, section: str, te
         ("services: [shop]", "expected a mapping"),
         ("groups: {apis: API}", "did you mean `api`"),
         ("accent: 'red; x: y'", "not a colour"),
-        ("url: 'https://me:secret@status.test'", "user info"),
+        ("url: 'https://me:secret@status.test'", "credentials"),
     ],
 )
 def test_mistakes_are_refused(tmp_path: Path, page: str, error: str) -> None:

@@ -239,7 +239,7 @@ def test_a_damaged_file_is_renamed_and_replaced(
     assert made.history.stats.damaged_total >= 1
     assert made.history.stats.trouble == ""
     assert path.with_name(DAMAGED_FILE).exists()
-    assert any("started again" in record.message for record in caplog.records)
+    assert any("a new history was started" in record.message for record in caplog.records)
     watch(made, 1)
     assert day(made).samples > probes / 2
     made.finish()

@@ -81,7 +81,7 @@ def test_usable_urls_are_accepted(url: str) -> None:
         (f"{MAIL}/?to=a@example.com&pgp=encrypt", ["pgp=", "encrypt"]),
         (f"{MAIL}/?to=nobody", ["recipient"]),
         (f"{MAIL}/?to=a@example.com&+Message-ID=x", ["Message-ID"]),
-        ("mailto://u:S3cretPassw0rd@smtp.example.com?to=a@example.com", ["clear", "mailtos"]),
+        ("mailto://u:S3cretPassw0rd@smtp.example.com?to=a@example.com", ["unencrypted", "mailtos"]),
         ("json://hooks.example.com/in?server=http://127.0.0.1:1", ["server="]),
         ("https://hooks.slack.com/workflows/T1JJ3T3L2/A1BRTD4JD/1234567/abcdefghij", ["workflows"]),
     ],

@@ -59,7 +59,7 @@ def test_after_one_whose_fate_is_unknown_no_more_follow(caplog: pytest.LogCaptur
     """What was under way with it is waited for; the rest is left to the next pass."""
     with caplog.at_level(logging.WARNING):
         assert proposed(Log(lost=LOST), 2 * ROUND_ENTRIES_MAX) == list(range(ROUND_ENTRIES_MAX))
-    assert "gate was not confirmed in time, it is checked again" in caplog.text
+    assert "gate was not confirmed in time; it will be checked again" in caplog.text
 
 
 def test_a_draining_peer_proposes_no_more() -> None:

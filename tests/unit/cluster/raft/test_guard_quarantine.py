@@ -41,7 +41,7 @@ def test_quarantined_peers_and_non_members_do_not_count() -> None:
     quarantine.hello("d", hello(4, votes=False))
     assert (quarantine.floor, quarantine.missing) == (None, "more peers that have voted before")
     quarantine.hello("c", hello(4))
-    assert (quarantine.floor, quarantine.missing) == (4, "a leader that sends what is missing")
+    assert (quarantine.floor, quarantine.missing) == (4, "a leader to send the missing entries")
 
 
 def test_the_members_that_others_name_count_not_the_file() -> None:
@@ -50,7 +50,7 @@ def test_the_members_that_others_name_count_not_the_file() -> None:
     quarantine.hello("a", hello(7, members=("a",), members_gen=4))
     assert (quarantine.floor, quarantine.missing) == (
         None,
-        "being taken into the cluster: `watchtower cluster resize`",
+        "admission to the cluster: `watchtower cluster resize`",
     )
     quarantine.hello("a", hello(7, members=("a", "d"), members_gen=5))
     assert quarantine.floor == 7

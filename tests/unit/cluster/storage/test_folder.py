@@ -98,11 +98,13 @@ def test_a_folder_from_before_the_first_release_is_refused() -> None:
     disk = SimDisk()
     disk.put("journal", b"PYSYNCOBJ\0" + bytes(80))
     with pytest.raises(
-        ClusterError, match=r"journal was written by .* before its first release: move the folder"
+        ClusterError, match=r"journal was written by a pre-release version of watchtower: move the folder"
     ):
         open_storage(disk)
     disk.put("identity.json", b'{"format":1,"cluster":"prod","peer":"a"}')
-    with pytest.raises(ClusterError, match=r"identity\.json was written by .* before its first release"):
+    with pytest.raises(
+        ClusterError, match=r"identity\.json was written by a pre-release version of watchtower"
+    ):
         open_storage(disk)
 
 
@@ -350,7 +352,7 @@ def test_a_torn_end_is_cut_and_said() -> None:
     disk.append("journal", b"torn")
     storage = open_storage(disk)
     assert storage.findings == (
-        "A crash tore the end of the journal: cut off; it had not been confirmed to anybody.",
+        "A crash left a torn write at the end of the journal. It was never acknowledged and was removed.",
     )
     assert storage.journal.quarantine == ""
     assert storage.journal[-1] == entries[-1]

@@ -187,7 +187,7 @@ def test_every_shortened_file_is_found(disk: SimDisk, journal: Journal) -> None:
     journal.flush()
     raw, mark = disk.content("journal"), cluster_journal.read_mark(disk.content("journal.mark"))
     for size in range(len(raw)):
-        with pytest.raises(DamageError, match=r"is empty|no journal|cut off|damaged"):
+        with pytest.raises(DamageError, match=r"is empty|not a watchtower journal|cut off|damaged"):
             cluster_journal.read(raw[:size], mark)
 
 
@@ -230,16 +230,16 @@ def flipped(raw: bytes, place: int) -> bytes:
     ("change", "error", "words"),
     [
         (lambda _: b"", DamageError, "is empty"),
-        (lambda _: b"x" * 200, DamageError, "is no journal of watchtower"),
-        (lambda raw: bytes(len(raw)), DamageError, "is no journal of watchtower"),
+        (lambda _: b"x" * 200, DamageError, "is not a watchtower journal"),
+        (lambda raw: bytes(len(raw)), DamageError, "is not a watchtower journal"),
         (lambda raw: raw.replace(b"journal 1", b"journal 2", 1), DamageError, "damaged in its first line"),
         (lambda _: b"watchtower-journal 2\n" + bytes(90), ClusterError, "has format 2.*knows format 1"),
-        (lambda raw: raw.replace(b"journal 1", b"journal x", 1), DamageError, "is no journal"),
+        (lambda raw: raw.replace(b"journal 1", b"journal x", 1), DamageError, "is not a watchtower journal"),
         (lambda raw: raw[:40], DamageError, "damaged in its first record"),
         (
             lambda _: b"PYSYNCOBJ\0" + bytes(90),
             ClusterError,
-            "before its first release: move the folder away",
+            "pre-release version of watchtower: move the folder away",
         ),
     ],
 )
@@ -279,7 +279,7 @@ def test_entries_that_would_stop_pysyncobj_are_damage(
     disk: SimDisk, journal: Journal, entries: list[cluster_journal.LogEntry]
 ) -> None:
     raw, _, _ = cluster_journal.image(Reading(head=on_disk(disk).head, entries=entries), 1)
-    with pytest.raises(DamageError, match="that cannot be there"):
+    with pytest.raises(DamageError, match="contains an invalid entry"):
         cluster_journal.read(raw, Mark())
 
 

@@ -51,8 +51,8 @@ def test_every_flipped_bit_is_found() -> None:
     ("change", "error", "words"),
     [
         (lambda _: b"", DamageError, "is empty"),
-        (lambda _: b"x" * 100, DamageError, "is no snapshot of watchtower"),
-        (lambda _: bytes(100), DamageError, "is no snapshot of watchtower"),
+        (lambda _: b"x" * 100, DamageError, "is not a watchtower snapshot"),
+        (lambda _: bytes(100), DamageError, "is not a watchtower snapshot"),
         (lambda raw: raw[:-1], DamageError, "checksum does not match"),
         (lambda raw: raw + b"x", DamageError, "checksum does not match"),
         (lambda raw: raw.replace(b"snapshot 1", b"snapshot 2", 1), DamageError, "checksum does not match"),
@@ -61,10 +61,10 @@ def test_every_flipped_bit_is_found() -> None:
             ClusterError,
             "has format 2.*knows format 1",
         ),
-        (lambda raw: with_body(raw, b"{}"), ClusterError, "does not fit this version"),
-        (lambda raw: with_body(raw, b"[" * 100_000), ClusterError, "does not fit this version"),
-        (lambda _: encode(content(last=7)), DamageError, "cannot be there"),
-        (lambda _: encode(content(last=2**60, before=2**60 - 1)), DamageError, "cannot be there"),
+        (lambda raw: with_body(raw, b"{}"), ClusterError, "is incompatible with this version"),
+        (lambda raw: with_body(raw, b"[" * 100_000), ClusterError, "is incompatible with this version"),
+        (lambda _: encode(content(last=7)), DamageError, "contains invalid entries"),
+        (lambda _: encode(content(last=2**60, before=2**60 - 1)), DamageError, "contains invalid entries"),
     ],
 )
 def test_what_is_wrong_is_said(change: Callable[[bytes], bytes], error: type[Exception], words: str) -> None:
@@ -80,7 +80,7 @@ def with_body(raw: bytes, body: bytes) -> bytes:
 
 
 def test_a_snapshot_of_another_cluster_is_refused() -> None:
-    with pytest.raises(ClusterError, match="is of cluster 'prod', this is 'staging'"):
+    with pytest.raises(ClusterError, match="belongs to cluster 'prod', not to 'staging'"):
         decode(encode(content()), "staging")
 
 
