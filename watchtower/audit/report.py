@@ -24,6 +24,7 @@ from watchtower.core.settings import Settings
 AuditResult = Literal["clean", "findings", "not_judged"]
 EXIT_CODES: Final = {"clean": 0, "findings": 1, "not_judged": 3}
 _REWORDED: Final = {
+    "Route53": "Route 53",
     "claimed isSPOF, yet by this map": "marked isSPOF, but according to the map",
     "redundancy is claimed and not there": "the declared redundancy is missing",
     "its failover needs what it protects": "its failover has a circular dependency",

@@ -193,6 +193,16 @@ def test_the_wording_of_an_earlier_release_is_not_a_change(audited: Audit) -> No
     assert changes("all three peers stand in pa") == ["2 of 3 peers are in pa"]
 
 
+def test_the_former_spelling_of_route_53_is_not_a_change(audited: Audit) -> None:
+    report = audited({"zone: pb": "zone: pa"})
+    (finding,) = (finding for finding in report.findings if finding.rule == "peers-share-zone")
+    earlier, later = (
+        replace(report, findings=(replace(finding, summary=f"{name} accepts only one PRIMARY"),))
+        for name in ("Route53", "Route 53")
+    )
+    assert compared(later, earlier).changes == ()
+
+
 def test_the_limits_of_pairs_are_reported() -> None:
     names = tuple(f"p{index}" for index in range(20))
     top = Part(name="top", is_service=True, needs=(Need(names=names, at_least=19),))
