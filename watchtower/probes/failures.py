@@ -20,14 +20,14 @@ from watchtower.probes.net.certificates import peer_certificate
 from watchtower.probes.probe import PHASES, Failure, ProbeRun
 
 _TLS: Final = {
-    "WRONG_VERSION_NUMBER": "the server does not speak TLS on this port",
-    "RECORD_LAYER_FAILURE": "the server does not speak TLS on this port",
-    "HTTP_REQUEST": "the server does not speak TLS on this port",
+    "WRONG_VERSION_NUMBER": "this port does not speak TLS",
+    "RECORD_LAYER_FAILURE": "this port does not speak TLS",
+    "HTTP_REQUEST": "this port does not speak TLS",
     "UNEXPECTED_EOF_WHILE_READING": "closed in the middle of the handshake",
-    "UNSUPPORTED_PROTOCOL": "the server supports only outdated TLS versions",
+    "UNSUPPORTED_PROTOCOL": "the server's TLS version is too old",
     "TLSV1_ALERT_PROTOCOL_VERSION": "no TLS version in common with the server",
     "SSLV3_ALERT_HANDSHAKE_FAILURE": "handshake rejected, possibly no cipher in common",
-    "TLSV1_UNRECOGNIZED_NAME": "the server does not recognize the host name",
+    "TLSV1_UNRECOGNIZED_NAME": "the server rejects the host name",
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "the server says that our certificate has expired",
     "TLSV1_ALERT_NO_APPLICATION_PROTOCOL": "no ALPN protocol in common with the server",
     "DH_KEY_TOO_SMALL": "the server's key exchange is too weak",

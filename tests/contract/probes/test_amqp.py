@@ -80,7 +80,7 @@ def test_over_tls(broker: RabbitMq) -> None:
     assert (wrong.kind, wrong.facts["cert.names"]) == (ResultKind.TLS, "localhost")
     assert see(broker, tls=True, host="127.0.0.1", verify=False).opinion is Opinion.UP
     plain = asyncio.run(probe_once(target(broker.port, tls=True)))
-    assert plain.text == "TLS failed: the server does not speak TLS on this port (WRONG_VERSION_NUMBER)"
+    assert plain.text == "TLS failed: this port does not speak TLS (WRONG_VERSION_NUMBER)"
 
 
 @pytest.mark.parametrize(
@@ -181,7 +181,7 @@ async def goes_after_the_login(reader: asyncio.StreamReader, writer: asyncio.Str
         (
             say(start("EXTERNAL")),
             ResultKind.INCONCLUSIVE,
-            'offers the authentication mechanisms "EXTERNAL", not PLAIN',
+            'offers SASL "EXTERNAL", not PLAIN',
         ),
         (say(start(), hang_up), ResultKind.RESET, "connection closed while logging in"),
         (

@@ -185,12 +185,12 @@ def test_every_failed_condition_is_reported() -> None:
         (
             say(b"SSH-2.0-OpenSSH_9.6\r\n", hang),
             ResultKind.PROTOCOL,
-            "not a valid HTTP response: it has no status line",
+            "invalid HTTP response: it has no status line",
         ),
         (
             say(b"HTTP/1.1 200 OK\r\nX-Long: " + b"x" * 100_000 + b"\r\n\r\n"),
             ResultKind.PROTOCOL,
-            "not a valid HTTP response.*",
+            "invalid HTTP response.*",
         ),
     ],
     ids=["slow head", "slow body", "broken off", "no HTTP", "long header"],

@@ -33,8 +33,8 @@ CHUNKED = HEAD + b"Transfer-Encoding: chunked\r\n\r\n"
 CHUNKED_PAGE = HEAD + PAGE + b"Transfer-Encoding: chunked\r\n\r\n"
 WAITING = "timeout after N s while waiting for the answer"
 READING = "timeout after N s while reading the answer"
-NO_HTTP = "not a valid HTTP response: .+"
-TOO_LONG = "not a valid HTTP response: the headers are too long"
+NO_HTTP = "invalid HTTP response: .+"
+TOO_LONG = "invalid HTTP response: the headers are too long"
 BROKEN_OFF = "the response was truncated"
 
 OUTCOMES: dict[str, tuple[Handler, ResultKind, str]] = {
@@ -147,9 +147,9 @@ def test_each_hostile_response_is_classified(name: str) -> None:
         (
             bytes(range(256)) * 256,
             ResultKind.TLS,
-            r"TLS failed: the server does not speak TLS on this port \(.+\)",
+            r"TLS failed: this port does not speak TLS \(.+\)",
         ),
-        (HEAD + b"\r\n", ResultKind.TLS, r"TLS failed: the server does not speak TLS on this port \(.+\)"),
+        (HEAD + b"\r\n", ResultKind.TLS, r"TLS failed: this port does not speak TLS \(.+\)"),
         (
             b"\x15\x03\x03\x00\x02\x02\x28",
             ResultKind.TLS,
@@ -158,7 +158,7 @@ def test_each_hostile_response_is_classified(name: str) -> None:
         (
             b"\x15\x03\x03\x00\x02\x02\x70",
             ResultKind.TLS,
-            r"TLS failed: the server does not recognize the host name .+",
+            r"TLS failed: the server rejects the host name .+",
         ),
     ],
     ids=[

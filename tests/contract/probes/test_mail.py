@@ -227,7 +227,7 @@ def test_unexpected_responses_are_classified(
 def test_garbage_where_tls_begins(authority: Authority) -> None:
     plain = see(say(b"220 hi\r\n"), tls=True)
     assert plain.kind is ResultKind.TLS
-    assert plain.text == "TLS failed: the server does not speak TLS on this port (WRONG_VERSION_NUMBER)"
+    assert plain.text == "TLS failed: this port does not speak TLS (WRONG_VERSION_NUMBER)"
     closed = see(hang_up, tls=True)
     assert closed.kind in (ResultKind.RESET, ResultKind.TLS)
     assert "handshake" in closed.text

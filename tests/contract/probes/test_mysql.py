@@ -282,7 +282,7 @@ def test_the_fast_login_of_mysql_8() -> None:
         (
             after_login(packet(2, OK), packet(1, b"\xfb/etc/passwd")),
             ResultKind.PROTOCOL,
-            "requested a local file instead of returning a result",
+            "unexpected request for a local file",
         ),
         (after_login(packet(2, OK), b"\xff\xff\xff\x01"), ResultKind.INCONCLUSIVE, TOO_MUCH),
         (

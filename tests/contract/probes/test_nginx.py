@@ -127,7 +127,7 @@ def test_what_other_kinds_see_of_nginx(tmp_path: Path) -> None:
         "grpc over h2": (ResultKind.STATUS, "answers HTTP 404, not gRPC"),
         "tls": (
             ResultKind.TLS,
-            "TLS failed: the server does not speak TLS on this port (WRONG_VERSION_NUMBER)",
+            "TLS failed: this port does not speak TLS (WRONG_VERSION_NUMBER)",
         ),
     }
 

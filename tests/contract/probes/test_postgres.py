@@ -282,16 +282,16 @@ def challenge(payload: str) -> Handler:
         ),
         (say(READY, reset), ResultKind.RESET, "connection reset while waiting for the result of the query"),
         (say(login(7)), ResultKind.INCONCLUSIVE, "requires GSSAPI, which this probe does not support"),
-        (say(login(77)), ResultKind.PROTOCOL, "not PostgreSQL: unexpected authentication request 77"),
+        (say(login(77)), ResultKind.PROTOCOL, "not PostgreSQL: unexpected login request 77"),
         (
             say(login(5, b"salt") * 2),
             ResultKind.PROTOCOL,
-            "not PostgreSQL: repeated an authentication request",
+            "not PostgreSQL: repeated authentication request",
         ),
         (
             say(login(10, b"PLAIN\0\0")),
             ResultKind.INCONCLUSIVE,
-            'offers the authentication mechanisms "PLAIN", not SCRAM-SHA-256',
+            'offers SASL "PLAIN", not SCRAM-SHA-256',
         ),
         (
             say(SASL + login(11, b"r=elsewhere,s=AAAA,i=4096")),

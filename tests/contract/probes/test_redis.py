@@ -191,7 +191,7 @@ def answer(handler: Handler, *, timeout_s: float = PATIENCE_S, **fields: Any) ->
         (
             say(b"$1\r\nabcd\r\n"),
             ResultKind.PROTOCOL,
-            "not Redis: a string does not match its declared length",
+            "not Redis: a string has the wrong length",
         ),
         (say(b"+OK\r\n", endless(b"*1\r\n" * 1000)), ResultKind.INCONCLUSIVE, TOO_MANY),
         (endless(b"x" * 4096), ResultKind.PROTOCOL, "a line of more than 4096 bytes"),

@@ -211,7 +211,7 @@ def test_garbage_instead_of_tls(authority: Authority) -> None:
         return results
 
     plain, random, cut = asyncio.run(run())
-    assert plain.text == "TLS failed: the server does not speak TLS on this port (WRONG_VERSION_NUMBER)"
+    assert plain.text == "TLS failed: this port does not speak TLS (WRONG_VERSION_NUMBER)"
     assert (random.kind, random.text[:10]) == (ResultKind.TLS, "TLS failed")
     assert cut.kind in (ResultKind.TLS, ResultKind.RESET)
     assert "handshake" in cut.text

@@ -271,17 +271,17 @@ SWITCH = b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n"
         ),
         (shaken(reset), ResultKind.RESET, "c.* while reading the answer"),
         (shaken(hang_up), ResultKind.RESET, "connection closed while reading the answer"),
-        (say(b"SSH-2.0-OpenSSH_9\r\n"), ResultKind.PROTOCOL, "not a valid HTTP response: bad status line"),
-        (say(b"\x00\xff" * 40), ResultKind.PROTOCOL, "not a valid HTTP response: bad status line"),
+        (say(b"SSH-2.0-OpenSSH_9\r\n"), ResultKind.PROTOCOL, "invalid HTTP response: bad status line"),
+        (say(b"\x00\xff" * 40), ResultKind.PROTOCOL, "invalid HTTP response: bad status line"),
         (
             say(b"HTTP/1.1 101 " + b"x" * 70_000),
             ResultKind.PROTOCOL,
-            r"not a valid HTTP response: got more than 16384 bytes.*",
+            r"invalid HTTP response: got more than 16384 bytes.*",
         ),
         (
             say(SWITCH, endless(b"X-A: b\r\n" * 500)),
             ResultKind.PROTOCOL,
-            "not a valid HTTP response: too many headers.*",
+            "invalid HTTP response: too many headers.*",
         ),
         (say(SWITCH + b"\r\n"), ResultKind.PROTOCOL, "no WebSocket handshake: invalid connection header"),
         (

@@ -57,7 +57,7 @@ def probe_run(phase: str = "connect", address: str = "192.0.2.1:80") -> ProbeRun
         (
             ssl.SSLError(1, "[SSL] wrong version number"),
             ResultKind.TLS,
-            "TLS failed: the server does not speak TLS on this port (WRONG_VERSION_NUMBER)",
+            "TLS failed: this port does not speak TLS (WRONG_VERSION_NUMBER)",
         ),
         (ssl.SSLError(1, "[SSL] tlsv9 alert odd (_ssl.c:1)"), ResultKind.TLS, "TLS failed: TLSV9_ALERT_ODD"),
         (ssl.SSLError(1, "something else"), ResultKind.TLS, "TLS failed: something else"),

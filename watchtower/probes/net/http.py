@@ -93,7 +93,7 @@ _REASON_BITS: Final = 0xFFF
 _LIB_SSL: Final = 20
 _CLIENT_CERT_EXPIRED: Final = 1045
 """SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED."""
-_TOO_LONG: Final = "not a valid HTTP response: the headers are too long"
+_TOO_LONG: Final = "invalid HTTP response: the headers are too long"
 
 _TOKEN_WAIT_SHARE: Final = 0.9
 _TOKEN_REQUEST_SHARE: Final = 0.7
@@ -682,11 +682,11 @@ def _response_error(code: int, message: str) -> Exception:
         case pycurl.E_PARTIAL_FILE:
             found = TruncatedError("the response was truncated")
         case pycurl.E_UNSUPPORTED_PROTOCOL:
-            found = ProtocolError("not a valid HTTP response: it has no status line")
+            found = ProtocolError("invalid HTTP response: it has no status line")
         case _ if code == _E_TOO_LARGE:
             found = ProtocolError(_TOO_LONG)
         case _ if code == _E_PROXY:
             found = ProtocolError(f"the proxy refused the request: {message}")
         case _:
-            found = ProtocolError(f"not a valid HTTP response: {message or code}")
+            found = ProtocolError(f"invalid HTTP response: {message or code}")
     return found

@@ -113,9 +113,7 @@ async def log_in(connection: Connection, user: str, password: str, vhost: str) -
     await connection.send(header.ProtocolHeader().marshal())
     start = await _expect(connection, commands.Connection.Start, otherwise="rejected the request")
     if "PLAIN" not in str(start.mechanisms).split():
-        raise UnsupportedLoginError(
-            f"offers the authentication mechanisms {quoted(str(start.mechanisms))}, not PLAIN"
-        )
+        raise UnsupportedLoginError(f"offers SASL {quoted(str(start.mechanisms))}, not PLAIN")
     client: dict[str, Any] = {
         "product": "watchtower",
         "capabilities": {"authentication_failure_close": True, "connection.blocked": True},

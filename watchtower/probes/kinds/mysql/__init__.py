@@ -304,7 +304,7 @@ async def _query(connection: Connection, query: str, *, keeps_all: bool) -> _Res
     while status & _MORE_RESULTS:
         body = await _reply(connection)
         if body[:1] == b"\xfb":
-            raise ProtocolError("requested a local file instead of returning a result")
+            raise ProtocolError("unexpected request for a local file")
         if body[:1] == b"\x00":
             affected, size = _length(body[1:])
             at = 1 + size + _length(body[1 + size :])[1]

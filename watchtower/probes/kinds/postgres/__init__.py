@@ -240,7 +240,7 @@ class _Authentication:
         """Respond to an Authentication message."""
         method, rest = int.from_bytes(body[:4]), body[4:]
         if method in self._answered:
-            raise ProtocolError("not PostgreSQL: repeated an authentication request")
+            raise ProtocolError("not PostgreSQL: repeated authentication request")
         is_choice = method in METHODS and (method or not self._answered)
         if is_choice and METHODS[method] not in self._target.methods:
             raise TransportRefusalError(f"login refused: the URL does not allow the method {METHODS[method]}")
@@ -272,7 +272,7 @@ class _Authentication:
         elif method == 12 and self._scram is not None:
             self._scram.check(rest)
         else:
-            raise ProtocolError(f"not PostgreSQL: unexpected authentication request {method}")
+            raise ProtocolError(f"not PostgreSQL: unexpected login request {method}")
 
     async def _begin_scram(self, scram: Exchange, offered: bytes) -> None:
         mechanisms = offered.split(b"\0")
@@ -280,7 +280,7 @@ class _Authentication:
             names = quoted(b" ".join(mechanisms).strip())
             # Without the channel binding that the URL requires, applications fail too.
             kind = RefusalError if self._binding else UnsupportedLoginError
-            raise kind(f"offers the authentication mechanisms {names}, not {scram.mechanism}")
+            raise kind(f"offers SASL {names}, not {scram.mechanism}")
         first = scram.first()
         await self._send(scram.mechanism.encode() + b"\0" + len(first).to_bytes(4) + first)
 

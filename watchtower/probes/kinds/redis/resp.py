@@ -140,7 +140,7 @@ async def _scalar(connection: Connection, kind: str, rest: str) -> RedisReply:
         return RedisReply(count=0)
     data = await connection.beginning_of(length)
     if await connection.exactly(2) != b"\r\n":
-        raise ProtocolError("not Redis: a string does not match its declared length")
+        raise ProtocolError("not Redis: a string has the wrong length")
     return RedisReply(count=1, value=data.decode("utf-8", "replace"), is_cut=len(data) < length)
 
 

@@ -251,7 +251,7 @@ def _translate_error(error: aiohttp.ClientError) -> Exception:
             return TruncatedError("the response was truncated")
         case aiohttp.ClientResponseError():
             # After the colon comes the repr of the received bytes.
-            return ProtocolError(f"not a valid HTTP response: {error.message.partition(':')[0].lower()}")
+            return ProtocolError(f"invalid HTTP response: {error.message.partition(':')[0].lower()}")
         case _:
             return ProtocolError(f"{type(error).__name__}: {error}")
 
