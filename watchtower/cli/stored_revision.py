@@ -17,19 +17,34 @@ from watchtower.cli.options import read_settings
 from watchtower.cli.output import note
 from watchtower.cluster.storage.folder import located
 from watchtower.cluster.storage.revisions import TextStore
-from watchtower.config.access import load_access
+from watchtower.config.access import load_access, load_rules
+from watchtower.core.rules.access import under_rules
 from watchtower.core.settings import Settings
 from watchtower.errors import ConfigError
 
 
 def running_settings(path: Path) -> Settings:
     """The settings of the stored revision, else those of the file. Raises ConfigError."""
-    return _load_running(path, lambda text: read_settings(path, revision=text))
+    return _with_rules_in_force(path, _load_running(path, lambda text: read_settings(path, revision=text)))
 
 
 def running_access(path: Path) -> Settings:
     """Like `running_settings`, but only with what `load_access` reads."""
-    return _load_running(path, lambda text: load_access(path, os.environ, text))
+    return _with_rules_in_force(path, _load_running(path, lambda text: load_access(path, os.environ, text)))
+
+
+def _with_rules_in_force(path: Path, settings: Settings) -> Settings:
+    """Take the tokens and the ping key from a newer revision that the peer cannot run, as the peer does."""
+    store = _newest_store(path, settings)
+    if (newer := store.current().newer) is None:
+        return settings
+    _, text_hash = newer
+    with suppress(ConfigError):
+        if not text_hash:  # the revision returns the peers to their own files
+            return under_rules(settings, load_rules(path, os.environ, None))
+        if (text := store.read(text_hash)) is not None:
+            return under_rules(settings, load_rules(path, os.environ, text.decode()))
+    return settings
 
 
 def _load_running(path: Path, read: Callable[[str | None], Settings]) -> Settings:
@@ -68,12 +83,14 @@ def stored_number(path: Path, local: Settings) -> int:
 
 
 def _stored_revision(path: Path, local: Settings) -> tuple[int, str]:
-    """The number and text of the revision that runs on this host, or 0 and "".
-
-    Commands do not know which peer this host is, so the folders of all peers are tried.
-    """
-    stores = [TextStore(located(replace(local, me=name), path)) for name in local.cluster.peer_names]
-    store = max(stores, key=lambda one: one.current().number)
+    """The number and text of the revision that runs on this host, or 0 and an empty text."""
+    store = _newest_store(path, local)
     current = store.current()
     text = store.read(current.text_hash)
     return (0, "") if text is None else (current.number, text.decode())
+
+
+def _newest_store(path: Path, local: Settings) -> TextStore:
+    """The store with the latest revision. Commands do not know which peer this host is, so all are tried."""
+    stores = [TextStore(located(replace(local, me=name), path)) for name in local.cluster.peer_names]
+    return max(stores, key=lambda store: (store.current().latest[0], store.current().number))
