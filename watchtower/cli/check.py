@@ -18,7 +18,7 @@ import click
 
 from watchtower.cli import lint
 from watchtower.cli.in_force import is_typed
-from watchtower.cli.options import FILE, config_option, json_option, peer_option
+from watchtower.cli.options import FILE, config_option, json_option, peer_option, with_installed_variables
 from watchtower.cli.output import Cell, Row, print_json, print_table
 from watchtower.cli.stored_revision import note_only_file, stored_number
 from watchtower.clock import SystemClock
@@ -47,7 +47,7 @@ _RESULTS: Final = {True: Cell("ok", "good"), False: Cell("failed", "bad"), None:
 
 
 @click.command
-@click.argument("file", type=FILE, required=False, is_eager=True)
+@click.argument("file", type=FILE, required=False, is_eager=True, callback=with_installed_variables)
 @config_option
 @peer_option
 @click.option("--connect", is_flag=True, help="Also test peers, host names and channels from this machine.")

@@ -55,13 +55,27 @@ def or_installed(context: click.Context, option: click.Parameter, path: Path | N
     if path != installed.CONFIG and (is_named or has_other or os.access(DEFAULT_CONFIG, os.F_OK)):
         return path
     # `sudo watchtower run` would leave root's files in the data folder.
-    if context.command.name == "run" or not os.access(installed.CHECKSUMS, os.R_OK):
-        return path
+    return installed.CONFIG if context.command.name != "run" and _load_installed_variables() else path
+
+
+def with_installed_variables(
+    _context: click.Context, _argument: click.Parameter, path: Path | None
+) -> Path | None:
+    """Load the peer's variables if an eager argument names the installed file, as `--config` does."""
+    if path == installed.CONFIG:
+        _load_installed_variables()
+    return path
+
+
+def _load_installed_variables() -> bool:
+    """Add the installed peer's variables to the environment. Returns whether they could be read."""
+    if not os.access(installed.CHECKSUMS, os.R_OK):
+        return False
     try:
         os.environ.update(installed.read_variables(installed.VARIABLES) | dict(os.environ))
     except OSError:
-        return path
-    return installed.CONFIG
+        return False
+    return True
 
 
 config_option = click.option(

@@ -10,6 +10,7 @@ import stat
 import subprocess
 import tarfile
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from support.cli.commands import in_process
@@ -281,3 +282,15 @@ def test_variables_are_read_as_systemd_reads_them():
     Path("env").write_text('# A=1\n;B=1\n C = a #b \nD=\'x\\y\nE=1\'\nF="q\\"\\n"\nG=a\\\nb\nH=\n')
     expected = {"C": "a #b", "D": "x\\y\nE=1", "F": 'q"\\n', "G": "ab", "H": ""}
     assert installed.read_variables(Path("env")) == expected
+
+
+@pytest.mark.parametrize("option", [(), ("--config",)])
+def test_check_reads_the_variables_of_the_installed_file(option, monkeypatch):
+    install()
+    (ETC / FILE).write_text("services:\n  shop: ${SHOP_URL}\n")
+    (ETC / "watchtower.env").write_text("SHOP_URL=tcp://127.0.0.1:1\n")
+    for name in ("CONFIG", "VARIABLES", "CHECKSUMS"):
+        monkeypatch.setattr(installed, name, ETC / getattr(installed, name).name)
+    with patch.dict(os.environ):
+        done = in_process("check", *option, str(installed.CONFIG))
+    assert done.returncode == 0, done.stderr
