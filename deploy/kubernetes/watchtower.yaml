@@ -120,7 +120,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 150
-          # /livez passes without a quorum: the last peer must stay to report that.
+          # /livez passes without a majority: the last peer must stay to report that.
           livenessProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 10

@@ -1,6 +1,6 @@
 # Alerts about watchtower itself, for a Prometheus on another host. One job is one cluster.
 # Failing services are left out, because watchtower notifies of them.
-# Shared state is read only from peers with a quorum: that of a peer that is cut off is outdated.
+# Shared state is read only from peers with a majority: that of a peer that is cut off is outdated.
 groups:
   - name: watchtower
     rules:
@@ -25,7 +25,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No peer of {{ $labels.job }} has a quorum."
+          summary: "No peer of {{ $labels.job }} has a majority."
           description: "Start the missing peers, or restore the network between them."
 
       # A peer that Prometheus cannot reach may be the alerter.
@@ -34,7 +34,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has a quorum but no alerter."
+          summary: "{{ $labels.job }} has a majority but no alerter."
           description: "Check for drained peers and different configurations with `watchtower status`."
 
       - alert: WatchtowerUndelivered

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from support.web.world import READ, WRITE, World, serving, world
 
 from watchtower.core.commands import Answer
+from watchtower.core.ledger.incidents import SEEN_UP_ALONE, noted
 from watchtower.core.model import NoticeKind, Stage
 
 FORMS: tuple[tuple[str, dict[str, str]], ...] = (
@@ -168,3 +169,27 @@ def test_a_digest_lists_all_its_members() -> None:
     assert "500 alerts" in page
     assert all(f"s-{number:03}" in page for number in range(500))
     assert (doc["members"], len(doc["told"])) == (500, 500)
+
+
+async def page_text(made: World, path: str) -> str:
+    async with serving(made) as (_, http), http.get(path) as answer:
+        return await answer.text()
+
+
+@pytest.mark.parametrize(
+    ("kind", "heading"), [(NoticeKind.TEST, "test of the channel"), (NoticeKind.AUDIT, "audit of the map")]
+)
+def test_the_heading_of_a_notification_without_an_incident(kind: NoticeKind, heading: str) -> None:
+    made = shop_down()
+    item = next(iter(made.snap.state.notifications.values()))
+    item = replace(item, id="n", incident=0, service=f"{kind}/1", kind=kind)
+    made.turn(state=replace(made.snap.state, notifications={"n": item}))
+    assert f"<h1>{heading} " in asyncio.run(page_text(made, "/notifications/n"))
+
+
+def test_the_timeline_says_majority_where_the_ledger_says_quorum() -> None:
+    made = shop_down()
+    number, incident = next(iter(made.snap.state.incidents.items()))
+    incident = noted(incident, made.snap.now.wall, SEEN_UP_ALONE)
+    made.turn(state=replace(made.snap.state, incidents={number: incident}))
+    assert "recovered while there was no majority" in asyncio.run(page_text(made, f"/incidents/{number}"))

@@ -38,6 +38,7 @@ from watchtower.core.rules import oncall, schedules
 from watchtower.core.rules.channels import read_by_people
 from watchtower.core.settings import CHANNEL_PREFIX, Settings
 from watchtower.core.status import ClusterStatus, Snapshot
+from watchtower.core.verdicts.quorum import NO_QUORUM
 
 WITHIN_S: Final = 900.0
 """The time to confirm a manual drill, unless one is configured."""
@@ -352,7 +353,7 @@ def unready(
         f"not voting yet: {status.quarantine}" if status.quarantine else "",
         _founding(status) if not state.cluster else "",
         outsider(state, settings.cluster, settings.me),
-        "" if status.can_write else "no majority",
+        "" if status.can_write else NO_QUORUM,
         "" if session else "joining",
     )
     return next(filter(None, reasons), "")

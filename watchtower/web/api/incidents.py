@@ -23,7 +23,7 @@ from watchtower.core.dependencies.causes import AffectedServices, impact
 from watchtower.core.formatting import clean, to_datetime
 from watchtower.core.history.archive import Selection
 from watchtower.core.keys import InvalidValue
-from watchtower.core.ledger.incidents import NOTE_CHARS_MAX, note_refusal
+from watchtower.core.ledger.incidents import NOTE_CHARS_MAX, SEEN_UP_ALONE, note_refusal
 from watchtower.core.model import (
     DRILL_PREFIX,
     REASON_MAX,
@@ -441,6 +441,8 @@ def _timeline_text(reason: str) -> str:
     """Reword a timeline entry. The ledger keeps the first release's text, so that all peers agree."""
     if reason == "told from now on":
         return "no longer muted"
+    if reason == SEEN_UP_ALONE:
+        return "one peer reported it as recovered while there was no majority"
     return f"muted: {reason.removeprefix('not told: ')}" if reason.startswith("not told: ") else reason
 
 

@@ -423,7 +423,10 @@ def evidence_docs(evidence: Iterable[Evidence]) -> list[EvidenceDoc]:
 
 
 def title_of(snap: Snapshot, subject: str) -> str:
-    """The display name for the subject of an incident or notification."""
+    """The display name for the subject of an incident or notification.
+
+    Tests and audits have no name. Their title continues the notification's kind: "test of the channel".
+    """
     if service := snap.settings.services.get(subject):
         return service.shown_as
     if subject.startswith(TEST_OUTAGE):
