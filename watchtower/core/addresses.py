@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import ipaddress
 import re
+from functools import lru_cache
 from typing import Final
 from urllib.parse import SplitResult, unquote, urlsplit
 
@@ -169,3 +170,13 @@ def parse_server(text: str) -> str:
         host, port = parse_endpoint(text, default_port=53)
         shown = f"[{host}]" if ":" in host else host
         return shown if port == 53 and ":" not in host else f"{shown}:{port}"
+
+
+@lru_cache(maxsize=4_096)
+def is_address(host: str) -> bool:
+    """Whether `host` is an IP address, which needs no resolving."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True

@@ -24,6 +24,7 @@ from watchtower.aws.readings import read_once
 from watchtower.clock import SystemClock
 from watchtower.cluster.net.trust import Trust
 from watchtower.cluster.storage.disk import WAIT_S, reason
+from watchtower.core.addresses import is_address
 from watchtower.core.diagnostics.doctor import HIDDEN_NAME, Kind, Tried, Why
 from watchtower.core.formatting import endpoint_text, listed, span
 from watchtower.core.settings import Channel, PeerSettings, Service, Settings
@@ -31,7 +32,7 @@ from watchtower.notify import destinations
 from watchtower.outbound import sockets
 from watchtower.outbound.failures import network_phrase
 from watchtower.outbound.missing_names import NO_SUCH_NAME
-from watchtower.outbound.names import NAMES, ResolverError, is_address
+from watchtower.outbound.names import NAMES, ResolverError
 from watchtower.outbound.proxies import is_loopback
 from watchtower.outbound.threads import Threads
 from watchtower.peer.quorum_loss import OtherPeers

@@ -20,6 +20,7 @@ from yarl import URL
 from watchtower import __version__
 from watchtower.breaker import Breakers, Purpose
 from watchtower.clock import next_tick
+from watchtower.core.addresses import is_address
 from watchtower.core.secret import Secret
 from watchtower.core.status import Clock, Snapshot, WatchdogStats
 from watchtower.core.verdicts import selfcheck
@@ -28,7 +29,6 @@ from watchtower.core.versions import REVISIONS_SINCE
 from watchtower.outbound import files
 from watchtower.outbound.blocking import Dialler
 from watchtower.outbound.failures import NO_ANSWER, at_last_known, network_phrase, proxy_phrase
-from watchtower.outbound.names import is_address
 from watchtower.outbound.proxies import RESOLVING_HERE, SOCKS_PORT, is_socks, proxy_for, proxy_name
 from watchtower.outbound.sessions import Resolver
 from watchtower.outbound.threads import Threads

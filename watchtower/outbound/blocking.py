@@ -16,8 +16,9 @@ from typing import Any, Final
 import urllib3.connection
 import urllib3.exceptions
 
+from watchtower.core.addresses import is_address
 from watchtower.outbound import sockets
-from watchtower.outbound.names import NAMES, Answer, is_address
+from watchtower.outbound.names import NAMES, Answer
 
 CONNECT_S: Final = 10.0
 """The connect timeout for a library that sets none."""

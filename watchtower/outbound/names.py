@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import ipaddress
 import logging
 import math
 import socket
@@ -23,6 +22,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from watchtower.clock import SystemClock
+from watchtower.core.addresses import is_address
 from watchtower.core.status import Clock
 from watchtower.outbound.missing_names import NO_SUCH_NAME, has_address, is_gone
 from watchtower.outbound.sockets import addresses_of
@@ -72,15 +72,6 @@ class _Known(Struct, frozen=True):
 class _Saved(Struct, frozen=True):
     addresses: Annotated[tuple[str, ...], Meta(max_length=ADDRESSES_MAX)]
     at_wall: float
-
-
-def is_address(host: str) -> bool:
-    """True for an IP address."""
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 def system_lookup(name: str) -> tuple[str, ...]:

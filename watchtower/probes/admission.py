@@ -8,13 +8,13 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from watchtower.core.addresses import is_address
 from watchtower.core.model import Result
 from watchtower.core.rules.priority import SHARE, Priority, Turns
 from watchtower.core.settings import (
     EXTRA_SHARE,
     Service,
 )
-from watchtower.probes.net.connection import is_address
 from watchtower.probes.schedule import Due
 
 HOST_HELD_S: Final = 1.0

@@ -13,11 +13,12 @@ from collections.abc import Awaitable, Callable, Collection
 from typing import Final
 
 from watchtower.clock import wait_event
+from watchtower.core.addresses import is_address
 from watchtower.core.model import Result
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import Clock
 from watchtower.outbound.proxies import is_loopback
-from watchtower.probes.net.connection import NO_ANSWER, Resolver, is_address
+from watchtower.probes.net.connection import NO_ANSWER, Resolver
 from watchtower.probes.probe import SLOW_LOOKUP_S
 from watchtower.supervision import TaskSupervisor
 

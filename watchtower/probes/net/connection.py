@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ipaddress
 import os
 import socket
 import ssl
@@ -18,6 +17,7 @@ from errno import EAGAIN, EINPROGRESS
 from functools import lru_cache, partial
 from typing import Any, Final, TypeVar
 
+from watchtower.core.addresses import is_address
 from watchtower.core.formatting import clean
 from watchtower.outbound.missing_names import NO_SUCH_NAME, hides_ipv4, is_gone
 from watchtower.probes.failures import LocalError, ProtocolError
@@ -405,16 +405,6 @@ async def _result_if_started(future: Future[list[AddressInfo]]) -> list[AddressI
         return await awaited
     finally:
         awaited.cancel()
-
-
-@lru_cache(_CACHE_SIZE)
-def is_address(host: str) -> bool:
-    """True for an IP address, which needs no resolving."""
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 def _getaddrinfo(host: str, port: int, family: int, flags: int = 0) -> list[AddressInfo]:

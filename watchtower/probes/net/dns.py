@@ -31,10 +31,11 @@ from dns.rrset import RRset
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core.addresses import is_address
 from watchtower.core.formatting import clean
 from watchtower.outbound.uplinks import RESOLV_CONF, nameservers_in
 from watchtower.probes.failures import LOCAL_ERRORS, ProtocolError
-from watchtower.probes.net.connection import ADDRESSES_MAX, AddressInfo, Resolver, is_address, readable
+from watchtower.probes.net.connection import ADDRESSES_MAX, AddressInfo, Resolver, readable
 
 PAYLOAD_BYTES: Final = 1_232
 """The EDNS buffer size that avoids fragmentation on all networks (DNS flag day 2020)."""

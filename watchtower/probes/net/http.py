@@ -28,13 +28,13 @@ import pycurl
 from msgspec import Struct
 from yarl import URL
 
+from watchtower.core.addresses import is_address
 from watchtower.core.formatting import without_secrets
 from watchtower.core.secret import Secret
 from watchtower.core.status import Clock
 from watchtower.probes.failures import FAILURES, LocalError, ProtocolError, TruncatedError, failure
 from watchtower.probes.kinds.http import HttpTarget, OAuth2
 from watchtower.probes.net.certificates import CIPHERS, LEGACY_CIPHERS, Certificate, Roots
-from watchtower.probes.net.connection import is_address
 from watchtower.probes.net.curl import ENOUGH, Easy, Option
 from watchtower.probes.probe import ProbeRun, auxiliary_run, format_address
 

@@ -21,12 +21,13 @@ from dns.rrset import RRset
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core.addresses import is_address
 from watchtower.core.model import ResultKind
 from watchtower.core.settings import DnsSettings
 from watchtower.core.status import Clock
 from watchtower.probes.failures import LocalError
 from watchtower.probes.net.authoritative import Nameserver, NameserverReply, ask_first, main_failure
-from watchtower.probes.net.connection import Resolver, is_address
+from watchtower.probes.net.connection import Resolver
 from watchtower.probes.net.dns import DnsAnswer, host_and_port, name_text, question, system_servers
 from watchtower.probes.probe import auxiliary_run
 

@@ -13,7 +13,7 @@ from urllib.parse import parse_qsl, unquote
 
 from msgspec import Struct
 
-from watchtower.core.addresses import parse_dns_name, parse_server
+from watchtower.core.addresses import is_address, parse_dns_name, parse_server
 from watchtower.core.keys import InvalidValue, Key, ListOf, Value
 from watchtower.core.probing.conditions import Clause, is_negative
 from watchtower.core.settings import DnsSettings
@@ -114,17 +114,9 @@ def parse_dns_target(text: str) -> DnsTarget:
         raise InvalidValue(
             "this URL takes `?type=` only", "write it like dns://8.8.8.8/www.example.com?type=AAAA"
         )
-    kind = parse_record_type(options[-1][1] if options else "PTR" if _is_address(name) else "A")
+    kind = parse_record_type(options[-1][1] if options else "PTR" if is_address(name) else "A")
     servers = (SERVER.convert(server),) if server else ()
     return DnsTarget(name=parse_asked_name(unquote(name), kind), type=kind, servers=servers)
-
-
-def _is_address(name: str) -> bool:
-    try:
-        ipaddress.ip_address(name)
-    except ValueError:
-        return False
-    return True
 
 
 def parse_asked_name(text: str, kind: str = "PTR") -> str:

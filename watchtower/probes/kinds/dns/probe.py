@@ -18,13 +18,14 @@ import dns.rdatatype
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core.addresses import is_address
 from watchtower.core.formatting import clean, milliseconds, plural, span
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.probes.failures import FAILURES, failure
 from watchtower.probes.kinds.dns import DnsTarget
 from watchtower.probes.kinds.dns.comparison import AnswerHistory, Content, difference_text, disagreement
 from watchtower.probes.net import authoritative
-from watchtower.probes.net.connection import AddressInfo, is_address
+from watchtower.probes.net.connection import AddressInfo
 from watchtower.probes.net.dns import (
     CONCLUSIVE,
     DnsAnswer,

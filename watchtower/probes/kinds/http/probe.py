@@ -16,6 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from yarl import URL
 
+from watchtower.core.addresses import is_address
 from watchtower.core.formatting import clean, milliseconds, plural, without_secrets
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.probing.conditions import Clause, Repeated
@@ -38,7 +39,7 @@ from watchtower.probes.net.certificates import (
     verification_failure,
     with_weakest,
 )
-from watchtower.probes.net.connection import Resolver, is_address
+from watchtower.probes.net.connection import Resolver
 from watchtower.probes.net.curl import ENOUGH, SLOW_AFTER_S, Easy, Headers, sent_certificate
 from watchtower.probes.net.http import (
     REDIRECTS,

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from watchtower.core.addresses import parse_endpoint
+from watchtower.core.addresses import is_address, parse_endpoint
 from watchtower.core.keys import InvalidValue
 from watchtower.core.model import Opinion
 from watchtower.probes.failures import FAILURES, LocalError, ProtocolError, RefusalError
@@ -23,7 +23,7 @@ from watchtower.probes.kinds.redis import RedisTarget
 from watchtower.probes.kinds.redis.replication import parse_info
 from watchtower.probes.kinds.redis.resp import RedirectError, integer, login_as, run_command, run_query
 from watchtower.probes.kinds.sessions import Session, failure_at, open_session
-from watchtower.probes.net.connection import Connection, is_address
+from watchtower.probes.net.connection import Connection
 from watchtower.probes.probe import ProbeRun, auxiliary_run, format_address
 
 if TYPE_CHECKING:

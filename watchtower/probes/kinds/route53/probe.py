@@ -13,6 +13,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from watchtower.core.addresses import is_address
 from watchtower.core.formatting import clean, listed
 from watchtower.core.model import Layout, Opinion, Result, ResultKind, Side
 from watchtower.core.probing import route53
@@ -33,7 +34,6 @@ from watchtower.probes.kinds.route53.sides import probe_address
 from watchtower.probes.kinds.tcp import TcpTarget, parse_tcp_target
 from watchtower.probes.net import authoritative
 from watchtower.probes.net.authoritative import Nameserver
-from watchtower.probes.net.connection import is_address
 from watchtower.probes.net.dns import question
 from watchtower.probes.net.nameservers import UnresolvableError
 from watchtower.probes.probe import Failure, Observation, ProbeRun, auxiliary_run

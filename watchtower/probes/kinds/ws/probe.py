@@ -19,6 +19,7 @@ from aiohttp import hdrs
 from aiohttp.abc import AbstractResolver, ResolveResult
 from yarl import URL
 
+from watchtower.core.addresses import is_address
 from watchtower.core.formatting import clean, milliseconds
 from watchtower.core.model import Opinion, ResultKind
 from watchtower.core.probing.conditions import Clause, is_negative
@@ -32,7 +33,6 @@ from watchtower.probes.net.connection import (
     SHOWN_MAX,
     AddressInfo,
     Resolver,
-    is_address,
     quoted,
     read_unless_idle,
 )
