@@ -85,7 +85,7 @@ def audit_command(state: State, settings: Settings, now_wall: float) -> SendAudi
 
 def audit_on_request(snap: Snapshot) -> Struct:
     """Run the audit for `watchtower audit`. This call blocks."""
-    from watchtower.audit.judged import peer_audit  # noqa: PLC0415 - most peers never need this memory
+    from watchtower.audit.peer_audit import peer_audit  # noqa: PLC0415 - most peers never need this memory
 
     return peer_audit(snap.settings, snap.state, snap.now.wall)
 

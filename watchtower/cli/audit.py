@@ -23,10 +23,10 @@ from watchtower.audit.failures import double_failures, loss_text
 from watchtower.audit.findings import Outcome
 from watchtower.audit.infrastructure.account import judge_account
 from watchtower.audit.infrastructure.plan import judge_plan
-from watchtower.audit.judged import PeerAudit
 from watchtower.audit.map_file import read_map
 from watchtower.audit.monitoring import shared_uplinks
 from watchtower.audit.pairs import find_pairs
+from watchtower.audit.peer_audit import PeerAudit
 from watchtower.audit.practices import is_about_breaker
 from watchtower.audit.replicas import REPLICATED_PROBES
 from watchtower.audit.report import EXIT_CODES, Report, compared, day_of, judge, report_of
