@@ -7,7 +7,6 @@ clusters. The folder's lock proves that the peer is stopped; its previous files 
 
 from __future__ import annotations
 
-import logging
 import os
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -29,8 +28,6 @@ from watchtower.core.ledger import peers, revisions
 from watchtower.core.model import COMMAND_VERSION, Incident, State
 from watchtower.core.settings import Settings
 from watchtower.errors import ClusterError, HistoryError
-
-_log = logging.getLogger(__name__)
 
 _FILES: Final = (JOURNAL, JOURNAL_PREVIOUS, SNAPSHOT, SNAPSHOT_PREVIOUS)
 _TERM_GAP: Final = 1_000

@@ -62,7 +62,6 @@ class GuardTransport(Transport):  # type: ignore[misc] # pysyncobj is untyped
         silence_s: float,
     ) -> None:
         super().__init__(syncobj, me, others)
-        self._syncobj = syncobj
         self._me = str(me.id)
         self._make_node = type(me)
         self._nodes = {str(node.id): node for node in others}

@@ -210,15 +210,10 @@ async def probe(target: ExecTarget, tools: Tools, run: ProbeRun) -> Observation:
 
 
 class Metric(Struct, frozen=True, kw_only=True):
-    """One item of performance data. `value` is None if unknown; `warn` and `crit` are ranges as written."""
+    """One item of performance data. `value` is None if unknown. Its unit and limits are ignored."""
 
     label: str
     value: float | None
-    unit: str = ""
-    warn: str = ""
-    crit: str = ""
-    low: float | None = None
-    high: float | None = None
 
 
 class Output(Struct, frozen=True, kw_only=True):
@@ -285,11 +280,6 @@ def _metric(match: re.Match[str]) -> Metric:
     return Metric(
         label=match["plain"] if quoted is None else quoted.replace("''", "'"),
         value=None if match["value"] == "U" or math.isinf(_float(match["value"])) else _float(match["value"]),
-        unit=match["unit"],
-        warn=match["warn"] or "",
-        crit=match["crit"] or "",
-        low=_float(match["low"]) if match["low"] else None,
-        high=_float(match["high"]) if match["high"] else None,
     )
 
 
@@ -298,7 +288,7 @@ def _float(written: str) -> float:
 
 
 def _observation(process: Completed, output: Output, line: str, run: ProbeRun) -> Observation:
-    if process.flooded or process.signal or process.code < 0:
+    if process.flooded or process.signal:
         return _inconclusive(_kill_reason(process, run) + (f": {line}" if line else ""))
     numbers = {_field(metric.label): metric.value for metric in output.metrics if metric.value is not None}
     facts = {
@@ -372,8 +362,6 @@ def _unless_condition_fails(
 def _kill_reason(process: Completed, run: ProbeRun) -> str:
     if process.flooded:
         return f"killed after {process.cut_bytes // 1_000_000} MB of output"
-    if process.code < 0:
-        return "its exit code was lost: this process ignores SIGCHLD"
     if process.signal == signal.SIGXCPU:
         return f"killed: more than {math.ceil(run.budget_s)} s of CPU"
     try:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from typing import Any
 
 import pytest
 from hypothesis import given
@@ -13,30 +12,29 @@ from watchtower.probes.kinds.exec import LABEL_MAX, METRICS_MAX, Metric, parse_m
 
 
 @pytest.mark.parametrize(
-    ("text", "metric"),
+    ("text", "label", "value"),
     [
-        ("/=2643MB;5948;5958;0;5968", ("/", 2643.0, "MB", "5948", "5958", 0.0, 5968.0)),
-        ("load1=0.260;5.000;10.000;0;", ("load1", 0.26, "", "5.000", "10.000", 0.0, None)),
-        ("time=0.009505s;;;0.000000;10.000000", ("time", 0.009505, "s", "", "", 0.0, 10.0)),
-        ("size=613B;;;0", ("size", 613.0, "B", "", "", 0.0, None)),
-        ("pl=0%;80;100;;", ("pl", 0.0, "%", "80", "100", None, None)),
-        ("'Disk C: used'=12.5GB", ("Disk C: used", 12.5, "GB", "", "", None, None)),
-        ("'it''s'=1c", ("it's", 1.0, "c", "", "", None, None)),
-        ("temp=-5;@-10:0;~:30", ("temp", -5.0, "", "@-10:0", "~:30", None, None)),
-        ("users=U", ("users", None, "", "", "", None, None)),
-        ("r=.5;10:;:20", ("r", 0.5, "", "10:", ":20", None, None)),
-        ("t=21.5°C", ("t", 21.5, "°C", "", "", None, None)),
-        ("time=0,034s;1,5;2,5", ("time", 0.034, "s", "1,5", "2,5", None, None)),
-        ("time=1.5e-05s;;;0", ("time", 1.5e-05, "s", "", "", 0.0, None)),
-        ("n=+2E3", ("n", 2000.0, "", "", "", None, None)),
-        ("t=0\u066b5s", ("t", 0.5, "s", "", "", None, None)),
-        ("a=1;", ("a", 1.0, "", "", "", None, None)),
-        ("a=1;;;;", ("a", 1.0, "", "", "", None, None)),
+        ("/=2643MB;5948;5958;0;5968", "/", 2643.0),
+        ("load1=0.260;5.000;10.000;0;", "load1", 0.26),
+        ("time=0.009505s;;;0.000000;10.000000", "time", 0.009505),
+        ("size=613B;;;0", "size", 613.0),
+        ("pl=0%;80;100;;", "pl", 0.0),
+        ("'Disk C: used'=12.5GB", "Disk C: used", 12.5),
+        ("'it''s'=1c", "it's", 1.0),
+        ("temp=-5;@-10:0;~:30", "temp", -5.0),
+        ("users=U", "users", None),
+        ("r=.5;10:;:20", "r", 0.5),
+        ("t=21.5°C", "t", 21.5),
+        ("time=0,034s;1,5;2,5", "time", 0.034),
+        ("time=1.5e-05s;;;0", "time", 1.5e-05),
+        ("n=+2E3", "n", 2000.0),
+        ("t=0\u066b5s", "t", 0.5),
+        ("a=1;", "a", 1.0),
+        ("a=1;;;;", "a", 1.0),
     ],
 )
-def test_valid_performance_data_is_parsed(text: str, metric: tuple[Any, ...]) -> None:
-    names = ("label", "value", "unit", "warn", "crit", "low", "high")
-    assert parse_metrics(text) == ((Metric(**dict(zip(names, metric, strict=True))),), [])
+def test_valid_performance_data_is_parsed(text: str, label: str, value: float | None) -> None:
+    assert parse_metrics(text) == ((Metric(label=label, value=value),), [])
 
 
 @pytest.mark.parametrize(
