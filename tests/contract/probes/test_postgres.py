@@ -79,7 +79,7 @@ def test_over_tls(server: Postgres) -> None:
     assert "certificate valid for" in see(server, tls=True).text
     assert see(server, user="in_clear", tls=True).opinion is Opinion.UP
     refused = see(server, user="in_clear", ssl_mode="never")
-    assert (refused.opinion, refused.text[:34]) == (Opinion.UNKNOWN, "requests the password in clear text")
+    assert (refused.opinion, refused.text[:35]) == (Opinion.UNKNOWN, "requests the password in clear text")
 
 
 def test_a_certificate_that_is_not_accepted(server: Postgres) -> None:
