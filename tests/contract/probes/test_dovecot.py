@@ -48,6 +48,6 @@ def test_a_real_dovecot(authority: Authority, tmp_path: Path) -> None:
         not_tls = see(plain, tls=True)
         assert (not_tls.kind, not_tls.text[:11]) == (ResultKind.TLS, "TLS failed:")
         smtp = asyncio.run(probe_once(SmtpTarget(host="localhost", port=plain)))
-        assert (smtp.kind, smtp.text[:16]) == (ResultKind.PROTOCOL, 'not SMTP: received "')
+        assert (smtp.kind, smtp.text[:20]) == (ResultKind.PROTOCOL, 'not SMTP: received "')
     gone = see(plain, host="127.0.0.1")
     assert (gone.kind, gone.text) == (ResultKind.REFUSED, f"connection refused by 127.0.0.1:{plain}")
